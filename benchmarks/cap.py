@@ -23,7 +23,7 @@ from rich.console import Console
 from rich.table import Table
 
 from demi.core.events import External, Kind, number
-from demi.core.invariant import memories
+from demi.core.invariant import initial_memories
 from demi.core.target import configure
 from demi.targets.sdn import TARGET, network
 from demi.targets.sdn.controllers.chosen import chosen
@@ -163,7 +163,7 @@ def courses(rule: str, where: str, depth: int) -> Iterator[tuple[list[External],
     todo: list[list[External]] = [[]]
     for course in todo:
         world.reset(1)
-        memory, broken, possible = memories(invariants), [], True
+        memory, broken, possible = initial_memories(invariants), [], True
         for one in (None, *number(course)):
             event = world.offer([one])[0] if one is not None else None
             possible = event is None or world.step(event).enabled

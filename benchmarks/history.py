@@ -19,14 +19,14 @@ from rich.console import Console
 from rich.table import Table
 
 from demi.history.invariants import find_anomalies
-from demi.history.linearizability import check_linearizable, worst
+from demi.history.linearizability import check_linearizable, combine_verdicts
 from demi.history.models import Register
 from demi.history.operations import Operation
 
 
 def judged(operations: list[Operation]) -> str:
     """The verdict on a register."""
-    return worst(check_linearizable(Register(), operations)).value
+    return combine_verdicts(check_linearizable(Register(), operations)).value
 
 
 def measured(

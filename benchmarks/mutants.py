@@ -109,8 +109,8 @@ MUTANTS = (
     Mutant(
         "each, optimal: the same for wakeup trees",
         "dpor/optimal.py",
-        "(at == -1 and event not in node.broke)",
-        "at == -1",
+        "(position == -1 and event not in node.broke)",
+        "position == -1",
         "tests/dpor/test_questions.py",
     ),
     Mutant(

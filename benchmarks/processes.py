@@ -202,7 +202,10 @@ def measure(target: Target, seeds: int, cold_seeds: int, workers: int) -> dict[s
         while len(runs) < len(tasks):
             runs.update(pool.answers(1.0))
     compared = [(runs[seed, False], runs[seed, True]) for seed in range(cold_seeds)]
-    branches, cold_runs = [runs[seed, False] for seed in range(seeds)], [cold for _, cold in compared]
+    branches, cold_runs = (
+        [runs[seed, False] for seed in range(seeds)],
+        [cold for _, cold in compared],
+    )
     return {
         "start": round(runs[0, False].start_seconds, 2),
         "events": round(statistics.mean(run.events for run in runs.values())),

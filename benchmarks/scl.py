@@ -16,7 +16,7 @@ from rich.console import Console
 from rich.table import Table
 
 from demi.core.events import Event, External, Kind, number
-from demi.core.invariant import memories
+from demi.core.invariant import initial_memories
 from demi.core.target import configure
 from demi.targets.sdn import TARGET, network
 from demi.targets.sdn.check.eventual import eventual_invariants
@@ -71,7 +71,7 @@ def broken(way: str, options: str, course: Course) -> list[str]:
     world = network(configure(TARGET, "none", settings), copies(options), Store())
     world.reset(1)
     invariants = eventual_invariants()
-    memory, found = memories(invariants), []
+    memory, found = initial_memories(invariants), []
     for group in ([], *course):
         for event in world.offer(number(group)):
             assert world.step(event).enabled

@@ -20,7 +20,7 @@ from rich.table import Table
 
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, number
-from demi.core.invariant import check_all, memories
+from demi.core.invariant import check_all, initial_memories
 from demi.core.target import Target, configure
 from demi.scheduler.strategies.base import Draws
 from demi.targets.pysyncobj.tcp import TARGET as PYSYNCOBJ
@@ -70,7 +70,7 @@ def learning_switch(repeat: int) -> float:
     rate = 0.0
     for seed in range(2 * repeat):
         world.reset(seed)
-        done, memory = 0, memories(invariants)
+        done, memory = 0, initial_memories(invariants)
         begin = time.process_time()
         for one in inputs:
             world.offer((one,))
@@ -120,7 +120,7 @@ def full_check(repeat: int) -> float:
             assert switch is not None
             switch.forwarding.changed()
         invariants = pair_invariants(Policy(), True)
-        assert check_all(invariants, world.observe(), memories(invariants), 0) is None
+        assert check_all(invariants, world.observe(), initial_memories(invariants), 0) is None
 
     return best(4 * repeat, check) * 1000
 
@@ -132,7 +132,7 @@ def incremental_check(repeat: int) -> float:
     """
     world = fat_tree()
     invariants = pair_invariants(Policy(), True)
-    memory = memories(invariants)
+    memory = initial_memories(invariants)
     assert check_all(invariants, world.observe(), memory, 0) is None
     wanted = make_match(eth_dst=1)
     outs: dict[str, int] = {}
@@ -199,7 +199,7 @@ def walk(target: Target, seed: int, steps: int = 5000, *, alone: bool = False) -
             begin = time.process_time()
         world.offer(commands)
         view = None if alone else world.observe()
-        unit, memory = Draws(resets + seed).unit, memories(invariants)
+        unit, memory = Draws(resets + seed).unit, initial_memories(invariants)
         resets += 1
         for step in range(500):
             enabled = world.enabled()

@@ -20,7 +20,7 @@ from rich.console import Console
 from rich.table import Table
 
 from demi.core.events import External, Kind, number
-from demi.core.invariant import check_all, memories
+from demi.core.invariant import check_all, initial_memories
 from demi.core.target import Target, configure
 from demi.targets.pysyncobj.tcp import TARGET as PYSYNCOBJ
 from demi.targets.sdn.controllers import faucet, osken
@@ -46,7 +46,7 @@ def walk(target: Target, externals: tuple[External, ...], steps: int) -> tuple[f
         world.reset(resets)
         spent += time.process_time() - at
         world.offer(number(externals))
-        draw, memory = random.Random(resets), memories(invariants)
+        draw, memory = random.Random(resets), initial_memories(invariants)
         resets += 1
         for step in range(500):
             enabled = world.enabled()

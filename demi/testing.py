@@ -24,8 +24,8 @@ from demi.core.invariant import Invariant, same_bug
 from demi.core.secrets import Masker
 from demi.core.target import Target, configure, configure_recorded
 from demi.core.world import World
+from demi.engine.api import is_vacuous_replay
 from demi.engine.api import replay as replay_with_api
-from demi.engine.api import tests_nothing
 from demi.engine.applications import loading_recorded
 from demi.engine.events import FindingReported, HuntEvent, Notice, OldFailuresRetried
 from demi.engine.loader import load_recorded
@@ -390,7 +390,7 @@ def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> Fa
         is_strict = project.settings(loaded.spec, options.given).strict
     shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
     arguments = [shown, *target_options(loaded, trace)]
-    if tests_nothing(trace, replayed):
+    if is_vacuous_replay(trace, replayed):
         message = (
             f"{shown} tests nothing any more: only {len(trace) - len(replayed.absent)} of its"
             f" {len(trace)} events can still happen, and {replayed.absent[0]} cannot."

@@ -21,15 +21,17 @@ _MESSAGE_POSITIONS = {"always": 1, "sometimes": 1, "reachable": 0}
 
 
 class Assertions:
-    """The invariant that no `always` is false and no `unreachable` is reached."""
+    """The invariant that no Antithesis `always` assertion is false and no `unreachable` one is reached."""
 
     name = "assertion"
     doc = "The assertions that the programs make with the Antithesis SDK hold."
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report the first SDK assertion that a program has failed, if there is one."""
         view.ask_every_step()  # An assertion can fail without a change in what a node shows.
         failure = _status_of(view).failure
         if failure is None:
@@ -43,6 +45,7 @@ def is_set_up(view: View) -> bool:
 
 
 def _status_of(view: Any) -> AssertionStatus:
+    """Return what the programs' SDK assertions have reported so far in this run."""
     status: AssertionStatus = view.assertion_status()
     return status
 
@@ -70,6 +73,7 @@ def announces_setup(files: Iterable[Path]) -> bool:
 
 @cache
 def _contains(file: Path, *markers: bytes) -> bool:
+    """Tell whether a file contains any of the byte strings. An unreadable file does not."""
     try:
         with file.open("rb") as opened, mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ) as data:
             return any(data.find(marker) >= 0 for marker in markers)

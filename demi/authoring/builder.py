@@ -8,10 +8,25 @@ from functools import cached_property, partial
 from math import inf
 from typing import Any, Protocol, TypeVar, overload
 
-from demi.authoring.faults import ON_LINKS, OTHER_NAMES, Make, fitting, impossible
-from demi.authoring.inputs import NOTHING, Draw, Input, bind, declared, domain_of, name_of, place_of
+from demi.authoring.faults import (
+    ON_LINKS,
+    OTHER_NAMES,
+    Make,
+    explain_impossible_event,
+    fault_generator,
+)
+from demi.authoring.inputs import (
+    NOTHING,
+    Draw,
+    Input,
+    bind,
+    declare_input,
+    domain_of,
+    name_of,
+    place_of,
+)
 from demi.authoring.liveness import Obligation
-from demi.authoring.options import TargetOptions, checked, faults_of, weight_of
+from demi.authoring.options import TargetOptions, faults_of, validate_options, weight_of
 from demi.authoring.properties import (
     CallProperty,
     ObservedHistory,
@@ -86,7 +101,7 @@ class TargetBuilder:
         self.name = name
         self._place = user_line()
         self._adapter = adapter
-        self._options = checked(options)
+        self._options = validate_options(options)
         self._settings = dict(self._options.get("settings", {}))
         self._models = models
         self._race_timers = race_timers
@@ -105,8 +120,8 @@ class TargetBuilder:
         adapter.prepare(self._settings)
         self.check(*(ModelCovers(service, model) for service, model in models.items()))
         self.check(*self._options.get("invariants", ()))
-        for word, (at, weight) in faults_of(self._options.get("faults", ())).items():
-            self.fault(word, *at, weight=weight)
+        for word, (places, weight) in faults_of(self._options.get("faults", ())).items():
+            self.fault(word, *places, weight=weight)
 
     # ---- what the outside does
 
@@ -134,7 +149,7 @@ class TargetBuilder:
         """
         if len(nodes) == 1 and callable(nodes[0]):
             return self.input()(nodes[0])
-        to, share = self._known(nodes), weight_of(weight)
+        to, share = self._resolve_node_names(nodes), weight_of(weight)
         domains = {name: domain_of(name, given) for name, given in arguments.items()}
 
         def declare(function: F) -> F:
@@ -142,7 +157,7 @@ class TargetBuilder:
             offered = [*self._settings, *self._adapter.extras]
             # The fault `stall` happens under another label, so an input may have its name.
             taken = {*self._inputs, *self._adapter.faults.keys() - {STALL}}
-            made = declared(function, to, domains, offered, taken)
+            made = declare_input(function, to, domains, offered, taken)
             self._inputs[made.label] = made
             self._add_choice(made.label, share, lambda draw: [made.external(draw)])
             return function
@@ -200,20 +215,24 @@ class TargetBuilder:
                 where=user_line(),
                 remedy=nearest(meant if meant in known else str(word), known),
             )
-        among = self._known(nodes)
+        among = self._resolve_node_names(nodes)
         if word in ON_LINKS and len(among) < 2:
             raise TargetError(
                 f"the fault {word!r} needs two nodes, but got: {', '.join(among) or 'none'}",
                 where=user_line(),
             )
         directed = len(nodes) == 2
-        self._add_choice(word, weight_of(weight), fitting(word, known[word], among, directed))
+        self._add_choice(
+            word, weight_of(weight), fault_generator(word, known[word], among, directed)
+        )
 
     def _validate_events(self, events: Sequence[External], place: str) -> Sequence[External]:
         """Return the events, or raise TargetError at `place` if one can never happen in this world."""
         adapter = self._adapter
         for event in events:
-            why = impossible(event, adapter.what, adapter.names, adapter.faults, self._inputs)
+            why = explain_impossible_event(
+                event, adapter.what, adapter.names, adapter.faults, self._inputs
+            )
             if why is not None:
                 raise TargetError(why[0], where=place, remedy=why[1])
         return events
@@ -329,7 +348,7 @@ class TargetBuilder:
         for so many events, counted from the end of the last fault.  Returning a new text is progress.
         Without either, a search reports 30 seconds without progress as a possible hang.
         """
-        return self._declare_property(function, name, 1, _obligation(None, within, events))
+        return self._declare_property(function, name, 1, _obligation_factory(None, within, events))
 
     def leads_to(
         self, premise: Premise, *, name: str = "", within: float = 0, events: int = 0
@@ -340,7 +359,9 @@ class TargetBuilder:
         See `eventually` for the other arguments.
         """
         _check_premise(premise)
-        declare = self._declare_property(None, name, 1, _obligation(premise, within, events))
+        declare = self._declare_property(
+            None, name, 1, _obligation_factory(premise, within, events)
+        )
         self._undecorated.append(premise)
 
         def decorate(function: F) -> F:
@@ -431,19 +452,19 @@ class TargetBuilder:
         `demi.Serial()` needs no model: the clients' journals must match some sequential order of the
         inputs.
         """
-        for one in invariants:
-            if isinstance(one, type) or not callable(getattr(one, "check", None)):
+        for invariant in invariants:
+            if isinstance(invariant, type) or not callable(getattr(invariant, "check", None)):
                 raise TargetError(
-                    f"{one!r} is not an invariant"[:200],
+                    f"{invariant!r} is not an invariant"[:200],
                     where=user_line(),
                     remedy=(
                         "pass an object, as in check(demi.Linearizable(demi.Register())); "
                         "declare functions with a decorator"
                     ),
                 )
-            if getattr(one, "of_calls", False):
+            if getattr(invariant, "of_calls", False):
                 self._require_calls()
-            self._invariants.append(_always(one))
+            self._invariants.append(_constant_invariant(invariant))
 
     def abstract(self, function: Callable[[View], object]) -> Callable[[View], object]:
         """Declare a function of the view that maps each state to an abstract state, for measuring coverage.
@@ -476,7 +497,7 @@ class TargetBuilder:
         """
         if len(nodes) == 1 and callable(nodes[0]):
             return self.observe()(nodes[0])
-        among = self._known(nodes)
+        among = self._resolve_node_names(nodes)
 
         def declare(function: F) -> F:
             """Register the function as the nodes' observer, and return it unchanged."""
@@ -522,7 +543,9 @@ class TargetBuilder:
                 ),
             )
         for items in (self._options.get("prefix", ()), self._options.get("postfix", ())):
-            self._validate_events([one for one in items if isinstance(one, External)], self._place)
+            self._validate_events(
+                [item for item in items if isinstance(item, External)], self._place
+            )
         return Target(
             name=self.name,
             doc=self._doc,
@@ -548,7 +571,7 @@ class TargetBuilder:
 
     def _make(self, config: Config) -> World:
         """Build the world for a configuration."""
-        inputs = {label: one.under(config) for label, one in self._inputs.items()}
+        inputs = {label: declared.with_config(config) for label, declared in self._inputs.items()}
         return self._adapter.world(config, inputs)
 
     def _profile(self, config: Config) -> Profile:
@@ -566,7 +589,7 @@ class TargetBuilder:
             race_timers=self._race_timers and "timers" not in config,
         )
 
-    def _known(self, nodes: Sequence[Any]) -> tuple[str, ...]:
+    def _resolve_node_names(self, nodes: Sequence[Any]) -> tuple[str, ...]:
         """Return the given node names, or all if there are none. Raises TargetError for an unknown one."""
         for name in nodes:
             if name not in self._adapter.names:
@@ -578,10 +601,10 @@ class TargetBuilder:
         return tuple(nodes) or tuple(self._adapter.names)
 
 
-def _obligation(
+def _obligation_factory(
     premise: Premise | None, within: object, events: object
 ) -> Callable[[Property], Obligation]:
-    """Return what makes an obligation with these limits. Raise TargetError for a bad limit."""
+    """Return a function that creates an obligation with these limits. Raise TargetError for a bad one."""
     if isinstance(within, bool) or not isinstance(within, int | float) or not 0 <= within < inf:
         remedy = "give a number of virtual seconds, as in within=30"
         raise TargetError(f"within={within!r}"[:200], where=user_line(), remedy=remedy)
@@ -602,7 +625,7 @@ def _hang_limit(setting: object) -> float:
     )
 
 
-def _always(invariant: Invariant) -> Callable[[Config], Invariant]:
+def _constant_invariant(invariant: Invariant) -> Callable[[Config], Invariant]:
     """Return a function that gives the same invariant for every configuration."""
     return lambda config: invariant
 
@@ -626,15 +649,15 @@ def _check_premise(premise: Premise) -> None:
 
 def _states(function: Callable[..., Any], found: object) -> Iterator[State]:
     """Convert what the user's generator yields to `State` objects. Raises TargetError for anything else."""
-    for one in found if isinstance(found, Iterable) else (found,):
-        match one:
+    for item in found if isinstance(found, Iterable) else (found,):
+        match item:
             case (Mapping() as nodes, list() | tuple() as messages) if all(
                 isinstance(fields, Mapping) for fields in nodes.values()
             ) and all(isinstance(each, tuple) and len(each) == 3 for each in messages):
                 yield State(nodes, messages)
             case _:
                 raise TargetError(
-                    f"{name_of(function)} yielded {one!r}, which is not a state"[:200],
+                    f"{name_of(function)} yielded {item!r}, which is not a state"[:200],
                     where=place_of(function),
                     remedy='yield fields of nodes and messages: {"a": {"leads": True}}, [("a", "b", 3)]',
                 )

@@ -46,17 +46,18 @@ class Rule:
         return len(view.calls) > 0 and (not self.at_rest or view.quiescent())
 
     def start(self) -> Memory:
+        """Return the initial memory: no entry of the call log has been checked yet."""
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         """Apply the rule at quiescence or whenever the calls have changed, depending on `at_rest`."""
         if self.at_rest:
             view.ask_every_step()
-            return memory, self.judged(view.calls) if view.quiescent() else None
+            return memory, self.check_calls(view.calls) if view.quiescent() else None
         calls = view.calls
-        return calls.moment, self.judged(calls) if calls.moment != memory else None
+        return calls.moment, self.check_calls(calls) if calls.moment != memory else None
 
-    def judged(self, calls: Calls) -> Detail | None:
+    def check_calls(self, calls: Calls) -> Detail | None:
         """Apply the rule to these calls, which may come from a recorded run, and return any violation."""
         found = self.look(calls)
         return None if found is None else _detail(*found)
@@ -70,14 +71,14 @@ def _detail(call: Call, what: str) -> Detail:
 def no_answer_lost() -> Rule:
     """Return the rule that, at quiescence, every served request has a response or a broken connection."""
 
-    def look(calls: Calls) -> tuple[Call, str] | None:
+    def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a served request whose caller still waits for the response."""
         for call in calls:
             if call.served and not call.status and not call.broken:
                 return call, f"{call.caller} waits for an answer that never comes"
         return None
 
-    return Rule("no_answer_lost", "every request is answered", look, at_rest=True)
+    return Rule("no_answer_lost", "every request is answered", find_violation, at_rest=True)
 
 
 def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
@@ -95,27 +96,33 @@ def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
             f"by={by!r}", where=user_line(), remedy='name calls, as in by=["stock POST /release"]'
         )
 
-    def belong_together(one: Call, other: Call) -> bool:
+    def belong_together(call: Call, other: Call) -> bool:
         """Return whether two calls share the key or, without a key, their root request."""
-        return one[key] == other[key] if key else root(one) == root(other)
+        return call[key] == other[key] if key else root(call) == root(other)
 
-    def look(calls: Calls) -> tuple[Call, str] | None:
+    def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a reservation without a later compensating call of its own."""
-        free = [one for which in by for one in calls(which).done()]
+        free = [reservation for which in by for reservation in calls(which).done()]
         for made in calls(reserve).done():
-            later = [one for one in free if one.sent > made.sent and belong_together(one, made)]
+            later = [
+                candidate
+                for candidate in free
+                if candidate.sent > made.sent and belong_together(candidate, made)
+            ]
             if not later:
                 return made, f"not followed by {' or '.join(by)}"
-            free.remove(min(later, key=lambda one: one.sent))
+            free.remove(min(later, key=lambda candidate: candidate.sent))
         return None
 
-    return Rule("compensated", f"{reserve} is followed by {' or '.join(by)}", look, at_rest=True)
+    return Rule(
+        "compensated", f"{reserve} is followed by {' or '.join(by)}", find_violation, at_rest=True
+    )
 
 
 def no_call_cycle() -> Rule:
     """Return the rule that no service is called again by a call that it caused."""
 
-    def look(calls: Calls) -> tuple[Call, str] | None:
+    def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a call whose server also serves one of its ancestors."""
         for call in calls:
             above = call.parent
@@ -128,7 +135,7 @@ def no_call_cycle() -> Rule:
     return Rule(
         "no_call_cycle",
         "no chain of calls returns to a service that it has already passed",
-        look,
+        find_violation,
         local=True,
     )
 
@@ -140,37 +147,42 @@ def tried_at_most(most: int) -> Rule:
             f"most={most!r}", where=user_line(), remedy="give a positive integer, such as 3"
         )
 
-    def look(calls: Calls) -> tuple[Call, str] | None:
+    def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a call that was repeated too often for one root request."""
         alike: dict[tuple[str, ...], list[Call]] = {}
         for call in calls:
             tries = alike.setdefault((root(call), call.server, call.label), [])
             tries.append(call)
             if len(tries) > most:  # bodies are read only then
-                count = sum(one.body == call.body for one in tries)
+                count = sum(attempt.body == call.body for attempt in tries)
                 if count > most:
                     return call, f"{call.label} was tried {count} times for one request"
         return None
 
-    return Rule("tried_at_most", f"no call is tried more than {most} times", look, local=True)
+    return Rule(
+        "tried_at_most", f"no call is tried more than {most} times", find_violation, local=True
+    )
 
 
 def errors_have_causes() -> Rule:
     """Return the rule that a root request gets a 5xx response only if a call that it caused has failed."""
 
-    def look(calls: Calls) -> tuple[Call, str] | None:
+    def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a root request with a 5xx response that no failed call explains."""
         for call in calls.at_the_edge():
             if call.status >= SERVER_ERROR and not call.faults and not call.refused:
                 below = calls.within(call)
-                if not any(one.failed or one.refused or one.faults for one in below):
+                if not any(
+                    descendant.failed or descendant.refused or descendant.faults
+                    for descendant in below
+                ):
                     return call, f"answered {call.status} though nothing that it needs has failed"
         return None
 
     return Rule(
         "errors_have_causes",
         "a request fails only if a service that it depends on has failed",
-        look,
+        find_violation,
     )
 
 
@@ -208,6 +220,7 @@ class OneEffect:
         return len(view.calls(self.which)) > 0
 
     def start(self) -> Memory:
+        """Return the initial memory: no calls seen, no server states and no effects."""
         return 0, (), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -229,12 +242,12 @@ class OneEffect:
             working = calls.working(node)  # also now, so that it is known later
             if None in (before, now) or before == now:
                 continue
-            served = self._served(calls, working, view.names[node], moment)
+            served = self._served_requests(calls, working, view.names[node], moment)
             if served:
                 effects, detail = self._record_effect(effects, served)
         return (calls.moment, tuple(shown), effects), detail
 
-    def _served(
+    def _served_requests(
         self, calls: CallTree, working: Sequence[tuple[str, int]] | None, name: str, moment: int
     ) -> dict[Served, tuple[Call, Any]]:
         """Return the requests, with their keys, that may have changed a server since `moment`.
@@ -242,11 +255,11 @@ class OneEffect:
         The result is empty if a request of another kind may have made the change.
         """
         found: dict[Served, Call] = {}
-        at, arrived = calls.serving.get(name, (0, None))
-        if arrived is not None and at > moment:
+        position, arrived = calls.serving.get(name, (0, None))
+        if arrived is not None and position > moment:
             found[arrived.id, len(arrived.served)] = arrived
         if working is None:
-            working = [(one.id, 0) for one in calls if one.server == name and one.served]
+            working = [(call.id, 0) for call in calls if call.server == name and call.served]
         for which, since in working:
             call = calls.find(which)
             if call is None or call.server != name:
@@ -256,8 +269,8 @@ class OneEffect:
         if not all(calls.named(call, self.which) for call in found.values()):
             return {}
         return {
-            one: (call, self.key(call) if callable(self.key) else call[self.key])
-            for one, call in found.items()
+            call_id: (call, self.key(call) if callable(self.key) else call[self.key])
+            for call_id, call in found.items()
         }
 
     def _record_effect(
@@ -273,7 +286,7 @@ class OneEffect:
             return effects, None
         mine = frozenset(served)
         known = next((ones for other, ones in effects if other == key), None)
-        rest = tuple([one for one in effects if one[0] != key])
+        rest = tuple([effect for effect in effects if effect[0] != key])
         if known is None or known & mine:
             return (*rest, (key, mine if known is None else known & mine)), None
         first = min(known)[0]
@@ -310,6 +323,7 @@ class Conserved:
         )
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None until the law's first value is known."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

@@ -51,6 +51,7 @@ _CHECKS = Stage.EVENTUALLY, Stage.FINALLY
 
 
 def _stage_of(name: str) -> Stage | None:
+    """Return the stage that a test command's name starts with, or None if there is none."""
     return next((stage for stage in Stage if name.startswith(stage)), None)
 
 
@@ -87,6 +88,7 @@ def read_command_folder(folder: Path, beside: Path) -> Target:
     environment = {OUTPUT_VARIABLE: OUTPUT_FILE}
 
     def service(serve: str) -> Server:
+        """Return the server that runs the command given as `--serve`."""
         return Server(serve, environment=environment)
 
     client = Server(folder=str(folder.resolve()), environment=environment)
@@ -120,11 +122,15 @@ def read_command_folder(folder: Path, beside: Path) -> Target:
 
 
 def _label_of(command: Path) -> str:
+    """Return a command's file name as an input label, with unusual characters replaced by `_`."""
     return re.sub(r"[^\w.\-]", "_", command.name)
 
 
 def _input_function(label: str, command: Path) -> Callable[[], list[str]]:
+    """Return an input function, named `label`, that makes a client run a test command."""
+
     def run() -> list[str]:
+        """Return the command line that runs the test command."""
         return [f"./{command.name}"]
 
     run.__name__, run.__doc__ = label, f"Run {command.name}."
@@ -132,6 +138,10 @@ def _input_function(label: str, command: Path) -> Callable[[], list[str]]:
 
 
 def _profile(plain: Target, labels: Sequence[str], beside: Path, config: Config) -> Profile:
+    """Return the fuzzing profile, whose runs wait for start-up and then follow the commands' stages.
+
+    Raise TargetError if `--faults` names an unknown fault.
+    """
     wanted = [word for word in re.split(r"[,\s]+", config["faults"]) if word not in ("", "none")]
     for word in wanted:
         if word not in FAULTS:
@@ -145,6 +155,7 @@ def _profile(plain: Target, labels: Sequence[str], beside: Path, config: Config)
         start = Wait(condition=SETUP_COMPLETE, seconds=MAX_SETUP_SECONDS)
 
     def program(seed: int) -> Program:
+        """Generate the commands and faults of the run with this seed."""
         return Program(number([start, *_draw_run(labels, faults, Random(seed))]))
 
     return replace(profile, program=program)
@@ -154,26 +165,35 @@ def _draw_run(labels: Sequence[str], faults: Sequence[Choice], random: Random) -
     """Yield the commands and faults of one run, in rounds that each end when all their commands have."""
 
     def below(bound: int) -> int:
+        """Draw a random integer from 0 up to, but not including, `bound`."""
         return int(random.random() * bound)  # Only `random` is the same in all versions of Python.
 
-    def of(*stages: Stage) -> list[str]:
+    def labels_in(*stages: Stage) -> list[str]:
+        """Return the labels of the commands that belong to any of these stages."""
         return [label for label in labels if _stage_of(label) in stages]
 
     def draw(among: Sequence[str], count: int) -> list[str]:
+        """Draw `count` random commands with replacement, or none if there are none to choose from."""
         return [among[below(len(among))] for _ in range(count if among else 0)]
 
     def round_of(commands: Sequence[str], disturbances: Sequence[External] = ()) -> Iterator[Item]:
+        """Yield one round: commands spread over the clients, faults, and a wait until all have ended."""
         for index, label in enumerate(commands):
             yield make_input(CLIENTS[index % len(CLIENTS)], label)
         yield from disturbances
         yield from [Wait(condition=_IDLE)] * bool(commands)
 
-    yield from round_of(draw(of(Stage.FIRST), 1))
-    is_singleton = any(label in of(Stage.SINGLETON) for label in draw(of(*_DRIVERS), 1))
+    yield from round_of(draw(labels_in(Stage.FIRST), 1))
+    is_singleton = any(
+        label in labels_in(Stage.SINGLETON) for label in draw(labels_in(*_DRIVERS), 1)
+    )
     for index in range(1 if is_singleton else 1 + below(MAX_ROUNDS)):
-        drivers = draw(of(Stage.SINGLETON) if is_singleton else of(Stage.PARALLEL, Stage.SERIAL), 1)
-        if drivers and drivers[0] in of(Stage.PARALLEL):
-            drivers += draw(of(Stage.PARALLEL), 1 + below(2))
+        drivers = draw(
+            labels_in(Stage.SINGLETON) if is_singleton else labels_in(Stage.PARALLEL, Stage.SERIAL),
+            1,
+        )
+        if drivers and drivers[0] in labels_in(Stage.PARALLEL):
+            drivers += draw(labels_in(Stage.PARALLEL), 1 + below(2))
         fault: list[External] = []
         if faults and below(2):
             choice = faults[below(len(faults))]
@@ -182,12 +202,14 @@ def _draw_run(labels: Sequence[str], faults: Sequence[Choice], random: Random) -
                 replace(event, group=f"{choice.name}#{index + 1}" * (len(drawn) > 1))
                 for event in drawn
             ]
-        yield from round_of([*drivers, *draw(of(Stage.ANYTIME), below(2) or not drivers)], fault)
-    for label in of(*_CHECKS):
+        yield from round_of(
+            [*drivers, *draw(labels_in(Stage.ANYTIME), below(2) or not drivers)], fault
+        )
+    for label in labels_in(*_CHECKS):
         yield from round_of([label])
 
 
-def _running(histories: Iterable[Sequence[ClientEvent]]) -> list[str]:
+def _running_commands(histories: Iterable[Sequence[ClientEvent]]) -> list[str]:
     """Return the labels of the commands that have begun and not ended."""
     running: list[str] = []
     for event in (event for history in histories for event in history):
@@ -199,8 +221,11 @@ def _running(histories: Iterable[Sequence[ClientEvent]]) -> list[str]:
 
 
 def _is_idle(view: View) -> bool:
+    """Tell whether no input is waiting, no fault is in force, and no test command is running."""
     is_offered = any(event[0] >= FIRST_EXTERNAL for event in view.run_facts().enabled())
-    return not (is_offered or view.faults or _running(view[client].history for client in CLIENTS))
+    return not (
+        is_offered or view.faults or _running_commands(view[client].history for client in CLIENTS)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,9 +240,11 @@ class CommandRules:
     doc: str = "Each test command exits with 0, except for drivers in a run with faults."
 
     def start(self) -> Memory:
+        """Return the initial memory: no event of any client's history has been checked yet."""
         return (0,) * len(CLIENTS)
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report a test command that failed although it had to succeed, and check the order of new ones."""
         assert isinstance(memory, tuple)  # how much of each client's history has been checked
         histories = [view[client].history for client in CLIENTS]
         before = [history[:checked] for history, checked in zip(histories, memory, strict=True)]
@@ -227,7 +254,7 @@ class CommandRules:
                 stage = _stage_of(event.f)
                 was_disturbed = view.run_facts().steps_since_fault() <= view.events
                 if event.type == INVOKE:
-                    self._check_order(event.f, _running(before), ended, bool(view.faults))
+                    self._check_order(event.f, _running_commands(before), ended, bool(view.faults))
                 elif event.type != OK and (stage in (Stage.FIRST, *_CHECKS) or not was_disturbed):
                     return memory, _describe_failure(view, client, event.f, not ended)
         return tuple(map(len, histories)), None
@@ -235,6 +262,7 @@ class CommandRules:
     def _check_order(
         self, label: str, running: list[str], ended: Sequence[str], has_fault: bool
     ) -> None:
+        """Raise ContractError if a command starts at a time that its stage forbids."""
         stage = _stage_of(label)
         others = {_stage_of(other) for other in running}
         if stage is Stage.FIRST or stage in _CHECKS:
@@ -253,6 +281,7 @@ class CommandRules:
 
 
 def _describe_failure(view: View, client: str, label: str, is_first: bool) -> Detail:
+    """Describe a failed test command with its last line of output, and with advice if it ran first."""
     last = next(reversed(view.printed(client)), "")
     text = f"the test command {label} failed" + (f": {last[:200]}" if last else "")
     advice = (

@@ -282,7 +282,7 @@ Nodes = Sequence[str]
 Make = Callable[[Draw, Nodes], list[External]]
 
 
-def _two(draw: Draw, nodes: Nodes) -> tuple[str, str]:
+def _choose_two_nodes(draw: Draw, nodes: Nodes) -> tuple[str, str]:
     """Return the two nodes in order if there are exactly two, or else two random different ones."""
     if len(nodes) == 2:
         return nodes[0], nodes[1]
@@ -296,7 +296,7 @@ def _at_node(*made: Callable[[str], External]) -> Make:
     def make(draw: Draw, nodes: Nodes) -> list[External]:
         """Generate the fault and its repair for one random node."""
         node = draw.choice(nodes)
-        return [one(node) for one in made]
+        return [constructor(node) for constructor in made]
 
     return make
 
@@ -311,7 +311,7 @@ DELAYS = (1.0, 10.0, 60.0)  # shorter and longer than the timeouts of most progr
 
 def _delay(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate a delay of random length on a random link."""
-    return [delay(*_two(draw, nodes), seconds=draw.choice(DELAYS))]
+    return [delay(*_choose_two_nodes(draw, nodes), seconds=draw.choice(DELAYS))]
 
 
 SKEWS = (3600.0, -3600.0, 60.0, -60.0, 1.5, -1.5, 0.05, -0.05)
@@ -330,34 +330,37 @@ def _interrupt(draw: Draw, nodes: Nodes) -> list[External]:
 
 def _interrupt_request(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate an interruption of a process's next request, favouring its early system calls."""
-    one = interrupt(draw.choice(nodes), draw.integer(1, 2 ** draw.integer(1, 5)))
-    return [replace(one, group=f"interrupt#{draw.number + 1}")]
+    event = interrupt(draw.choice(nodes), draw.integer(1, 2 ** draw.integer(1, 5)))
+    return [replace(event, group=f"interrupt#{draw.number + 1}")]
 
 
 def _stall(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a stall of random length on a random node."""
     return [stall(draw.choice(nodes), seconds=draw.choice((0.5, 2.0, 8.0)))]
 
 
 def _cut(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the cut of a random link, and its healing."""
-    a, b = sorted(_two(draw, nodes), key=nodes.index)  # both directions: one name for one link
+    a, b = sorted(
+        _choose_two_nodes(draw, nodes), key=nodes.index
+    )  # both directions: one name for one link
     return [cut(a, b), heal(a, b)]
 
 
 def _cut_one_way(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the one-way cut of a random link, and its healing."""
-    a, b = _two(draw, nodes)
+    a, b = _choose_two_nodes(draw, nodes)
     return [cut(a, b, one_way=True), heal(a, b, one_way=True)]
 
 
 def _on_link(make: Callable[..., External]) -> Make:
     """Return a generator that applies a fault's constructor to a random link."""
 
-    def made(draw: Draw, nodes: Nodes) -> list[External]:
+    def generate(draw: Draw, nodes: Nodes) -> list[External]:
         """Generate the fault for one random link."""
-        return [make(*_two(draw, nodes))]
+        return [make(*_choose_two_nodes(draw, nodes))]
 
-    return made
+    return generate
 
 
 ALL_WORLDS: dict[str, Make] = {
@@ -424,7 +427,7 @@ OTHER_NAMES = {
 """Common synonyms of fault names, for suggestions in error messages."""
 
 
-def fitting(
+def fault_generator(
     word: str, make: Make, nodes: Nodes, directed: bool
 ) -> Callable[[Draw], list[External]]:
     """Return the generator of the fault `word` among these nodes.
@@ -436,19 +439,19 @@ def fitting(
         return lambda draw: make(draw, nodes)
     among = tuple(nodes) if word in AT_MESSAGES or len(nodes) > 2 else ()
 
-    def made(draw: Draw) -> list[External]:
+    def generate(draw: Draw) -> list[External]:
         """Generate the fault in a random direction, allowing it to move to a link with traffic."""
         ends = nodes[::-1] if len(nodes) == 2 and draw.boolean() else nodes
-        return [replace(one, among=among) for one in make(draw, ends)]
+        return [replace(event, among=among) for event in make(draw, ends)]
 
-    return made
+    return generate
 
 
 ENDS = {"resume": "pause", "disk_works": "disk_full", "time_passes": "interrupt"}
 """Events that a world supports only if it supports the corresponding fault."""
 
 
-def impossible(
+def explain_impossible_event(
     event: External, what: str, names: Nodes, faults: Collection[str], inputs: Iterable[str]
 ) -> tuple[str, str] | None:
     """Return why an event can never happen in this kind of world, with a remedy, or None if it can."""

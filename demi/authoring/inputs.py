@@ -49,8 +49,8 @@ def bind(
         )
     parameters = _parameters(function)
     known = list(offered)
-    by_position = [name for name, one in parameters.items() if one.kind in _BY_POSITION]
-    takes_all = any(one.kind == one.VAR_POSITIONAL for one in parameters.values())
+    by_position = [name for name, parameter in parameters.items() if parameter.kind in _BY_POSITION]
+    takes_all = any(parameter.kind == parameter.VAR_POSITIONAL for parameter in parameters.values())
     if len(by_position) < positions and not takes_all:
         raise TargetError(
             f"{what} {name_of(function)} takes {len(by_position)} positional arguments, but "
@@ -58,12 +58,12 @@ def bind(
             where=place_of(function),
         )
     names = []
-    for name, one in parameters.items():
-        if name in by_position[:positions] or one.kind not in _BY_NAME:
+    for name, formal in parameters.items():
+        if name in by_position[:positions] or formal.kind not in _BY_NAME:
             continue
         if name in known:
             names.append(name)
-        elif one.default is one.empty:
+        elif formal.default is formal.empty:
             raise TargetError(
                 f"{what} {name_of(function)} has a parameter {name!r} for which demi has no value",
                 where=place_of(function),
@@ -150,7 +150,7 @@ class Domain:
 
     source: range | tuple[Any, ...] | Callable[[Draw], Any]
 
-    def drawn(self, draw: Draw) -> Any:
+    def draw_value(self, draw: Draw) -> Any:
         """Draw a value. Raises TargetError if a function returns something that is not plain JSON."""
         if callable(self.source):
             value = self.source(draw)
@@ -213,14 +213,14 @@ class Input:
     nodes: tuple[str, ...]
     settings: Config = field(default_factory=lambda: NOTHING)
 
-    def under(self, config: Config) -> Input:
+    def with_config(self, config: Config) -> Input:
         """Return a copy of this input that is bound to a configuration."""
         return replace(self, settings=config)
 
     def external(self, draw: Draw) -> External:
         """Draw the input's node and arguments, and return its event."""
         draw.node = draw.choice(self.nodes)
-        args = {name: domain.drawn(draw) for name, domain in self.domains.items()}
+        args = {name: domain.draw_value(draw) for name, domain in self.domains.items()}
         return External(Kind.INJECT, (draw.node,), self.label, args or None)
 
     def run(self, args: Any, extras: Mapping[str, Any] = NOTHING) -> Any:
@@ -243,7 +243,7 @@ class Input:
         return isinstance(args, dict) and set(args) == set(self.domains)
 
 
-def declared(
+def declare_input(
     function: Callable[..., Any],
     nodes: tuple[str, ...],
     domains: Mapping[str, Domain],

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from demi.authoring.progress import Stall, measure_stall
-from demi.authoring.properties import Judged
+from demi.authoring.properties import PropertyInvariant
 from demi.core.events import FIRST_EXTERNAL
 from demi.core.invariant import (
     HANG,
@@ -21,7 +21,7 @@ from demi.core.invariant import (
 DEADLOCK, LIVELOCK = "deadlock", "livelock"
 
 
-def starved(states: Sequence[Iterable[Duty]], taken: Iterable[Duty]) -> set[Duty]:
+def starved_actions(states: Sequence[Iterable[Duty]], taken: Iterable[Duty]) -> set[Duty]:
     """Return the actions that are due in every state of a loop but never taken in it."""
     return set(states[0]).intersection(*states[1:]).difference(taken)
 
@@ -63,7 +63,7 @@ class Past:
 
 
 class Owed:
-    """An obligation's immutable memory: a prefix of a shared `Past`.
+    """The immutable memory of an open liveness obligation: a prefix of the states in a shared `Past`.
 
     Appending is done in place, in constant time. Continuing from an earlier prefix makes a copy.
     """
@@ -73,7 +73,7 @@ class Owed:
     def __init__(self, past: Past, length: int) -> None:
         self._past, self._length = past, length
 
-    def then(self, now: Moment) -> tuple[Owed, int]:
+    def extend(self, now: Moment) -> tuple[Owed, int]:
         """Return the memory with one more state, and the length of the fair loop that it closes, or 0."""
         past = self._past
         if len(past.moments) > self._length:
@@ -97,7 +97,7 @@ class _Open(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Obligation(Judged):
+class Obligation(PropertyInvariant):
     """A liveness property: whenever `premise` is true (or None), `judge` eventually returns None.
 
     Its memory is None exactly while the obligation is not open.
@@ -128,6 +128,7 @@ class Obligation(Judged):
         return replace(limited, is_limit_deferred=limited.is_limit_assumed)
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None while the obligation is not open."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -159,14 +160,17 @@ class Obligation(Judged):
         return self._hang(view, memory.stall) if is_due else None
 
     def _extend(self, past: Memory, view: View) -> tuple[Owed | tuple[()], int]:
-        """Return the states since something is owed, and the length of the loop that they close."""
+        """Add the current state to those since the obligation opened.
+
+        Return them, and the length of the loop that they close.
+        """
         now = view.moment() if self.loops else None
         if now is None:
             return (), 0
         # An external event need not come again, so no loop leads through it.
         continues = isinstance(past, Owed) and now.taken[0] < FIRST_EXTERNAL
         states: Owed = past if continues else Owed(Past(), 0)
-        return states.then(now)
+        return states.extend(now)
 
     def _hang(self, view: View, stall: Stall) -> Detail | None:
         """Return a violation if the obligation has made no progress for longer than its limit."""
@@ -187,5 +191,5 @@ class Obligation(Judged):
 
     def _verdict(self, view: View, owed: Detail, how: str, why: str) -> Detail:
         """Build the violation of an open obligation, with the kind `how` and the explanation `why`."""
-        owed = self.judge.located(owed, view) or owed
+        owed = self.judge.add_read_fields(owed, view) or owed
         return replace(owed, text=f"{owed.text}; {why}", key=f"{owed.key}/{how}".strip("/"))

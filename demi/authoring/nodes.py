@@ -100,7 +100,7 @@ class _Actors:
         return ActorWorld(
             {name: partial(call, given=config) for name, call in self._calls.items()},
             observe=self._observe,
-            inputs={label: partial(_message, one) for label, one in inputs.items()},
+            inputs={label: partial(_message, declared) for label, declared in inputs.items()},
             **options,
         )
 
@@ -141,13 +141,13 @@ def _check_class(name: str, made: object) -> None:
             ) from None
 
 
-def _message(one: Input, args: Any) -> Any:
+def _message(input: Input, args: Any) -> Any:
     """Run an input function, and return its message. Raises TargetError if it returns None."""
-    message = one.run(args)
+    message = input.run(args)
     if message is None:
         raise TargetError(
-            f"the input {one.label} returned None",
-            where=place_of(one.call.function),
+            f"the input {input.label} returned None",
+            where=place_of(input.call.function),
             remedy="return the message that the node should receive",
         )
     return message
@@ -179,7 +179,7 @@ def plain_fields(state: Any) -> dict[str, Any] | Any:
     if isinstance(state, Mapping):
         fields: Mapping[Any, Any] = state
     elif dataclasses.is_dataclass(state) and not isinstance(state, type):
-        fields = {one.name: getattr(state, one.name) for one in dataclasses.fields(state)}
+        fields = {member.name: getattr(state, member.name) for member in dataclasses.fields(state)}
     else:
         copied = _copy(state, 0)
         if copied is not _NO:
@@ -194,7 +194,7 @@ def plain_fields(state: Any) -> dict[str, Any] | Any:
 
 
 def _copy(value: Any, depth: int) -> Any:
-    """Deep-copy plain data, or return `_NO` for anything else."""
+    """Deep-copy plain data, or return the sentinel `_NO` for anything else."""
     if isinstance(value, _ATOMS):
         return value
     if depth >= DEPTH_MAX:
@@ -211,8 +211,10 @@ def _copy(value: Any, depth: int) -> Any:
             return type(value)(*parts) if hasattr(value, "_fields") else tuple(parts)
         return frozenset(parts) if isinstance(value, set | frozenset) else parts
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        parts = [_copy(getattr(value, one.name), depth + 1) for one in dataclasses.fields(value)]
-        names = [one.name for one in dataclasses.fields(value)]
+        parts = [
+            _copy(getattr(value, member.name), depth + 1) for member in dataclasses.fields(value)
+        ]
+        names = [member.name for member in dataclasses.fields(value)]
         return _NO if any(part is _NO for part in parts) else dict(zip(names, parts, strict=True))
     return _NO
 
@@ -353,7 +355,7 @@ class _Services:
                 )
                 for name, call in self._calls.items()
             },
-            inputs={label: _input(one) for label, one in inputs.items()},
+            inputs={label: _input(declared) for label, declared in inputs.items()},
             isolate=self._isolate,
             **options,
         )
@@ -376,20 +378,22 @@ def _main(call: InputCall, config: Config) -> Callable[[Host], Any]:
             )
         return made
 
-    return _of_module(main, call.function)
+    return _copy_module_name(main, call.function)
 
 
-def _input(one: Input) -> Callable[[Host, Any], Any]:
+def _input(input: Input) -> Callable[[Host, Any], Any]:
     """Adapt a declared input to the (host, args) signature that the world calls."""
 
     def run(host: Host, args: Any) -> Any:
         """Run the input function on a host."""
-        return one.run(args, {"host": host})
+        return input.run(args, {"host": host})
 
-    return _of_module(run, one.call.function)
+    return _copy_module_name(run, input.call.function)
 
 
-def _of_module(function: Callable[..., Any], users: Callable[..., Any]) -> Callable[..., Any]:
+def _copy_module_name(
+    function: Callable[..., Any], users: Callable[..., Any]
+) -> Callable[..., Any]:
     """Give a wrapper the module of the user's function, which demi searches for early-bound clocks."""
     function.__module__ = getattr(users, "__module__", None) or function.__module__
     return function

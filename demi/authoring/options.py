@@ -56,7 +56,7 @@ class TargetOptions(TypedDict, total=False):
     invariants: Sequence[Invariant]
 
 
-def checked(options: TargetOptions) -> TargetOptions:
+def validate_options(options: TargetOptions) -> TargetOptions:
     """Validate a target's options, and return them. Raises TargetError, naming the user's line."""
     for name, value in options.items():
         if name not in TargetOptions.__annotations__:
@@ -144,7 +144,7 @@ def _problem(name: str, value: Any) -> str:
     if name == "settings":
         return _problem_of_settings(value)
     if name == "bugs":
-        every = isinstance(value, list | tuple) and all(isinstance(one, Bug) for one in value)
+        every = isinstance(value, list | tuple) and all(isinstance(item, Bug) for item in value)
         return "" if every else 'give a list, as in [demi.Bug("hasty", "...", {"hasty": True}, "")]'
     if name == "weights":
         if not isinstance(value, Mapping):
@@ -155,7 +155,7 @@ def _problem(name: str, value: Any) -> str:
         return "give a list of invariants, as in [demi.Serial()]"
     if name in ("prefix", "postfix"):
         known = isinstance(value, list | tuple) and all(
-            isinstance(one, External | Wait | Nudge) for one in value
+            isinstance(item, External | Wait | Nudge) for item in value
         )
         return "" if known else 'give a list of events, as in [demi.input("n1", "add")]'
     return ""

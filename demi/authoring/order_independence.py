@@ -52,7 +52,7 @@ class Difference(Generic[M]):
         return f"{a!r} before {b!r} gives {self.shown[0]!r}, behind it {self.shown[1]!r}"
 
 
-def _after(
+def _state_after(
     messages: Iterable[M],
     make: Callable[[], C],
     feed: Callable[[C, M], Any],
@@ -103,21 +103,21 @@ def order_dependence(
             allowed.
         orders: How many other orders to try. A result of None is no proof unless that covers all.
     """
-    senders = [sender(message) if sender else at for at, message in enumerate(messages)]
+    senders = [sender(message) if sender else index for index, message in enumerate(messages)]
 
     def result_of(order: Order) -> Any:
         """Return the result of feeding the messages in this order."""
-        return _after([messages[at] for at in order], make, feed, observe)
+        return _state_after([messages[index] for index in order], make, feed, observe)
 
     found = one_swap(senders, result_of, orders, seed)
     if found is None:
         return None
     first, second = _minimize_orders(*found, result_of)
-    at = next(i for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b)
+    position = next(i for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b)
     return Difference(
         tuple(messages[i] for i in first),
         tuple(messages[i] for i in second),
-        at,
+        position,
         (result_of(first), result_of(second)),
     )
 
@@ -133,7 +133,7 @@ def repeat_dependence(
     for end in range(max(1, len(messages) - REPEATS_MAX + 1), len(messages) + 1):
         once = tuple(messages[:end])
         twice = (*once, once[-1])
-        shown = _after(once, make, feed, observe), _after(twice, make, feed, observe)
+        shown = _state_after(once, make, feed, observe), _state_after(twice, make, feed, observe)
         if shown[0] != shown[1]:
             return Difference(once, twice, end, shown)
     return None
@@ -159,9 +159,9 @@ def one_swap(
 def _other_orders(senders: Sequence[Hashable], most: int, random: Random) -> list[Order]:
     """Return up to `most` other allowed orders: first with the senders reversed, then random ones."""
     rows: dict[Hashable, list[int]] = {}
-    for at, one in enumerate(senders):
-        rows.setdefault(one, []).append(at)
-    turned = tuple(at for row in reversed(list(rows.values())) for at in row)
+    for index, sender in enumerate(senders):
+        rows.setdefault(sender, []).append(index)
+    turned = tuple(index for row in reversed(list(rows.values())) for index in row)
     found = {tuple(range(len(senders))): None, turned: None}
     for _ in range(most * 2):  # some come twice
         left = [list(row) for row in rows.values()]
@@ -169,7 +169,7 @@ def _other_orders(senders: Sequence[Hashable], most: int, random: Random) -> lis
         while left:
             row = left[random.randrange(len(left))]
             made.append(row.pop(0))
-            left = [one for one in left if one]
+            left = [remaining for remaining in left if remaining]
         found[tuple(made)] = None
     return list(found)[1 : most + 1]
 
@@ -178,7 +178,7 @@ def _swap(
     start: Order, end: Order, usual: Any, shown: Callable[[Order], Any]
 ) -> tuple[Order, Order]:
     """Binary-search the adjacent swaps from `start` to `end` for one that changes the result."""
-    place = {at: number for number, at in enumerate(end)}
+    place = {index: number for number, index in enumerate(end)}
     way = [start]
     row = list(start)
     for last in range(len(row) - 1, 0, -1):  # a bubble sort takes one swap after another
@@ -200,8 +200,11 @@ def _minimize_orders(
     first: Order, second: Order, shown: Callable[[Order], Any]
 ) -> tuple[Order, Order]:
     """Remove from both orders the messages that their difference does not depend on."""
-    for at in reversed(first):
-        a, b = (tuple(one for one in order if one != at) for order in (first, second))
+    for index in reversed(first):
+        a, b = (
+            tuple(kept_index for kept_index in order if kept_index != index)
+            for order in (first, second)
+        )
         if a != b and shown(a) != shown(b):
             first, second = a, b
     return first, second

@@ -50,13 +50,13 @@ Modules = Mapping[str, Any]
 SWITCHES, FREE_THREADED = "switches", "free_threaded"  # settings that override those of a Program
 
 
-class _Unchosen(str):
-    """A default value that can be told from the same string given by the user."""
+class _DefaultString(str):
+    """A default string that can be distinguished from the same string given by the user."""
 
     __slots__ = ()
 
 
-DEFAULT_TIMERS: str = _Unchosen("ordered")
+DEFAULT_TIMERS: str = _DefaultString("ordered")
 """The timer policy of a target that names none. A search also tries timeouts that it rules out."""
 
 
@@ -137,17 +137,19 @@ class _Programs:
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ThreadsWorld:
         """Build the threads world for a configuration."""
-        copies = _Copies()
+        copies = _ModuleCopies()
         made = {}
         for name, main in self._nodes.items():
             call = self._calls.get(name)
             program = self._program(name, call(given=config) if call else main)
-            made[name] = copies.noted(name, self._with_preemption_settings(program, config))
+            made[name] = copies.with_recording_hook(
+                name, self._with_preemption_settings(program, config)
+            )
         options = {name: config.get(name, value) for name, value in self._options.items()}
         return ThreadsWorld(
             made,
-            observe=copies.observing(self._observers) if self._observers else None,
-            inputs={label: copies.running(one) for label, one in inputs.items()},
+            observe=copies.make_observer(self._observers) if self._observers else None,
+            inputs={label: copies.adapt_input(declared) for label, declared in inputs.items()},
             decoder=self._framing.get,
             **options,
         )
@@ -192,13 +194,13 @@ class _Programs:
         return program
 
 
-class _Copies:
+class _ModuleCopies:
     """Tracks each node's own copy of its modules, to find the node and main module that they belong to."""
 
     def __init__(self) -> None:
         self._known: list[tuple[Modules, str, str]] = []  # (modules, node, name of the main module)
 
-    def noted(self, node: str, program: Program) -> Program:
+    def with_recording_hook(self, node: str, program: Program) -> Program:
         """Return the program with a hook that records each new copy of its modules."""
         place = program.main.partition(":")[0]
         main = Path(place).stem if place.endswith(".py") else place
@@ -211,16 +213,16 @@ class _Copies:
 
         return replace(program, prepare=prepare)
 
-    def running(self, one: Input) -> Callable[[Modules, Any], None]:
+    def adapt_input(self, input: Input) -> Callable[[Modules, Any], None]:
         """Adapt a declared input to the (modules, args) signature that the world calls."""
 
         def run(modules: Modules, args: Any) -> None:
             """Run the input function with the node's own modules."""
-            one.run(args, {"program": self._find_node(modules)[1], "modules": modules})
+            input.run(args, {"program": self._find_node(modules)[1], "modules": modules})
 
         return run
 
-    def observing(self, observers: Mapping[str, InputCall]) -> Callable[[Any, Modules], Any]:
+    def make_observer(self, observers: Mapping[str, InputCall]) -> Callable[[Any, Modules], Any]:
         """Return the world's observer, which dispatches to each node's `observe` function."""
 
         def observe(threads: Any, modules: Modules) -> Any:
@@ -310,6 +312,10 @@ class _ProcessBuilder(TargetBuilder):
     _adapter: _Processes
 
     def _profile(self, config: Config) -> Profile:
+        """Build the fuzzing profile, with the default strategy for these programs.
+
+        If a program announces when it is set up, each run waits for that first.
+        """
         profile, options = super()._profile(config), self._options
         if "strategy" not in options:
             profile = replace(profile, strategy="deviate")
@@ -330,6 +336,7 @@ class _ProcessBuilder(TargetBuilder):
         plain = super().target
 
         def invariants(config: Config) -> Sequence[Invariant]:
+            """Return the target's invariants, plus the SDK's assertions if a program uses the SDK."""
             return [
                 *plain.invariants(config),
                 *[Assertions()] * bool(self._adapter.sdk_files({**self._settings, **config})),
@@ -435,8 +442,8 @@ class _Processes:
             servers,
             observe=self._observe_node if self._observers else None,
             inputs={
-                label: partial(self._run_input, one, clients.issuperset(one.nodes))
-                for label, one in inputs.items()
+                label: partial(self._run_input, declared, clients.issuperset(declared.nodes))
+                for label, declared in inputs.items()
             },
             decoder=self._framing.get,
             timers=config.get("timers", self._timers),
@@ -487,24 +494,24 @@ class _Processes:
             )
         return server
 
-    def _run_input(self, one: Input, command: bool, args: Any) -> Any:
+    def _run_input(self, input: Input, command: bool, args: Any) -> Any:
         """Run an input function, and return the command, line or operation for its node.
 
         Raises TargetError if it returns None, or a command with braces that name no node.
         """
-        given, place = one.run(args), place_of(one.call.function)
+        given, place = input.run(args), place_of(input.call.function)
         if given is None:
             raise TargetError(
-                f"the input {one.label} returned None",
+                f"the input {input.label} returned None",
                 where=place,
                 remedy="return a command, a line of text, or an operation as a dict",
             )
         drawn = str(args)
         for wrong in unknown_names(split_command(given), self.names) if command else ():
             if f"{{{wrong}}}" not in drawn:
-                a_value = wrong in one.domains or wrong in one.settings
+                a_value = wrong in input.domains or wrong in input.settings
                 raise TargetError(
-                    f"{{{wrong}}} in the command of {one.label} is not a node",
+                    f"{{{wrong}}} in the command of {input.label} is not a node",
                     where=place,
                     remedy='to insert a value, use an f-string, as in f"put {value}"'
                     if a_value

@@ -26,7 +26,7 @@ from demi.interpose.payload import Freezer
 _WORD = re.compile(r"[A-Za-z_][A-Za-z0-9_.\-]*")
 
 
-class Named(Protocol):
+class SupportsNodeNames(Protocol):
     """Anything with node names that a property is checked on: a view, or the calls of a recorded run."""
 
     @property
@@ -54,16 +54,16 @@ class Property:
     look: Callable[..., Any]
     place: str
 
-    def judged(self, view: Named, *subject: Any) -> Detail | None:
+    def evaluate(self, view: SupportsNodeNames, *subject: Any) -> Detail | None:
         """Call the function, and return its result as a `Detail` or None.
 
         Raises TargetError for other types.
         """
-        answer = self._asked(*subject)
+        answer = self._call_function(*subject)
         if answer is None or isinstance(answer, Detail):
             return answer
         if isinstance(answer, str) and answer:
-            return Detail(_named_in(answer, view) or _touched_nodes(view), answer)
+            return Detail(_nodes_named_in(answer, view) or _touched_nodes(view), answer)
         raise TargetError(
             f"the invariant {self.name} returned {answer!r}"[:200],
             where=self.place,
@@ -79,15 +79,15 @@ class Property:
         Such a property may wait for the final output of a program (`view["app"].done`) or for its
         exit (`not view["app"]`), so it is satisfied if it holds under either reading.
         """
-        found = self.judged(view, view)
+        found = self.evaluate(view, view)
         if found is None or not view.finished_nodes():
             return found
         try:
-            return found if self.judged(view, RunningOnlyView(view)) else None
+            return found if self.evaluate(view, RunningOnlyView(view)) else None
         except NoField:  # It reads the final output, so it does not wait for the exit.
             return found
 
-    def _asked(self, *subject: Any) -> Any:
+    def _call_function(self, *subject: Any) -> Any:
         """Call the function, turning a failed `assert` into a violation message."""
         try:
             return self.look(*subject)
@@ -95,19 +95,19 @@ class Property:
             said = str(error).strip().partition("\n")[0]
             return said or f"this does not hold: {raised_line(error)}"
 
-    def located(self, found: Detail | None, view: View) -> Detail | None:
+    def add_read_fields(self, found: Detail | None, view: View) -> Detail | None:
         """Add to a violation the fields and nodes that the function read, by calling it once more."""
         if found is None:
             return None
         reader = ReadView(view)
         try:
-            again = self._asked(reader)
+            again = self._call_function(reader)
         except Exception:  # it needs more than a view says
             return found
         if again is None or not reader.read:
             return found
         read = tuple(f"{node}.{name}" for node, name in reader.read)[-READ_MAX:]
-        if not isinstance(again, str) or _named_in(again, view):
+        if not isinstance(again, str) or _nodes_named_in(again, view):
             return replace(found, read=read)
         nodes = tuple(dict.fromkeys(node for node, _ in reader.read))
         changed = tuple(node for node in found.nodes if node in nodes)
@@ -121,13 +121,13 @@ class Property:
 READ_MAX = 20  # fields that are kept of what a property has read
 
 
-def _named_in(text: str, view: Named) -> tuple[str, ...]:
+def _nodes_named_in(text: str, view: SupportsNodeNames) -> tuple[str, ...]:
     """Return the nodes whose names occur in a message."""
     words = {word.rstrip(".-") for word in _WORD.findall(text)}
     return tuple(name for name in view.names if name in words)
 
 
-def _touched_nodes(view: Named) -> tuple[str, ...]:
+def _touched_nodes(view: SupportsNodeNames) -> tuple[str, ...]:
     """Return the names of the nodes that the last step changed."""
     return tuple(view.names[node] for node in view.touched if node >= 0)
 
@@ -137,17 +137,17 @@ def state_invariant(
 ) -> StateInvariant:
     """Build an invariant that checks a property in every state, or in those where `premise` is true."""
 
-    def look(view: View) -> Detail | None:
+    def check_view(view: View) -> Detail | None:
         """Check the property on a view, if its premise holds."""
         if premise is not None and not premise(view):
             return None
-        return judge.located(judge.judged(view, view), view)
+        return judge.add_read_fields(judge.evaluate(view, view), view)
 
-    return StateInvariant(judge.name, judge.doc, look, local, premise)
+    return StateInvariant(judge.name, judge.doc, check_view, local, premise)
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class PropertyInvariant:
     """The base of invariants that wrap a user's function."""
 
     judge: Property
@@ -164,7 +164,7 @@ class Judged:
 
 
 @dataclass(frozen=True, slots=True)
-class Transition(Judged):
+class Transition(PropertyInvariant):
     """An invariant on two consecutive observed states of one node.
 
     With `restarts`, a restarted node is compared with its state before the crash. Raises TargetError if
@@ -175,6 +175,7 @@ class Transition(Judged):
     local: bool = True  # it looks at one node at a time
 
     def start(self) -> Memory:
+        """Return the initial memory, in which no node has a previous state yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -197,14 +198,14 @@ class Transition(Judged):
                     remedy="let observe return a new value, for example a NamedTuple",
                 )
             name = view.names[node]
-            detail = self.judge.judged(view, NodeView(name, before), NodeView(name, now))
+            detail = self.judge.evaluate(view, NodeView(name, before), NodeView(name, now))
             if detail is not None:
                 return memory, detail
         return tuple(seen), None
 
 
 @dataclass(frozen=True, slots=True)
-class Quiescence(Judged):
+class Quiescence(PropertyInvariant):
     """An invariant that is checked whenever no message can arrive and no timer can fire."""
 
     local: bool = False
@@ -215,6 +216,7 @@ class Quiescence(Judged):
         return view.quiescent()
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -222,11 +224,11 @@ class Quiescence(Judged):
         view.ask_every_step()
         if not view.quiescent():
             return memory, None
-        return memory, self.judge.located(self.judge.outstanding(view), view)
+        return memory, self.judge.add_read_fields(self.judge.outstanding(view), view)
 
 
 @dataclass(frozen=True, slots=True)
-class ObservedHistory(Judged):
+class ObservedHistory(PropertyInvariant):
     """An invariant on all client operations so far, including open ones, checked whenever one ends."""
 
     local: bool = False
@@ -236,6 +238,7 @@ class ObservedHistory(Judged):
         return has_completed_operation(view)
 
     def start(self) -> Memory:
+        """Return the initial memory: no journal events read, and an empty history."""
         return (), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -248,11 +251,11 @@ class ObservedHistory(Judged):
         if all(event.type == INVOKE for _, event in new):
             return (progress, known), None
         operations: list[Operation] = pair(known)
-        return (progress, known), self.judge.judged(view, operations)
+        return (progress, known), self.judge.evaluate(view, operations)
 
 
 @dataclass(frozen=True, slots=True)
-class CallProperty(Judged):
+class CallProperty(PropertyInvariant):
     """An invariant on the calls between services, checked whenever one of them progresses."""
 
     local: bool = False
@@ -262,6 +265,7 @@ class CallProperty(Judged):
         return len(view.calls) > 0
 
     def start(self) -> Memory:
+        """Return the initial memory: no entry of the call log has been checked yet."""
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -269,8 +273,8 @@ class CallProperty(Judged):
         calls = view.calls
         if calls.moment == memory:
             return memory, None
-        return calls.moment, self.judge.judged(view, calls)
+        return calls.moment, self.judge.evaluate(view, calls)
 
-    def judged(self, calls: CallTree) -> Detail | None:
+    def check_calls(self, calls: CallTree) -> Detail | None:
         """Check the property on the calls of a recorded run, and return any violation."""
-        return self.judge.judged(calls, calls)
+        return self.judge.evaluate(calls, calls)

@@ -36,10 +36,10 @@ from demi.core.errors import (
     TraceError,
     UnknownTargetError,
     UsageError,
-    is_users,
+    is_user_file,
     line_of,
-    meant_keyword,
     reports_full_disk,
+    suggest_keyword,
 )
 from demi.core.secrets import mask_arguments, secret_arguments
 from demi.engine.settings import renamed_option
@@ -74,7 +74,7 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
     where = line_of(frame.path, frame.line)
     if frame.innermost:
         what = f"the target raised {name} in {frame.function}: {message}"
-        remedy = meant_keyword(error) or "correct the target's code"
+        remedy = suggest_keyword(error) or "correct the target's code"
     else:
         what = f"{frame.function} called demi, which raised {name}: {message}"
         remedy = f"correct what this line passes to demi; if it is right, report {write_error_report(text)}"
@@ -159,7 +159,7 @@ def find_user_frame(text: str) -> UserFrame | None:
             continue
         real = os.path.realpath(path)
         package = re.search(r"site-packages[/\\](\w+)", real)
-        if is_users(real) and not (package and package[1] in _OWN_DEPENDENCIES):
+        if is_user_file(real) and not (package and package[1] in _OWN_DEPENDENCIES):
             return UserFrame(real, int(line), function, innermost)
         innermost = innermost and not real.startswith(_DEMI_FOLDER)
     return None

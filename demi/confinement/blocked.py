@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from types import FrameType
 
-from demi.core.errors import is_users, line_of
+from demi.core.errors import is_user_file, line_of
 
 SIGNAL = signal.SIGURG
 """Announces a new entry in the log. Programs that do not expect it ignore it."""
@@ -92,7 +92,7 @@ class BlockedConnection:
         packages: dict[str, None] = {}
         in_library = ""
         for file, line in stack:
-            if is_users(file):
+            if is_user_file(file):
                 *outside, inside = _INSTALLED.split(file)
                 if not outside:
                     return replace(self, where=line_of(file, line), packages=tuple(packages))

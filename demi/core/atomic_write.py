@@ -1,4 +1,4 @@
-"""Write demi's own files: whole or not at all, and never in the place of something that is no plain file.
+"""Write demi's own files atomically, and never replace something that is not a regular file.
 
 A new file gets its name only when it is complete, so a reader sees the old content or the new, and a
 full disk destroys neither. A device, a pipe or a file with several hard links is written into instead.
@@ -23,7 +23,7 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class _Delegate:
-    """Who changes files for this process."""
+    """Holds the function through which another process changes files on behalf of this one."""
 
     call: Callable[..., object]
     staging_folder: Path
@@ -41,7 +41,7 @@ def delegate_to(call: Callable[..., object], staging_folder: Path) -> None:
 @contextlib.contextmanager
 def replacing(path: Path) -> Iterator[Path]:
     """Yield the file to write. It becomes `path` if the block ends without an error. Raises OSError."""
-    part, whole = parts_of(path)
+    part, whole = staging_paths(path)
     try:
         yield part
         finish(part, whole)
@@ -75,7 +75,7 @@ def remove(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
-def parts_of(path: Path) -> tuple[Path, Path]:
+def staging_paths(path: Path) -> tuple[Path, Path]:
     """Return the file to write and the file that it becomes. They are equal if it is written in place."""
     if _delegates:
         name = f"{os.getpid()}.{next(_staged_files)}.part"

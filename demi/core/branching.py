@@ -25,7 +25,7 @@ class SharedStart(NamedTuple):
     run's own seed."""
 
     def seed_for(self, seed: int) -> int:
-        """Return the seed with which the programs of a run start."""
+        """Return the seed with which the programs start in the run that has the given seed."""
         return seed - seed % self.seeds if self.seeds else 0
 
 

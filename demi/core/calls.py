@@ -52,7 +52,7 @@ def status_of(label: str) -> int:
 
 
 def is_answer(label: str) -> bool:
-    """Return whether a label is that of a response, of a part of one, or of a reset."""
+    """Return whether a message label denotes a response, a part of one, or a connection reset."""
     return status_of(label) > 0 or label.startswith(RESET)
 
 
@@ -76,7 +76,7 @@ class CallMessage(Protocol):
 
 
 class Note(NamedTuple):
-    """An entry in the call log.
+    """An entry in the call log: what happened to which message, and between which nodes.
 
     Attributes:
         what: `SENT`, `ARRIVED`, `LOST` or the name of a fault. For a connection, `REFUSED` if the
@@ -166,7 +166,7 @@ class Call:
 
     @property
     def answered(self) -> int:
-        """The moment of the last response that the caller received, or 0 if there was none."""
+        """The position in the call log of the last response that the caller received, or 0 if none."""
         return self.answers[-1][0] if self.answers else 0
 
     @property

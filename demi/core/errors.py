@@ -258,7 +258,7 @@ def nearest(word: str, known: Iterable[str]) -> str:
 _KEYWORD = r"([\w.]+)\(\) got an unexpected keyword argument '(\w+)'"
 
 
-def meant_keyword(error: BaseException) -> str:
+def suggest_keyword(error: BaseException) -> str:
     """Suggest the right keyword for an "unexpected keyword argument" error, or return "" for any other.
 
     The error gives only the function's name, so the function is looked up in the caller's globals
@@ -304,7 +304,7 @@ _PACKAGES = os.path.join(_LIBRARY, "site-packages") + os.sep
 def user_frame() -> FrameType | None:
     """Return the frame of the nearest caller in the user's code, or None if there is none."""
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and not is_users(frame.f_code.co_filename):
+    while frame is not None and not is_user_file(frame.f_code.co_filename):
         if frame.f_code.co_filename.startswith(_COMMANDS):
             return None  # further up are only the libraries that parse the command line
         frame = frame.f_back
@@ -322,7 +322,9 @@ def user_line() -> str:
 def raised_by_user(error: BaseException) -> bool:
     """Return whether the user's code raised this error, or made the call that demi rejected with it."""
     users = [
-        is_users(file) for file in _traceback_files(error.__traceback__) if not _is_library(file)
+        is_user_file(file)
+        for file in _traceback_files(error.__traceback__)
+        if not _is_library(file)
     ]
     return bool(users) and (users[-1] or (isinstance(error, DemiError) and any(users)))
 
@@ -332,7 +334,7 @@ def raised_at(error: BaseException) -> str:
     found, trace = "", error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
-        if is_users(file):
+        if is_user_file(file):
             found = line_of(file, trace.tb_lineno)
         trace = trace.tb_next
     return f" ({type(error).__name__} at {found})" if found else ""
@@ -343,7 +345,7 @@ def raised_line(error: BaseException) -> str:
     found, trace = "", error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
-        if is_users(file):
+        if is_user_file(file):
             found = linecache.getline(file, trace.tb_lineno).strip()
         trace = trace.tb_next
     return found.removeprefix("assert ")
@@ -361,7 +363,7 @@ def line_mark(error: BaseException) -> str:
     found, trace = None, error.__traceback__
     while trace is not None:
         code = trace.tb_frame.f_code
-        if is_users(code.co_filename):
+        if is_user_file(code.co_filename):
             found = code, trace.tb_lineno
         trace = trace.tb_next
     if found is None:
@@ -389,7 +391,7 @@ def line_of(file: str, line: int) -> str:
     return f"{os.path.relpath(file)}:{line}"
 
 
-def is_users(file: str) -> bool:
+def is_user_file(file: str) -> bool:
     """Return whether a file is the user's, that is, part of neither demi nor the standard library."""
     if file.startswith(_DEMI):
         return file.startswith(_TARGETS)

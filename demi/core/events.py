@@ -116,7 +116,7 @@ def valid_label(label: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Drawn:
-    """The random choices behind a generated input, from which the minimizer generates simpler ones.
+    """The random numbers behind a generated input, from which the minimizer derives simpler inputs.
 
     As in Hypothesis (MacIver and Donaldson, ECOOP 2020), fewer or smaller numbers give a simpler
     input.
@@ -193,7 +193,7 @@ class External:
 
     @property
     def id(self) -> str:
-        """The structural id: `ext:crash(n2)#1`, `ext:cut(n1>n2)#1` (one way), `ext:client(n2)#3`."""
+        """The event's id, such as `ext:crash(n2)#1`, `ext:cut(n1>n2)#1` (one way) or `ext:client(n2)#3`."""
         return f"{self.stem}#{self.nth}"
 
 
@@ -292,7 +292,10 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Nudge:
-    """Makes the scheduler execute the event that the target's selector with this name chooses."""
+    """An item of a run's program that makes the scheduler execute one particular event next.
+
+    The target's selector with this name chooses the event.
+    """
 
     selector: str
 
@@ -302,7 +305,7 @@ AnyItem = TypeVar("AnyItem", bound=Item)
 
 
 def number(items: Iterable[AnyItem]) -> tuple[AnyItem, ...]:
-    """Number the external events that share a stem, in order.
+    """Give each external event its occurrence number among those with the same id stem.
 
     If a kind of fault may hit any link, all faults of that kind share one counter, so that their
     ids stay unique wherever they end up.

@@ -98,12 +98,12 @@ class Violation:
 
     @property
     def group(self) -> str:
-        """The identity of the cause, which is the fingerprint unless the invariant knows better."""
+        """The key by which violations with one cause are grouped; by default the fingerprint."""
         return f"{self.invariant}/{self.detail.group}" if self.detail.group else self.fingerprint
 
     @property
     def severity(self) -> Severity:
-        """How much this violation counts. A failure that has a condition is only possible."""
+        """The violation's severity. A failure that depends on a condition counts only as possible."""
         conditional = self.detail.condition and self.detail.severity is Severity.FAILURE
         return Severity.POSSIBLE if conditional else self.detail.severity
 
@@ -249,6 +249,7 @@ class NodeView:
 
     @property
     def name(self) -> str:
+        """The node's name."""
         return self._name
 
     def __bool__(self) -> bool:
@@ -500,12 +501,15 @@ class ViewWrapper(View):
         return self._view.state(node)
 
     def run_facts(self) -> RunFacts:
+        """Return the wrapped view's facts about the run, such as its time and faults."""
         return self._view.run_facts()
 
     def finished_nodes(self) -> Collection[int]:
+        """Return the indices of the nodes that have exited normally, from the wrapped view."""
         return self._view.finished_nodes()
 
     def quiescent(self) -> bool:
+        """Return whether the wrapped view's system has no message to deliver and no timer to fire."""
         return self._view.quiescent()
 
     @property
@@ -640,6 +644,7 @@ class StateInvariant:
     premise: Callable[[View], bool] | None = None
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -647,7 +652,7 @@ class StateInvariant:
         return memory, self.look(view)
 
     def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
-        """Return the memory unchanged; see `Symmetric`."""
+        """Return the memory unchanged, since renaming nodes does not affect a stateless invariant."""
         return memory
 
 
@@ -678,7 +683,7 @@ class Failure:
         return Detail((self.node,), text, f"{self.error}@{place}")
 
 
-def memories(invariants: Sequence[Invariant]) -> list[Memory]:
+def initial_memories(invariants: Sequence[Invariant]) -> list[Memory]:
     """Return the initial memory of each invariant."""
     return [invariant.start() for invariant in invariants]
 
@@ -687,7 +692,7 @@ def check_start(
     invariants: Sequence[Invariant], view: View
 ) -> tuple[list[Memory], Violation | None]:
     """Check the initial state, and return the invariants' memories and any violation."""
-    memory = memories(invariants)
+    memory = initial_memories(invariants)
     return memory, check_all(invariants, view, memory, 0)
 
 

@@ -67,7 +67,7 @@ _LENGTH_PREFIX_SIZES = (4, 2, 8, 1)  # common sizes of a length prefix, in bytes
 _HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})+")
 
 
-def spoken(message: Any) -> Any:
+def decode_length_prefixed(message: Any) -> Any:
     """Decode a length-prefixed message, which a trace stores as hexadecimal, into its text or JSON.
 
     Any other message is returned unchanged.

@@ -42,12 +42,16 @@ def mask_setting(name: str, value: Value) -> Value | str:
     if not _is_enabled or name not in SECRET_SETTINGS or not isinstance(value, str):
         return value
     separator, joint = (" ", ":") if name == "login" else ("\n", ": ")
-    return separator.join(f"{key}{joint}{MASK}" for key, _ in _pairs(name, value)) or value
+    return (
+        separator.join(f"{key}{joint}{MASK}" for key, _ in _split_credentials(name, value)) or value
+    )
 
 
 def is_masked(name: str, value: object) -> bool:
     """Tell whether a setting was copied from demi's output without putting its secret back."""
-    return isinstance(value, str) and any(secret == MASK for _, secret in _pairs(name, value))
+    return isinstance(value, str) and any(
+        secret == MASK for _, secret in _split_credentials(name, value)
+    )
 
 
 def mask_arguments(arguments: Sequence[str]) -> list[str]:
@@ -69,7 +73,7 @@ def secret_arguments(arguments: Sequence[str]) -> Iterator[tuple[int, str, str, 
                 yield index, prefix, name, argument.removeprefix(prefix)
 
 
-def _pairs(name: str, value: str) -> list[tuple[str, str]]:
+def _split_credentials(name: str, value: str) -> list[tuple[str, str]]:
     """Split a secret setting into user names and passwords, or header names and values."""
     if name not in SECRET_SETTINGS or ":" not in value:
         return []
@@ -80,7 +84,7 @@ def _pairs(name: str, value: str) -> list[tuple[str, str]]:
     ]
 
 
-def _spellings(secret: str) -> set[str]:
+def _encoded_forms(secret: str) -> set[str]:
     """Return the forms that a secret takes in JSON, URLs, Python reprs and SQL."""
     forms = {secret, repr(secret)[1:-1], secret.replace("'", "''")}
     forms |= {encode(secret, safe="", errors="replace") for encode in (quote, quote_plus)}
@@ -114,7 +118,7 @@ class Masker:
         """Remember the secrets of a target's configuration."""
         for name in SECRET_SETTINGS:
             value = config.get(name)
-            for key, secret in _pairs(name, value) if isinstance(value, str) else ():
+            for key, secret in _split_credentials(name, value) if isinstance(value, str) else ():
                 if name == "header":
                     self._headers.add(key.lower())
                     self._learn_header(key.lower(), secret)
@@ -155,7 +159,7 @@ class Masker:
                 self._rules = []
 
     def text(self, text: str) -> str:
-        """Return a text without its secrets."""
+        """Return a text with all known secrets replaced by a mask."""
         if not _is_enabled:
             return text
         self._rules = self._rules or self._compile()
@@ -164,7 +168,7 @@ class Masker:
         return text
 
     def data(self, data: Value) -> Value:
-        """Return JSON data without its secrets. Keys stay as they are."""
+        """Return JSON data with its secret values masked. Keys stay as they are."""
         masked: Value = self._mask(data, "") if _is_enabled else data
         return masked
 
@@ -194,13 +198,13 @@ class Masker:
 
         rules = []
         if self._secrets:
-            forms = {form for secret in self._secrets for form in _spellings(secret)}
+            forms = {form for secret in self._secrets for form in _encoded_forms(secret)}
             rules.append((any_of(forms), MASK))
         for secret in sorted(self._secrets):  # binary messages are stored in hexadecimal
             encoded = secret.encode(errors="replace")
             rules.append((encoded.hex(), b"*".hex() * len(encoded)))
         if self._short_passwords:
-            forms = {form for secret in self._short_passwords for form in _spellings(secret)}
+            forms = {form for secret in self._short_passwords for form in _encoded_forms(secret)}
             rules.append((rf"""(?<=["'=])(?:{any_of(forms)})(?=\\*["']|&|$)""", MASK))
         headers, fields = any_of(self._headers), any_of(self._fields)
         scheme = rf"(?:{_AUTH_SCHEME.pattern})?"

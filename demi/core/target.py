@@ -107,7 +107,7 @@ def offer(
 
 
 def _never_refused(view: View, recorded: Violation) -> str:
-    """The default for `Profile.refused`. It is a named function, because profiles are pickled."""
+    """Report no input as refused. This default is a named function because profiles are pickled."""
     return ""
 
 
@@ -360,7 +360,9 @@ class Target:
         return self.pipeline if isinstance(self.pipeline, str) else self.pipeline(config)
 
 
-def varied(target: Target, config: Config, chosen: Iterable[str]) -> dict[str, Sequence[Any]]:
+def variable_settings(
+    target: Target, config: Config, chosen: Iterable[str]
+) -> dict[str, Sequence[Any]]:
     """Return the settings that a search may vary: those that the user has left at their defaults."""
     return {
         name: values
@@ -409,7 +411,7 @@ def configure_recorded(
     return configure(target, "", {**before, **recorded, **settings})
 
 
-def judging(
+def restrict_invariants(
     target: Target, config: Config, only: Sequence[str] = (), ignored: Sequence[str] = ()
 ) -> Target:
     """Return the target restricted to the invariants in `only`, if any, minus those in `ignored`.

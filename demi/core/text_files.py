@@ -26,7 +26,7 @@ _BYTE_ORDER_MARKS = (  # UTF-32 comes first, because its mark starts with that o
 _FALLBACK_ENCODING = "windows-1252"  # the most common encoding other than UTF-8
 
 
-def decoded(data: bytes) -> tuple[str, str]:
+def decode_text(data: bytes) -> tuple[str, str]:
     """Decode a file's bytes, and return the text and a description of any encoding problem.
 
     Bytes that are invalid in the detected encoding are read as Windows-1252.
@@ -80,7 +80,7 @@ def read_text(path: Path, kind: type[DemiError] = TraceError) -> str:
 
 
 def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, str]:
-    """Read a file, which may be gzipped, and return the result of `decoded`.
+    """Read a text file, which may be gzipped. Return its text and a description of any encoding problem.
 
     Raises an error of type `kind` if the file cannot be read.
     """
@@ -100,7 +100,7 @@ def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, s
             where=str(path),
             remedy="split the file into smaller ones",
         )
-    return decoded(data)
+    return decode_text(data)
 
 
 def _decompress(data: bytes) -> bytes:

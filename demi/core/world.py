@@ -235,7 +235,10 @@ class SupportsTurns(Protocol):
     """A world whose nodes can be preempted between two turns of their event loop."""
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """Make each turn an event, until a node has been preempted as often as its entry allows."""
+        """Make each iteration of a node's event loop a separate event, so that the node can be preempted.
+
+        The argument says how often each node may be preempted.
+        """
 
 
 AT_PLACE, VISIT, TURNS, SECONDS, FUNCTION = "at", "visit", "turns", "seconds", "function"
@@ -259,7 +262,7 @@ RUNNING_PLACE = "running"
 
 
 class PlaceVisit(NamedTuple):
-    """A thread has reached a place at which it could be preempted."""
+    """A record that a thread has reached a place in the code where it could be preempted."""
 
     node: int
     place: str
@@ -284,7 +287,7 @@ class SupportsConditions(Protocol):
     """A world that can be made to depart from the assumptions of its target."""
 
     def qualify(self, violation: Violation) -> Violation:
-        """Return a violation together with the departures that this run has made."""
+        """Return the violation, annotated with the target's assumptions that this run has broken."""
 
 
 @runtime_checkable
@@ -391,10 +394,10 @@ class SupportsDeferredRecording(Protocol):
     """A world whose steps can be recorded later and in batches, which is faster."""
 
     def noted(self, step: Step) -> object:
-        """Return an immutable note of the step that just happened, for `facts`."""
+        """Return an immutable record of the step that just happened, which `facts` evaluates later."""
 
     def facts(self, noted: Sequence[Any]) -> Sequence[Facts]:
-        """Return the facts of several noted steps of this run."""
+        """Evaluate several records from `noted`, and return what the trace needs of each step."""
 
 
 # ---- reading the optional protocols

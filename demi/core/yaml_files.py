@@ -34,7 +34,7 @@ _COMPOSE = {
 """Compose also reads dates, and numbers as version 1.1 writes them: `0755` is octal."""
 
 
-class Tagged(NamedTuple):
+class TaggedValue(NamedTuple):
     """A value with a tag of Compose: `!reset` or `!override`."""
 
     tag: str
@@ -77,12 +77,12 @@ def _construct_compose_int(loader: Any, node: Any) -> int:
     return int(text, 0) if text[:2] in ("0o", "0x", "0b") else int(text)
 
 
-def _construct_tagged(tag: str, loader: Any, node: Any) -> Tagged:
+def _construct_tagged(tag: str, loader: Any, node: Any) -> TaggedValue:
     """Construct a value that has Compose's `!reset` or `!override` tag."""
     plain = {"scalar": loader.construct_scalar, "sequence": loader.construct_sequence}
     if node.id == "mapping":
-        return Tagged(tag, loader.construct_mapping(node, deep=True))
-    return Tagged(tag, None if node.value in ("", "null", "~") else plain[node.id](node))
+        return TaggedValue(tag, loader.construct_mapping(node, deep=True))
+    return TaggedValue(tag, None if node.value in ("", "null", "~") else plain[node.id](node))
 
 
 def read_yaml(

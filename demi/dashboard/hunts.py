@@ -24,7 +24,7 @@ import msgspec
 from demi.confinement.scope import own_process
 from demi.core.errors import DemiError, UsageError, nearest
 from demi.core.formatting import plural
-from demi.engine.status import running
+from demi.engine.status import list_running_searches
 
 POINTS_MAX = 240  # of a curve: as many as there are pixels for
 OUTPUT_MAX = 20_000  # characters of a hunt's output that are shown; its end says what came out
@@ -66,7 +66,7 @@ class Watched:
     def now(self) -> list[dict[str, Any]]:
         """Return the data that the page draws for each running search."""
         rows = []
-        for search in running(self._folder):
+        for search in list_running_searches(self._folder):
             figures = search.figures
             curve = self._curves.setdefault(search.pid, Curve())
             counts = figures.counts

@@ -78,7 +78,7 @@ class TracedProgram:
 
     def choose(self) -> None:
         """Select the first program of the node that is not a shell. Raise TargetError if none runs."""
-        running = {one: program_of(one) for one in self.node.processes}
+        running = {process: program_of(process) for process in self.node.processes}
         servers = [path for path in running.values() if os.path.basename(path) not in _SHELLS]
         if not running:
             raise TargetError(
@@ -86,12 +86,12 @@ class TracedProgram:
                 remedy="choose another --node, or a step in which a program begins there",
             )
         self.path = next(iter([*servers, *running.values()]))
-        self._placed = {one: {} for one, path in running.items() if path == self.path}
+        self._placed = {process: {} for process, path in running.items() if path == self.path}
 
     @property
     def processes(self) -> list[Process]:
         """The living processes that run the program."""
-        return [one for one in self.node.processes if one in self._placed]
+        return [process for process in self.node.processes if process in self._placed]
 
     def is_main(self, process: Process) -> bool:
         """Return whether a process is the first that runs the program."""
@@ -99,92 +99,96 @@ class TracedProgram:
 
     @property
     def threads(self) -> list[Thread]:
+        """The threads of all processes that run the program."""
         return [thread for process in self.processes for thread in process.threads.values()]
 
     def includes(self, process: Process) -> bool:
+        """Return whether a process runs the debugged program."""
         return process in self._placed
 
     # ---- processes come and go
 
-    def loaded(self, process: Process) -> None:
+    def on_program_loaded(self, process: Process) -> None:
         """Note that a process has loaded a program and is at its first instruction."""
         self._placed.pop(process, None)
         if self.path and program_of(process) == self.path:
             self._placed[process] = {}
-            self.place()
-            self._watch(process)
+            self.insert_breakpoints()
+            self._set_debug_registers(process)
 
-    def born(self, thread: Thread) -> None:
+    def on_thread_created(self, thread: Thread) -> None:
         """Note a new thread, which may be the first of a forked process."""
         process, parent = thread.process, thread.process.parent
         if process not in self._placed and parent in self._placed:
             self._placed[process] = self._placed[parent].copy()
         if process in self._placed:
-            self._watch(process)
+            self._set_debug_registers(process)
 
-    def gone(self, process: Process) -> None:
+    def on_process_exit(self, process: Process) -> None:
+        """Forget the breakpoints of a process that has ended."""
         self._placed.pop(process, None)
 
     # ---- breakpoints
 
-    def place(self) -> None:
+    def insert_breakpoints(self) -> None:
         """Insert the breakpoints that are missing. An unmapped address is tried again by the next call."""
         for process, placed in self._placed.items():
-            for at in self.points - placed.keys():
+            for address in self.points - placed.keys():
                 try:
-                    before = process.read(at, 1)
-                    process.write(at, _TRAP)
+                    before = process.read(address, 1)
+                    process.write(address, _TRAP)
                 except OSError:
                     continue
-                placed[at] = before
+                placed[address] = before
 
-    def remove(self, at: int) -> None:
-        self.points.discard(at)
+    def remove(self, address: int) -> None:
+        """Remove the breakpoint at an address from all processes, restoring the original byte."""
+        self.points.discard(address)
         for process, placed in self._placed.items():
-            if at in placed and process.memory >= 0:
-                process.write(at, placed.pop(at))
+            if address in placed and process.memory >= 0:
+                process.write(address, placed.pop(address))
 
-    def lift(self, process: Process) -> None:
-        """Remove all breakpoints from a process, until `place` is called."""
-        for at, before in self._placed.get(process, {}).items():
-            process.write(at, before)
+    def lift_breakpoints(self, process: Process) -> None:
+        """Remove all breakpoints from a process, until `insert_breakpoints` is called."""
+        for address, before in self._placed.get(process, {}).items():
+            process.write(address, before)
         if process in self._placed:
             self._placed[process] = {}
 
-    def read(self, process: Process, at: int, size: int) -> bytes:
+    def read(self, process: Process, address: int, size: int) -> bytes:
         """Read memory as it would be without breakpoints. Raises OSError."""
-        found = bytearray(process.read(at, size))
+        found = bytearray(process.read(address, size))
         for point, before in self._placed.get(process, {}).items():
-            if at <= point < at + len(found):
-                found[point - at] = before[0]
+            if address <= point < address + len(found):
+                found[point - address] = before[0]
         if self._earlier is not None and self._earlier[0] is process:
             _, part, value = self._earlier
-            for n, byte in enumerate(value, part.address - at):
+            for n, byte in enumerate(value, part.address - address):
                 if 0 <= n < len(found):
                     found[n] = byte
         return bytes(found)
 
-    def write(self, process: Process, at: int, data: bytes) -> None:
+    def write(self, process: Process, address: int, data: bytes) -> None:
         """Write memory, and keep the breakpoints in it. Raises OSError."""
         placed = self._placed.get(process, {})
-        process.write(at, data)
+        process.write(address, data)
         for point in placed:
-            if at <= point < at + len(data):
-                placed[point] = data[point - at : point - at + 1]
+            if address <= point < address + len(data):
+                placed[point] = data[point - address : point - address + 1]
                 process.write(point, _TRAP)
 
     def pass_over(self, thread: Thread) -> int:
         """Execute the instruction under a thread's breakpoint, and return the status of its next stop."""
-        process, at = thread.process, thread.machine.regs[RIP]
-        before = self._placed[process].get(at)
+        process, address = thread.process, thread.machine.regs[RIP]
+        before = self._placed[process].get(address)
         if before is None:
             return thread.machine.go_on()
-        process.write(at, before)
+        process.write(address, before)
         thread.machine.step_singly(True)
         status = thread.machine.go_on()
         thread.machine.step_singly(False)
-        if process.memory >= 0 and at in self._placed.get(process, {}):
-            process.write(at, _TRAP)
+        if process.memory >= 0 and address in self._placed.get(process, {}):
+            process.write(address, _TRAP)
         return status
 
     # ---- watched bytes
@@ -195,32 +199,33 @@ class TracedProgram:
             return False
         self.watched += parts
         for process in self.processes:
-            self._watch(process)
+            self._set_debug_registers(process)
         return True
 
-    def reads(self, address: int) -> bool:
+    def watches_reads(self, address: int) -> bool:
         """Return whether reads of an address are watched, too."""
-        return any(one.reads for one in self.watched if one.address == address)
+        return any(part.reads for part in self.watched if part.address == address)
 
-    def forget(self, parts: list[WatchedBytes]) -> None:
-        self.watched = [one for one in self.watched if one not in parts]
+    def unwatch(self, parts: list[WatchedBytes]) -> None:
+        """Remove the watchpoints on these ranges from all processes."""
+        self.watched = [part for part in self.watched if part not in parts]
         for process in self.processes:
-            self._watch(process)
+            self._set_debug_registers(process)
 
     def watch_reason(self, address: int) -> str:
         """Return the reason of a stop at a watchpoint, in the syntax of gdb's protocol."""
-        return f"{'a' if self.reads(address) else ''}watch:{address:x};"
+        return f"{'a' if self.watches_reads(address) else ''}watch:{address:x};"
 
-    def look(self) -> None:
+    def save_watched_values(self) -> None:
         """Remember the watched values, so that bytes which demi has written do not count as a change."""
         for process in self.processes if self.watched else ():
             for part in self.watched:
                 with suppress(OSError):
                     self._values[process, part] = process.read(part.address, part.size)
 
-    def written(self, process: Process, address: int) -> bool:
+    def has_watched_value_changed(self, process: Process, address: int) -> bool:
         """Return whether a watched value has changed, after its watchpoint has been hit."""
-        part = next(one for one in self.watched if one.address == address)
+        part = next(part for part in self.watched if part.address == address)
         before = self._values.get((process, part))
         now = self._values[process, part] = process.read(part.address, part.size)
         self._written = process, part, before or now
@@ -230,13 +235,20 @@ class TracedProgram:
         """Make `read` return the value from before the last write, as going backwards to it requires."""
         self._earlier = self._written if is_earlier else None
 
-    def in_loader(self, process: Process, at: int) -> bool:
+    def in_loader(self, process: Process, address: int) -> bool:
         """Return whether an address is in the dynamic loader, where gdb sets breakpoints of its own."""
-        return any(one.first <= at < one.last and "/ld-" in one.path for one in mapped(process.pid))
+        return any(
+            mapping.first <= address < mapping.last and "/ld-" in mapping.path
+            for mapping in mapped(process.pid)
+        )
 
-    def _watch(self, process: Process) -> None:
+    def _set_debug_registers(self, process: Process) -> None:
+        """Load the watchpoints into the x86 debug registers of each thread of a process.
+
+        Raise TargetError if the machine has no such registers.
+        """
         switches = 0
-        self.look()
+        self.save_watched_values()
         for n, part in enumerate(self.watched):
             how = _ON_ACCESS if part.reads else _ON_WRITE
             switches |= 1 << 2 * n | (how | _LENGTHS[part.size] << 2) << 16 + 4 * n
@@ -259,12 +271,12 @@ class TracedProgram:
         regs, info = thread.machine.regs, ctypes.create_string_buffer(128)
         libc().ptrace(GETSIGINFO, thread.machine.tid, None, ctypes.addressof(info))
         if int.from_bytes(info.raw[8:12], "little") == _BY_INSTRUCTION:
-            at = regs[RIP] - 1
-            if at not in self._placed.get(thread.process, {}):
-                return Cause.OWN, at
-            regs[RIP] = at
+            address = regs[RIP] - 1
+            if address not in self._placed.get(thread.process, {}):
+                return Cause.OWN, address
+            regs[RIP] = address
             thread.machine.put()
-            return Cause.BREAKPOINT, at
+            return Cause.BREAKPOINT, address
         if self.watched:
             place = _DEBUG_REGISTERS + 8 * _HITS
             hits = libc().ptrace(_READ, thread.machine.tid, place, None)
@@ -276,6 +288,7 @@ class TracedProgram:
 
 
 def _put_debug_register(thread: Thread, number: int, value: int) -> bool:
+    """Write one x86 debug register of a thread through ptrace, and return whether that worked."""
     place = _DEBUG_REGISTERS + 8 * number
     return bool(libc().ptrace(_WRITE, thread.machine.tid, place, value) >= 0)
 

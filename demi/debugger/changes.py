@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.core.locations import CANCELLED, CHANGES, PREEMPTED, READS, CodePoint, Suspension
 from demi.debugger.tracing import Tracing
 from demi.interpose.python.inspection import Inside, WithoutTasks, inside, program_stack, stack_from
@@ -46,7 +46,7 @@ ChooseFrames = Callable[[int, Sequence[FrameType]], Sequence[FrameType]]
 
 
 class _Finding(NamedTuple):
-    """A location to add to a step."""
+    """A source location that is to be added to a step of the trace."""
 
     step: int
     kind: str
@@ -100,6 +100,7 @@ def _identity(value: Any) -> object:
 def _watches_of(
     variables: Mapping[str, Any], names: Iterable[str], user: FrameType | None = None
 ) -> Iterator[_Watch]:
+    """Yield a watch for each named variable, and for each of its attributes that is itself an object."""
     for name in filter(variables.__contains__, names):
         yield _Watch(variables, (name,), user)
         for key, part in _attributes(variables[name]).items():
@@ -160,7 +161,7 @@ class _ChangeTracer:
 
     def __init__(self, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None) -> None:
         self._trace, self._nodes, self._choose_frames = trace, nodes, choose_frames
-        self._tracing = Tracing(lambda code: is_users(code.co_filename), self._see)
+        self._tracing = Tracing(lambda code: is_user_file(code.co_filename), self._on_trace_event)
         self._watches: list[_Watch] = []
         self._line: tuple[FrameType, int] | None = None  # the line that is running
         self._step = self._checks = 0
@@ -185,12 +186,19 @@ class _ChangeTracer:
             self._tracing.begin()
 
     def _watches_in(self, step: int, node: int) -> Iterator[_Watch]:
+        """Yield the variables to watch during a step.
+
+        These are the ones that the node's suspended frames use or, for an actor, the actor itself in
+        the last step.
+        """
         if self._choose_frames is None:
             if step == len(self._trace):
                 yield from _watches_of({"self": self._nodes.inside(node)}, ["self"])
             return
         for thread in self._nodes.resting(node):
-            frames = [frame for frame in thread.frames[::-1] if is_users(frame.f_code.co_filename)]
+            frames = [
+                frame for frame in thread.frames[::-1] if is_user_file(frame.f_code.co_filename)
+            ]
             for frame in self._choose_frames(step, frames)[:FRAMES_WATCHED]:
                 if self._positions.get(id(frame)) != (frame.f_code, frame.f_lineno):
                     self._positions[id(frame)] = frame.f_code, frame.f_lineno
@@ -201,7 +209,7 @@ class _ChangeTracer:
 
     def after(self, step: int) -> None:
         """Stop watching, and let go of the program's objects."""
-        self._tracing.rest()
+        self._tracing.pause()
         self._check()
         self._watches, self._line, self._outer_frames = [], None, set()
 
@@ -209,10 +217,11 @@ class _ChangeTracer:
         """Remove the tracer."""
         self._tracing.end()
 
-    def _see(self, frame: FrameType, event: str, argument: object) -> Any:
+    def _on_trace_event(self, frame: FrameType, event: str, argument: object) -> Any:
+        """Handle a `sys.settrace` event in the user's code: check what the previous line has changed."""
         if self._checks > CHECKS_MAX:
             self._line = None
-        elif self._watches and is_users(frame.f_code.co_filename):
+        elif self._watches and is_user_file(frame.f_code.co_filename):
             self._check()
             # A lost update often writes the very value that is there, which no comparison would show.
             if event == "line" and (name := self._overwrites.pop((id(frame), frame.f_lineno), "")):
@@ -220,11 +229,11 @@ class _ChangeTracer:
                 self.changes.append(_Change(self._step, name, stack, 0, id(frame), True, None))
             current = frame.f_back if event == "return" else frame
             self._line = (current, current.f_lineno) if current is not None else None
-            return self._see
+            return self._on_trace_event
         return None
 
     def _check(self) -> None:
-        """Blame the line that has just run for what has changed."""
+        """Attribute any change of a watched object to the line that has just run."""
         self._checks += 1
         for rank, watch in enumerate(self._watches):
             old, new = self._values[rank], watch.read()
@@ -232,9 +241,9 @@ class _ChangeTracer:
             if new == old or self._line is None:
                 continue
             frame, line = self._line
-            frames = [one for one in stack_from(frame) if one not in self._outer_frames]
+            frames = [caller for caller in stack_from(frame) if caller not in self._outer_frames]
             stack = program_stack(frames)
-            if stack and is_users(frame.f_code.co_filename):
+            if stack and is_user_file(frame.f_code.co_filename):
                 stack = (stack[0]._replace(line=line), *stack[1:])
             name = next(key for key in (*new, *old) if old.get(key) != new.get(key))
             is_own = watch.user in frames
@@ -251,6 +260,10 @@ class _ChangeTracer:
 def _replay_traced(
     subject: Subject, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None
 ) -> _ChangeTracer:
+    """Replay a trace under a `_ChangeTracer` and return it.
+
+    If the replay diverges, its changes are dropped.
+    """
     outer_tracer = sys.gettrace()  # such as that of a coverage tool
     tracer = _ChangeTracer(trace, nodes, choose_frames)
     try:
@@ -281,10 +294,13 @@ def _preempted_during(trace: Trace) -> dict[int, set[tuple[int, str]]]:
     return stops
 
 
-def _beside_preempted(
+def _changes_during_preemption(
     subject: Subject, trace: Trace, nodes: Inside, stops: Mapping[int, set[tuple[int, str]]]
 ) -> Iterator[_Finding]:
+    """Yield the lines that change the variables of another thread while that thread is preempted."""
+
     def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
+        """Select a thread's frames only if it stands at a line where it was preempted."""
         place = (frames[0].f_lineno, frames[0].f_code.co_qualname) if frames else None
         return frames if place in stops.get(step, ()) else ()
 
@@ -294,10 +310,11 @@ def _beside_preempted(
         yield from _first_of_each(others, key=lambda change: (change.read is None, change.rank))
 
 
-def _overwritten(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
+def _find_lost_update(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
     """Yield the last read, foreign write and own write of one variable in a function of the project."""
 
     def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
+        """Select the frames of the project's own code, leaving out installed packages."""
         return [frame for frame in frames if not is_installed(Path(frame.f_code.co_filename))]
 
     tracer = _replay_traced(subject, trace, nodes, choose_frames)
@@ -311,12 +328,15 @@ def _overwritten(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Fin
             read_step = min(tracer.suspended_in[change.user], other.step)
             found = [
                 _Finding(read_step, READS, change.name, (other.read,)),
-                *(_Finding(one.step, CHANGES, one.name, one.stack) for one in (other, change)),
+                *(
+                    _Finding(write.step, CHANGES, write.name, write.stack)
+                    for write in (other, change)
+                ),
             ]
     yield from found
 
 
-def _in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
+def _changes_in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
     """Yield an actor's first change, and those of the fields that the invariant has read."""
     changes = _replay_traced(subject, trace, nodes, None).changes
     fields = (
@@ -324,7 +344,9 @@ def _in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Fi
         if trace.violation
         else ()
     )
-    telling = changes[:1] + [one for one in changes[1:] if one.name.rpartition(".")[2] in fields]
+    telling = changes[:1] + [
+        change for change in changes[1:] if change.name.rpartition(".")[2] in fields
+    ]
     yield from _first_of_each(telling, key=lambda change: 0)
 
 
@@ -332,7 +354,9 @@ def _first_of_each(changes: Sequence[_Change], key: Callable[[_Change], Any]) ->
     """Yield the best few changes in their order, at most one for each line and one for each name."""
     kept: list[_Change] = []
     for change in sorted(changes, key=key):
-        if not any(change.name == one.name or change.stack[0] == one.stack[0] for one in kept):
+        if not any(
+            change.name == earlier.name or change.stack[0] == earlier.stack[0] for earlier in kept
+        ):
             kept.append(change)
     for change in sorted(kept[:CHANGES_PER_STEP], key=changes.index):
         yield _Finding(change.step, CHANGES, change.name, change.stack)
@@ -344,13 +368,13 @@ def with_changing_lines(subject: Subject, trace: Trace) -> Trace:
     if nodes is None or trace.violation is None or not 0 < len(trace) <= STEPS_MAX:
         return trace
     if stops := _preempted_during(trace):
-        findings = _beside_preempted(subject, trace, nodes, stops)
+        findings = _changes_during_preemption(subject, trace, nodes, stops)
     elif find_cause(trace).sites:
         return trace
     elif isinstance(nodes, WithoutTasks):
-        findings = _in_last_step(subject, trace, nodes)
+        findings = _changes_in_last_step(subject, trace, nodes)
     else:
-        findings = _overwritten(subject, trace, nodes)
+        findings = _find_lost_update(subject, trace, nodes)
     entries, files = [*trace.entries], SourceFiles()
     for step, kind, name, stack in findings:
         entry = entries[step - 1]

@@ -35,30 +35,33 @@ class _Part(NamedTuple):
 
 
 def write_core(process: Process, path: Path) -> int:
-    """Write it; how many bytes it takes.  Pages of zeros take none."""
+    """Write the ELF core file of a process, and return the bytes that it takes on disk.
+
+    The file is sparse, so pages of zeros take none.
+    """
     parts = list(_parts(process))
-    notes = _notes(process, [one.place for one in parts if one.place.path.startswith("/")])
+    notes = _pack_notes(process, [part.place for part in parts if part.place.path.startswith("/")])
     head = _HEADER.size + _SEGMENT.size * (len(parts) + 1)
-    at = -(-(head + len(notes)) // _PAGE) * _PAGE
+    offset = -(-(head + len(notes)) // _PAGE) * _PAGE  # rounded up to a page
     header = _HEADER.pack(
         b"\x7fELF",
-        2,
-        1,
-        1,
-        0,
+        2,  # 64-bit class
+        1,  # little-endian
+        1,  # ELF version
+        0,  # System V ABI
         _CORE,
         _X86_64,
-        1,
-        0,
-        _HEADER.size,
-        0,
-        0,
-        _HEADER.size,
-        _SEGMENT.size,
-        len(parts) + 1,
-        0,
-        0,
-        0,
+        1,  # ELF version
+        0,  # no entry point
+        _HEADER.size,  # offset of the segment table
+        0,  # no section table
+        0,  # flags
+        _HEADER.size,  # size of this header
+        _SEGMENT.size,  # size of a segment entry
+        len(parts) + 1,  # segments, including the notes
+        0,  # size of a section entry
+        0,  # number of sections
+        0,  # index of the section names
     )
     with path.open("wb") as file:
         file.write(header)
@@ -66,29 +69,36 @@ def write_core(process: Process, path: Path) -> int:
         places = []
         for (first, last, rights, *_), size in parts:
             flags = sum(bit for bit, letter in ((4, "r"), (2, "w"), (1, "x")) if letter in rights)
-            file.write(_SEGMENT.pack(_LOADED, flags, at, first, 0, size, last - first, _PAGE))
-            places.append(at)
-            at += size
+            file.write(_SEGMENT.pack(_LOADED, flags, offset, first, 0, size, last - first, _PAGE))
+            places.append(offset)
+            offset += size
         file.write(notes)
         for part, place in zip(parts, places, strict=True):
             _copy(process, part, place, file)
-        file.truncate(at)
+        file.truncate(offset)
     return path.stat().st_blocks * 512
 
 
 def _parts(process: Process) -> Iterator[_Part]:
-    changed = _changed(process.pid)
-    for one in mapped(process.pid):
-        size = one.last - one.first
-        if "r" not in one.rights or one.path in _OF_KERNEL:
+    """Yield each memory mapping of a process, with the number of its bytes that must be dumped.
+
+    Of a file that is mapped unchanged, only the first page is needed.
+    """
+    changed = _modified_mappings(process.pid)
+    for mapping in mapped(process.pid):
+        size = mapping.last - mapping.first
+        if "r" not in mapping.rights or mapping.path in _OF_KERNEL:
             size = 0
-        elif one.path.startswith("/") and one.first not in changed:
-            size = 0 if one.offset else _PAGE
-        yield _Part(one, size)
+        elif mapping.path.startswith("/") and mapping.first not in changed:
+            size = 0 if mapping.offset else _PAGE
+        yield _Part(mapping, size)
 
 
-def _changed(pid: int) -> set[int]:
-    """Where mapped files were written to in memory, also what may only be read now (relocations)."""
+def _modified_mappings(pid: int) -> set[int]:
+    """Return the start addresses of the mappings that were written to in memory.
+
+    This includes those that are read-only by now, such as relocated data.
+    """
     found, first = set(), 0
     with open(f"/proc/{pid}/smaps", encoding="utf-8") as file:
         for line in file:
@@ -101,26 +111,29 @@ def _changed(pid: int) -> set[int]:
 
 
 def _copy(process: Process, part: _Part, place: int, file: BinaryIO) -> None:
-    for at in range(0, part.size, _PART):
+    """Copy a mapping from the process's memory to an offset of the core file, skipping blocks of zeros."""
+    for offset in range(0, part.size, _PART):
         try:
-            data = process.read(part.place.first + at, min(_PART, part.size - at))
+            data = process.read(part.place.first + offset, min(_PART, part.size - offset))
         except OSError:  # a part of a file behind its end
             return
         if data.count(0) != len(data):
-            file.seek(place + at)
+            file.seek(place + offset)
             file.write(data)
 
 
-def _note(kind: int, data: bytes, owner: bytes = b"CORE") -> bytes:
-    def padded(text: bytes) -> bytes:
+def _pack_note(kind: int, data: bytes, owner: bytes = b"CORE") -> bytes:
+    """Encode one ELF note with its type, its owner's name and its data."""
+
+    def pad(text: bytes) -> bytes:
+        """Pad bytes with zeros to a multiple of four, as ELF notes require."""
         return text + bytes(-len(text) % 4)
 
-    return (
-        struct.pack("<3I", len(owner) + 1, len(data), kind) + padded(owner + b"\0") + padded(data)
-    )
+    return struct.pack("<3I", len(owner) + 1, len(data), kind) + pad(owner + b"\0") + pad(data)
 
 
-def _notes(process: Process, files: list[Mapping]) -> bytes:
+def _pack_notes(process: Process, files: list[Mapping]) -> bytes:
+    """Encode the core file's notes: each thread's registers, and the process's name, auxv and files."""
     number, parent = process.number, process.parent.number if process.parent is not None else 1
     found = []
     for thread in sorted(process.threads.values(), key=lambda thread: thread.number):
@@ -128,23 +141,24 @@ def _notes(process: Process, files: list[Mapping]) -> bytes:
             thread.machine.look()
         general = bytes(thread.machine.regs)
         ids = thread.number, parent, process.group, process.session
-        found.append(_note(_STATUS_NOTE, _STATUS.pack(0, 0, 0, 0, 0, 0, *ids, general, 1)))
+        found.append(_pack_note(_STATUS_NOTE, _STATUS.pack(0, 0, 0, 0, 0, 0, *ids, general, 1)))
         if len(found) == 1:  # of the process, behind its first thread
             folder = Path("/proc", str(process.pid))
             words = (folder / "cmdline").read_bytes().replace(b"\0", b" ").strip()
             name = os.path.basename(os.readlink(folder / "exe")).encode()
             ids = number, parent, process.group, process.session
             program = _PROGRAM.pack(0, b"t", 0, 0, 0, 0, 0, *ids, name[:15], words[:79])
-            found.append(_note(_PROGRAM_NOTE, program))
-            found.append(_note(_AUXILIARY, (folder / "auxv").read_bytes()))
-            found.append(_note(_FILES, _listed(files)))
-        found.append(_note(_FLOATS, register_set(thread, _FLOATS)))
+            found.append(_pack_note(_PROGRAM_NOTE, program))
+            found.append(_pack_note(_AUXILIARY, (folder / "auxv").read_bytes()))
+            found.append(_pack_note(_FILES, _pack_file_list(files)))
+        found.append(_pack_note(_FLOATS, register_set(thread, _FLOATS)))
         if extended := register_set(thread, _EXTENDED):
-            found.append(_note(_EXTENDED, extended, b"LINUX"))
+            found.append(_pack_note(_EXTENDED, extended, b"LINUX"))
     return b"".join(found)
 
 
-def _listed(files: list[Mapping]) -> bytes:
-    rows = [struct.pack("<3Q", one.first, one.last, one.offset // _PAGE) for one in files]
-    names = [os.fsencode(one.path) + b"\0" for one in files]
+def _pack_file_list(files: list[Mapping]) -> bytes:
+    """Encode the data of the NT_FILE note, which lists the mapped files with their address ranges."""
+    rows = [struct.pack("<3Q", file.first, file.last, file.offset // _PAGE) for file in files]
+    names = [os.fsencode(file.path) + b"\0" for file in files]
     return b"".join([struct.pack("<2Q", len(files), _PAGE), *rows, *names])

@@ -30,7 +30,7 @@ _SETTINGS = {
 }
 
 
-def attached(port: int, waiting: Callable[[], None]) -> None:
+def wait_for_editor(port: int, waiting: Callable[[], None]) -> None:
     """Listen on a loopback port until an editor has attached and set its breakpoints.
 
     `waiting` is called once the port is open. Raises UsageError if debugpy is missing or the port is
@@ -71,6 +71,7 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
     wait = pydevd.PyDB.do_wait_suspend
 
     def do_wait_suspend(*args: Any, **options: Any) -> Any:
+        """Let debugpy wait for the editor, with all interception suspended meanwhile."""
         with asleep():
             return wait(*args, **options)
 
@@ -86,6 +87,7 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
     watch_this_thread()
 
     def trace_function(frame: FrameType, event: str, arg: Any) -> Any:
+        """Pass trace events to debugpy, and make it stop at the program's first line in the chosen step."""
         nonlocal stopped
         if event == "call" and not nodes.running():  # an invariant, or what observes a node
             return None
@@ -105,13 +107,14 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
 
     tracing = Tracing(lambda code: files.has(code.co_filename), trace_function)
 
-    def before(number: int) -> None:
+    def before_step(number: int) -> None:
+        """Note the number of the step that begins, and start tracing."""
         nonlocal now
         now = number
         tracing.begin()
 
     try:
-        return replay(subject, trace, before=before, after=lambda number: tracing.rest())
+        return replay(subject, trace, before=before_step, after=lambda number: tracing.pause())
     finally:
         tracing.end()
         pydevd.PyDB.do_wait_suspend = wait

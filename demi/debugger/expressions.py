@@ -1,7 +1,7 @@
 """Evaluate expressions at every step of a recorded run, without editing the program.
 
 Observed fields are read from the trace, and other expressions are evaluated during a replay. If an
-expression has side effects, the replay diverges, and `Watching.guilty` finds out which one it was.
+expression has side effects, the replay diverges, and `WatchSet.find_diverging_expression` finds it.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def shown_fields(trace: Trace) -> dict[str, Field]:
     return shown
 
 
-def compiled(word: str, where: str = "") -> CodeType:
+def compile_expression(word: str, where: str = "") -> CodeType:
     """Compile an expression. Raises UsageError for a syntax error."""
     try:
         return compile(word, word, "eval")
@@ -72,7 +72,7 @@ def compiled(word: str, where: str = "") -> CodeType:
         raise UsageError(f"{word!r} is not an expression: {error.msg}", where=where) from None
 
 
-class Watching:
+class WatchSet:
     """The observed fields and expressions that are watched in a run.
 
     `expressions` holds those that need a replay. Raises UsageError for one that mentions no node.
@@ -82,21 +82,23 @@ class Watching:
         self._trace, self._words, self._where = trace, words, where
         self._shown = shown_fields(trace)
         self.expressions = {
-            word: compiled(word, where) for word in words if word not in self._shown
+            word: compile_expression(word, where) for word in words if word not in self._shown
         }
         for word in self.expressions:
             if not self._nodes_in(word):
-                raise self._unknown(word, "")
+                raise self._unknown_value_error(word, "")
         self._found: list[NewValue] = []
         self._last: dict[str, str] = {}
         self._errors: dict[str, str] = {}
 
     def _nodes_in(self, word: str) -> list[str]:
+        """Return the nodes that an expression names, or all of them if it uses `nodes`."""
         names = {node.id for node in ast.walk(ast.parse(word)) if isinstance(node, ast.Name)}
         nodes = self._trace.header.nodes
         return list(nodes) if "nodes" in names else [node for node in nodes if node in names]
 
-    def _unknown(self, word: str, error: str) -> UsageError:
+    def _unknown_value_error(self, word: str, error: str) -> UsageError:
+        """Build the UsageError for a watched name that is neither a field of the trace nor has a value."""
         why = f", and it has no value: {error}" if error else ""
         return UsageError(
             f"the trace shows no {word!r}{why}",
@@ -109,22 +111,28 @@ class Watching:
         """Replay the trace, and evaluate the expressions after each step."""
         self._found, self._last = [], {}
 
-        def look(step: int) -> None:
+        def evaluate_all(step: int) -> None:
+            """Evaluate each expression after a step, and record the values that have changed."""
             for word, code in self.expressions.items():
-                value = self._value(subject, nodes, word, code)
+                value = self._evaluate(subject, nodes, word, code)
                 if value is not None and value != self._last.get(word):
                     event = self._trace.entries[step - 1].id if step else "start"
                     self._found.append(NewValue(step, word, value, event))
                     self._last[word] = value
 
-        def first(step: int) -> None:
+        def before_step(step: int) -> None:
+            """Evaluate the expressions in the initial state, just before step 1."""
             if step == 1:
-                look(0)
+                evaluate_all(0)
 
-        return replay(subject, self._trace, until=until, before=first, after=look)
+        return replay(subject, self._trace, until=until, before=before_step, after=evaluate_all)
 
-    def _value(self, subject: Subject, nodes: Inside, word: str, code: CodeType) -> str | None:
-        names = {name: nodes.inside(at) for at, name in enumerate(subject.world.names)}
+    def _evaluate(self, subject: Subject, nodes: Inside, word: str, code: CodeType) -> str | None:
+        """Evaluate an expression on the running nodes, and return its shortened repr.
+
+        If it fails or its node is down, return a text that says so, or None if it never had a value.
+        """
+        names = {name: nodes.inside(index) for index, name in enumerate(subject.world.names)}
         own = self._nodes_in(word)
         down = [name for name in own if names[name] is None]
         if down:
@@ -143,11 +151,12 @@ class Watching:
         """
         for word in self.expressions:
             if word not in self._last:
-                raise self._unknown(word, self._errors.get(word, "its node is down"))
-        found = [*self._found, *self._of_fields(entries)]
-        return sorted(found, key=lambda one: (one.step, self._words.index(one.word)))
+                raise self._unknown_value_error(word, self._errors.get(word, "its node is down"))
+        found = [*self._found, *self._field_changes(entries)]
+        return sorted(found, key=lambda change: (change.step, self._words.index(change.word)))
 
-    def _of_fields(self, entries: Sequence[Any]) -> Iterator[NewValue]:
+    def _field_changes(self, entries: Sequence[Any]) -> Iterator[NewValue]:
+        """Yield the initial value and each change of the watched fields that the trace itself records."""
         wanted = {word: self._shown[word] for word in self._words if word in self._shown}
         if not wanted:
             return
@@ -163,10 +172,10 @@ class Watching:
                     value = brief(story.node_state_after(node, step).fields[field], FIELD_MAX)
                     yield NewValue(step, word, value, entry.id, (node, field))
 
-    def guilty(self, subject: Subject, nodes: Inside) -> str:
+    def find_diverging_expression(self, subject: Subject, nodes: Inside) -> str:
         """Return the first expression that makes the replay diverge all by itself, or ""."""
         for word in self.expressions:
-            if Watching(self._trace, [word]).run(subject, nodes).divergence is not None:
+            if WatchSet(self._trace, [word]).run(subject, nodes).divergence is not None:
                 return word
         return ""
 
@@ -176,7 +185,7 @@ def cut(text: str) -> str:
     return text if len(text) <= VALUE_MAX else text[: VALUE_MAX - 1] + "…"
 
 
-def reached(
+def watch_line(
     subject: Subject,
     trace: Trace,
     nodes: Inside,
@@ -185,10 +194,11 @@ def reached(
     tell: Callable[[LineReached], None],
 ) -> Replayed:
     """Replay a trace, and call `tell` with the values of some expressions at each visit to a line."""
-    codes = {word: compiled(word) for word in words}
+    codes = {word: compile_expression(word) for word in words}
     now, names = 0, subject.world.names
 
-    def at(frame: FrameType) -> None:
+    def on_line(frame: FrameType) -> None:
+        """Evaluate the expressions in the frame that has reached the line, and report their values."""
         entry = trace.entries[now - 1]
         node = entry.name.node if entry.name.node in names else names[0]
         values = {}
@@ -201,14 +211,15 @@ def reached(
                         values[word] = f"{type(error).__name__}: {error}"
             tell(LineReached(now, entry.id, values))
 
-    tracing = LineTracing(*line, nodes.running, at)
+    tracing = LineTracing(*line, nodes.running, on_line)
 
-    def before(step: int) -> None:
+    def before_step(step: int) -> None:
+        """Note the number of the step that begins, and start tracing."""
         nonlocal now
         now = step
         tracing.begin()
 
     try:
-        return replay(subject, trace, before=before, after=lambda step: tracing.rest())
+        return replay(subject, trace, before=before_step, after=lambda step: tracing.rest())
     finally:
         tracing.end()

@@ -56,7 +56,7 @@ class DecidingStep:
 
 @dataclass(slots=True)
 class Futures:
-    """The results of the sampling.
+    """The sampled failure rates after the steps of a run, and the steps that decide its failure.
 
     Attributes:
         longest: The step limit of a future.
@@ -81,7 +81,7 @@ def is_fault(item: object) -> bool:
     return item.kind in faults or (item.kind == Kind.INJECT and item.label in _FAULTS)
 
 
-class AsRecorded:
+class EagerInputStrategy:
     """A strategy that executes each input as soon as it is enabled, and otherwise defers to `inner`."""
 
     offers = False
@@ -90,16 +90,21 @@ class AsRecorded:
         self._inner, self.name, self.draw = inner, inner.name, inner.draw
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run by initializing the inner strategy."""
         return self._inner.begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the first enabled external event, or else the inner strategy's choice."""
         if enabled and enabled[-1][0] >= FIRST_EXTERNAL:
-            return next(one for one in enabled if one[0] >= FIRST_EXTERNAL)
+            return next(event for event in enabled if event[0] >= FIRST_EXTERNAL)
         return self._inner.choose(enabled, last)
 
 
 class Sampler:
-    """Samples futures of the prefixes of a run. Raises DivergenceError if the run does not replay."""
+    """Runs random continuations from the steps of a failing run, to measure how often they fail.
+
+    It raises DivergenceError if the run does not replay.
+    """
 
     def __init__(self, subject: Subject, trace: Trace) -> None:
         seen = replay(subject, trace)
@@ -114,25 +119,30 @@ class Sampler:
         self.found = Futures(length + max(MORE[0], min(MORE[1], length)))
         self._marks: dict[int, SessionMark] = {}
 
-    def rate(self, at: int) -> Rate:
-        return self.found.rates.get(at, Rate(0, 0))
+    def rate(self, step: int) -> Rate:
+        """Return the failure rate that has been sampled so far after a step."""
+        return self.found.rates.get(step, Rate(0, 0))
 
-    def sample(self, at: int, count: int) -> Rate:
-        """Run `count` new futures from the state after step `at`, and return their failure rate."""
-        hits = sum(self._fails(at, self.rate(at).tries + one) for one in range(count))
-        new, old = Rate(hits, count), self.rate(at)
-        self.found.rates[at] = Rate(old.hits + hits, old.tries + count)
+    def sample(self, step: int, count: int) -> Rate:
+        """Run `count` new futures from the state after step `step`, and return their failure rate."""
+        hits = sum(self._fails(step, self.rate(step).tries + attempt) for attempt in range(count))
+        new, old = Rate(hits, count), self.rate(step)
+        self.found.rates[step] = Rate(old.hits + hits, old.tries + count)
         self.found.runs += count
         return new
 
-    def _fails(self, at: int, number: int) -> bool:
-        if at >= len(self._trace):
+    def _fails(self, step: int, number: int) -> bool:
+        """Run one random continuation after a step, without the later faults.
+
+        Return whether it shows the same bug.
+        """
+        if step >= len(self._trace):
             return True
-        session = self._reached(at)
-        strategy: Any = AsRecorded(make_strategy(self._strategy, self._profile))
-        strategy.begin(session.world, 1_000_003 * (number + 1) + at, Step((0, 0, 0, 0)))
+        session = self._session_after(step)
+        strategy: Any = EagerInputStrategy(make_strategy(self._strategy, self._profile))
+        strategy.begin(session.world, 1_000_003 * (number + 1) + step, Step((0, 0, 0, 0)))
         rest: list[External | Wait] = []  # each input at its recorded step
-        for entry in self._trace.entries[at:]:
+        for entry in self._trace.entries[step:]:
             if entry.is_external and not is_fault(entry.external()):
                 rest.append(entry.external())
             rest.append(Wait(1))
@@ -149,18 +159,18 @@ class Sampler:
         assert self._wanted is not None  # whoever asks has a violation
         return found is not None and same_bug(found.fingerprint, self._wanted.fingerprint)
 
-    def _reached(self, at: int) -> Session:
-        """Return a session in the state after step `at`, restored from a checkpoint if there is one."""
+    def _session_after(self, step: int) -> Session:
+        """Return a session in the state after step `step`, restored from a checkpoint if there is one."""
         session = self._subject.session(self._trace.header.seed)
-        if at in self._marks:
-            session.back(self._marks[at])
-        elif at:
-            choices = Scripted(self._choices[:at])
-            execute(self._subject, choices, session.seed, steps=at, session=session)
+        if step in self._marks:
+            session.back(self._marks[step])
+        elif step:
+            choices = Scripted(self._choices[:step])
+            execute(self._subject, choices, session.seed, steps=step, session=session)
         else:
             session.start()
-        if self._subject.world.capabilities.checkpoint and at not in self._marks:
-            self._marks[at] = session.mark()
+        if self._subject.world.capabilities.checkpoint and step not in self._marks:
+            self._marks[step] = session.mark()
         return session
 
 
@@ -173,36 +183,41 @@ def explain(
     slow = subject.world.capabilities.how != "in process"
     first, again = (SLOW_FIRST, SLOW_AGAIN) if slow else (FIRST, AGAIN)
 
-    def ask(at: int, count: int) -> Rate:
+    def sample_step(step: int, count: int) -> Rate:
+        """Sample continuations after a step and report the progress, unless the time is up."""
         if time.monotonic() > end:
             found.complete = False
             return Rate(0, 0)
-        new = sampler.sample(at, count)
+        new = sampler.sample(step, count)
         tell(found)
         return new
 
-    ask(length, first)
+    sample_step(length, first)
     if slow:
         faults = [
-            at for at, e in enumerate(trace.entries, 1) if e.is_external and is_fault(e.external())
+            step
+            for step, e in enumerate(trace.entries, 1)
+            if e.is_external and is_fault(e.external())
         ]
-        _all(ask, first, sorted({0, *faults, *(at - 1 for at in faults)}, reverse=True))
+        _sample_each(
+            sample_step, first, sorted({0, *faults, *(step - 1 for step in faults)}, reverse=True)
+        )
     elif length <= SHORT:
-        _all(ask, first, range(length - 1, -1, -1))
+        _sample_each(sample_step, first, range(length - 1, -1, -1))
     else:
-        _halved(sampler, ask, first, length)
+        _bisect_rates(sampler, sample_step, first, length)
     asked: set[int] = set()
     while found.complete and (step := _next_change(sampler, asked)):
         asked.add(step)
-        before, after = ask(step - 1, again), ask(step, again)
-        if before.tries and after.tries and apart(before, after):
+        before, after = sample_step(step - 1, again), sample_step(step, again)
+        if before.tries and after.tries and are_disjoint(before, after):
             found.turns.append(DecidingStep(step, trace.entries[step - 1].id, before, after))
     # "Every order fails" needs more evidence than the few samples of a slow target.
     while (
         found.complete and not found.turns and sampler.rate(0).hits == sampler.rate(0).tries < FIRST
     ):
-        ask(0, 1)
-    found.turns.sort(key=lambda one: one.step)
+        sample_step(0, 1)
+    found.turns.sort(key=lambda turn: turn.step)
     return found
 
 
@@ -212,26 +227,29 @@ def _next_change(sampler: Sampler, asked: set[int]) -> int:
     A step that makes the failure certain counts however small its change is.
     """
     changes = [(0.0, 0)]
-    for at, behind in pairwise(sorted(sampler.found.rates)):
-        if behind - at == 1 and behind not in asked:
-            before, after = _share(sampler.rate(at)), _share(sampler.rate(behind))
+    for step, behind in pairwise(sorted(sampler.found.rates)):
+        if behind - step == 1 and behind not in asked:
+            before, after = _share(sampler.rate(step)), _share(sampler.rate(behind))
             if abs(after - before) >= JUMP or before < after == 1:
                 changes.append((abs(after - before), behind))
     return max(changes)[1]
 
 
-def apart(one: Rate, other: Rate) -> bool:
+def are_disjoint(rate: Rate, other: Rate) -> bool:
     """Return whether the confidence intervals of two rates are disjoint."""
-    (low, high), (lowest, highest) = one.interval, other.interval
+    (low, high), (lowest, highest) = rate.interval, other.interval
     return high < lowest or highest < low
 
 
-def _all(ask: Callable[[int, int], Rate], count: int, places: Iterable[int]) -> None:
-    for at in places:
-        ask(at, count)
+def _sample_each(ask: Callable[[int, int], Rate], count: int, places: Iterable[int]) -> None:
+    """Sample `count` continuations after each of the given steps."""
+    for step in places:
+        ask(step, count)
 
 
-def _halved(sampler: Sampler, ask: Callable[[int, int], Rate], count: int, length: int) -> None:
+def _bisect_rates(
+    sampler: Sampler, ask: Callable[[int, int], Rate], count: int, length: int
+) -> None:
     """Sample backwards at doubling distances until the run rarely fails, then bisect the largest change."""
     back = 1
     while ask(max(0, length - back), count).tries and back < length:
@@ -252,19 +270,21 @@ def _halved(sampler: Sampler, ask: Callable[[int, int], Rate], count: int, lengt
 
 
 def _share(rate: Rate) -> float:
+    """Return a failure rate as a fraction, or 0 if nothing was sampled."""
     return rate.hits / rate.tries if rate.tries else 0.0
 
 
-def deciding(trace: Trace, found: Futures) -> list[DecidingStep]:
+def deciding_steps(trace: Trace, found: Futures) -> list[DecidingStep]:
     """Return the deciding steps, unless they are only the last two, which the trace shows anyway."""
-    early = any(one.step < len(trace) - 1 for one in found.turns)
+    early = any(turn.step < len(trace) - 1 for turn in found.turns)
     return found.turns if early else []
 
 
-def marked(trace: Trace, turns: Sequence[DecidingStep]) -> Trace:
+def mark_deciding_steps(trace: Trace, turns: Sequence[DecidingStep]) -> Trace:
     """Return the trace with its deciding steps marked, so that views can show them."""
     shares = {
-        one.step: [round(100 * _share(rate)) for rate in (one.before, one.after)] for one in turns
+        turn.step: [round(100 * _share(rate)) for rate in (turn.before, turn.after)]
+        for turn in turns
     }
     entries = []
     for step, entry in enumerate(trace.entries, 1):

@@ -32,11 +32,12 @@ class PacketSocket:
             if 0 <= start < end and len(self._read) >= end + 3:
                 found, self._read = self._read[start + 1 : end], self._read[end + 3 :]
                 if self._acknowledges:
-                    self._put(b"+")
+                    self._send_bytes(b"+")
                 return found.decode("latin-1")
-            self._read = self._read.lstrip(b"+") + self._more()
+            self._read = self._read.lstrip(b"+") + self._receive_bytes()
 
-    def _more(self) -> bytes:
+    def _receive_bytes(self) -> bytes:
+        """Receive the next bytes from gdb. Raise VisitOver if it has closed the connection."""
         try:
             found = self._connection.recv(PACKET_MAX)
         except ConnectionError:
@@ -48,15 +49,17 @@ class PacketSocket:
     def send(self, text: str | bytes) -> None:
         """Send a packet. Raise VisitOver if gdb has left."""
         data = text.encode("latin-1") if isinstance(text, str) else text
-        self._put(b"$" + data + b"#%02x" % (sum(data) & 0xFF))
+        self._send_bytes(b"$" + data + b"#%02x" % (sum(data) & 0xFF))
 
-    def _put(self, data: bytes) -> None:
+    def _send_bytes(self, data: bytes) -> None:
+        """Send raw bytes to gdb. Raise VisitOver if it has closed the connection."""
         try:
             self._connection.sendall(data)
         except ConnectionError:
             raise VisitOver from None
 
     def close(self) -> None:
+        """Close the connection to gdb."""
         self._connection.close()
 
     def without_acknowledgement(self) -> None:
@@ -80,6 +83,6 @@ class PacketSocket:
         return found
 
 
-def escaped(data: bytes) -> bytes:
+def escape_packet_data(data: bytes) -> bytes:
     """Escape the bytes that have a meaning inside a packet."""
     return b"".join(bytes([0x7D, c ^ 0x20]) if c in _ESCAPED else bytes([c]) for c in data)

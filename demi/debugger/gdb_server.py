@@ -14,9 +14,9 @@ from typing import Protocol
 from xml.sax.saxutils import escape, quoteattr
 
 from demi.debugger.breakpoints import TracedProgram, watched_parts
-from demi.debugger.gdb_packets import INTERRUPT, PACKET_MAX, PacketSocket, escaped
-from demi.debugger.program_visit import Earlier, ResumeCommand, Stopped, VisitOver
-from demi.debugger.registers import description, packed, registers_of
+from demi.debugger.gdb_packets import INTERRUPT, PACKET_MAX, PacketSocket, escape_packet_data
+from demi.debugger.program_visit import EarlierState, ResumeCommand, StopEvent, VisitOver
+from demi.debugger.registers import pack_registers, registers_of, target_description
 from demi.debugger.thread_locals import address_of
 from demi.interpose.processes.process import Thread, mapped
 
@@ -34,16 +34,16 @@ _SUPPORTED = (
 )
 
 
-class Answers(Protocol):
+class ReplayCommands(Protocol):
     """Handles the requests that concern the replay rather than the program's memory."""
 
-    def put(self, thread: Thread, registers: bytes) -> str:
+    def set_registers(self, thread: Thread, registers: bytes) -> str:
         """Set a thread's registers. Return the reason if that is refused, or else ""."""
 
     def command(self, words: list[str]) -> str:
         """Return the reply to `monitor WORDS`."""
 
-    def changes(self) -> None:
+    def note_memory_changed(self) -> None:
         """Note that gdb has modified the program's memory."""
 
 
@@ -51,17 +51,17 @@ class GdbServer:
     """Serves one gdb. At the first stop it calls `connect`, which starts gdb and returns the connection."""
 
     def __init__(
-        self, program: TracedProgram, answers: Answers, connect: Callable[[], PacketSocket]
+        self, program: TracedProgram, answers: ReplayCommands, connect: Callable[[], PacketSocket]
     ) -> None:
         self._program, self._answers, self._connect = program, answers, connect
         self._wire: PacketSocket | None = None
         self._chosen: Thread
-        self._stopped: Stopped
-        self._past: list[Earlier] = []  # of the thread that stopped
-        self._shown: Earlier | None = None  # is shown in place of it
+        self._stopped: StopEvent
+        self._past: list[EarlierState] = []  # of the thread that stopped
+        self._shown: EarlierState | None = None  # is shown in place of it
         self._left = ""  # a packet that could not be answered where the thread is
 
-    def tell(self, stopped: Stopped, text: str = "") -> ResumeCommand:
+    def report_stop(self, stopped: StopEvent, text: str = "") -> ResumeCommand:
         """Report a stop, after printing `text`, and serve gdb until it resumes. Raise VisitOver if it
         exits.
         """
@@ -75,14 +75,14 @@ class GdbServer:
         elif not packet:
             if text:
                 self._wire.send("O" + f"{text}\n".encode().hex())
-            self._wire.send(self._reason())
+            self._wire.send(self._stop_reply())
         while True:
             packet = packet or self._wire.receive()
             if packet == "QStartNoAckMode":
                 self._wire.without_acknowledgement()
             else:
-                earlier = self._earlier(packet) if self._past or self._shown else None
-                found = self._answer(packet) if earlier is None else earlier
+                earlier = self._serve_earlier_state(packet) if self._past or self._shown else None
+                found = self._handle_packet(packet) if earlier is None else earlier
                 if isinstance(found, ResumeCommand):
                     return found
                 self._wire.send(found)
@@ -90,7 +90,7 @@ class GdbServer:
                     raise VisitOver
             packet = ""
 
-    def _earlier(self, packet: str) -> str | ResumeCommand | None:
+    def _serve_earlier_state(self, packet: str) -> str | ResumeCommand | None:
         """Answer for an earlier instruction from saved registers and stack, which avoids a replay.
 
         Returns None if the answer is the same as at the thread's real position, and a command to replay
@@ -98,30 +98,31 @@ class GdbServer:
         """
         if packet == "bs" and self._past:
             self._shown = self._past.pop()
-            self._stopped = Stopped(self._stopped.thread, signal.SIGTRAP)
-            return self._reason()
+            self._stopped = StopEvent(self._stopped.thread, signal.SIGTRAP)
+            return self._stop_reply()
         shown = self._shown
         if shown is None or packet[0] in "?HTzZDk" or packet.startswith(("qC", "qXfer", "vKill")):
             return None
         is_own = self._chosen.process is self._stopped.thread.process
         if packet[0] == "g":
             is_same = self._chosen is not self._stopped.thread
-            return None if is_same else packed(shown.registers, shown.floats).hex()
+            return None if is_same else pack_registers(shown.registers, shown.floats).hex()
         if packet[0] == "m":
-            at, size = (int(one, 16) for one in packet[1:].split(","))
-            start = at - shown.below
+            address, size = (int(digits, 16) for digits in packet[1:].split(","))
+            start = address - shown.below
             if is_own and start >= 0 and start + size <= len(shown.stack):
                 return shown.stack[start : start + size].hex()
-            if self._is_constant(at, size):
+            if self._is_constant(address, size):
                 return None
         self._left = packet
         return ResumeCommand(there=shown.behind)
 
-    def _is_constant(self, at: int, size: int) -> bool:
+    def _is_constant(self, address: int, size: int) -> bool:
         """Return whether a range of memory is read-only."""
         places = mapped(self._chosen.process.pid)
         return any(
-            one.first <= at and at + size <= one.last and "w" not in one.rights for one in places
+            place.first <= address and address + size <= place.last and "w" not in place.rights
+            for place in places
         )
 
     def is_interrupted(self) -> bool:
@@ -133,43 +134,47 @@ class GdbServer:
         if self._wire is not None:
             self._wire.close()
 
-    def _reason(self) -> str:
+    def _stop_reply(self) -> str:
+        """Return the `T` packet that tells gdb which thread has stopped, with which signal and why."""
         thread, number, why, *_ = self._stopped
         number = _NUMBERS.get(number, number)
         return f"T{number:02x}{why}thread:{thread.number:x};"
 
-    def _answer(self, packet: str) -> str | bytes | ResumeCommand:
+    def _handle_packet(self, packet: str) -> str | bytes | ResumeCommand:
+        """Dispatch one packet from gdb. Return the reply, or the command with which to resume the run."""
         word, rest = packet[:1], packet[1:]
         if word in "vcsbDk" and word:
-            return self._order(packet)
+            return self._handle_resume(packet)
         if word in "qQ":
-            return self._question(packet)
+            return self._handle_query(packet)
         if word in "mM":
-            return self._memory(word, rest)
+            return self._handle_memory(word, rest)
         if word in "zZ":
-            return self._point(word == "Z", rest)
+            return self._handle_breakpoint(word == "Z", rest)
         if packet == "?":
-            return self._reason()
+            return self._stop_reply()
         if word == "H":
-            self._chosen = self._threads.get(_number(rest[1:]), self._stopped.thread)
+            self._chosen = self._threads.get(_parse_thread_id(rest[1:]), self._stopped.thread)
             return _OK
         if word == "T":
-            return _OK if _number(rest) in self._threads else _ERROR
+            return _OK if _parse_thread_id(rest) in self._threads else _ERROR
         if word == "g":
             if self._chosen is not self._stopped.thread and not self._chosen.gone:
                 self._chosen.machine.look()
             wrote = self._stopped.has_written and self._chosen is self._stopped.thread
             return registers_of(self._chosen, back=int(wrote)).hex()
         if word == "G":
-            refused = self._answers.put(self._chosen, bytes.fromhex(rest))
+            refused = self._answers.set_registers(self._chosen, bytes.fromhex(rest))
             return f"E.{refused}" if refused else _OK
         return _OK if packet == INTERRUPT else ""
 
     @property
     def _threads(self) -> dict[int, Thread]:
+        """The debugged program's threads, by their ids."""
         return {thread.number: thread for thread in self._program.threads}
 
-    def _question(self, packet: str) -> str | bytes:
+    def _handle_query(self, packet: str) -> str | bytes:
+        """Return the reply to one of gdb's `q` query packets, or "" for an unsupported one."""
         if packet.startswith("qSupported"):
             return _SUPPORTED
         if packet.startswith("qXfer:"):
@@ -179,7 +184,9 @@ class GdbServer:
         if packet.startswith("qAttached"):
             return "1"
         if packet.startswith("qGetTLSAddr:"):
-            number, offset, link = (int(one, 16) for one in packet.partition(":")[2].split(","))
+            number, offset, link = (
+                int(digits, 16) for digits in packet.partition(":")[2].split(",")
+            )
             try:
                 return f"{address_of(self._threads[number], offset, link):x}"
             except (KeyError, OSError, ValueError):
@@ -192,18 +199,19 @@ class GdbServer:
     def _transfer(self, packet: str) -> bytes:
         """Return a part of a long object, for a request such as `qXfer:features:read:target.xml:0,fff`."""
         _, kind, _, _, span = packet.split(":", 4)
-        start, size = (int(one, 16) for one in span.split(","))
+        start, size = (int(digits, 16) for digits in span.split(","))
         if kind == "features":
-            data = description().encode()
+            data = target_description().encode()
         elif kind == "threads":
-            data = self._listed().encode()
+            data = self._thread_list_xml().encode()
         else:
             with open(f"/proc/{self._stopped.thread.process.pid}/auxv", "rb") as file:
                 data = file.read()
         part = data[start : start + size // 2]
-        return (b"m" if start + len(part) < len(data) else b"l") + escaped(part)
+        return (b"m" if start + len(part) < len(data) else b"l") + escape_packet_data(part)
 
-    def _listed(self) -> str:
+    def _thread_list_xml(self) -> str:
+        """Return gdb's XML list of the threads, with the system call in which each one waits."""
         rows = []
         for number, thread in sorted(self._threads.items()):
             title = _title(thread)
@@ -211,38 +219,43 @@ class GdbServer:
             rows.append(f'<thread id="{number:x}" name={quoteattr(title)}>{escape(waits)}</thread>')
         return f'<?xml version="1.0"?><threads>{"".join(rows)}</threads>'
 
-    def _memory(self, word: str, rest: str) -> str:
+    def _handle_memory(self, word: str, rest: str) -> str:
+        """Read (`m`) or write (`M`) the program's memory for gdb, and return the reply."""
         span, _, data = rest.partition(":")
-        at, size = (int(one, 16) for one in span.split(","))
+        address, size = (int(digits, 16) for digits in span.split(","))
         process = self._chosen.process
         try:
             if word == "m":
-                return self._program.read(process, at, size).hex() or _ERROR
-            self._program.write(process, at, bytes.fromhex(data))
+                return self._program.read(process, address, size).hex() or _ERROR
+            self._program.write(process, address, bytes.fromhex(data))
         except (OSError, OverflowError):
             return _ERROR
-        self._answers.changes()
+        self._answers.note_memory_changed()
         return _OK
 
-    def _point(self, sets: bool, rest: str) -> str:
+    def _handle_breakpoint(self, sets: bool, rest: str) -> str:
         """Set or remove a breakpoint or watchpoint, given as `kind,address,size`."""
-        kind, at, size = (int(one, 16) for one in rest.partition(";")[0].split(","))
+        kind, address, size = (int(digits, 16) for digits in rest.partition(";")[0].split(","))
         if kind in (0, 1):
             if sets:
-                self._program.points.add(at)
-                self._program.place()
+                self._program.points.add(address)
+                self._program.insert_breakpoints()
             else:
-                self._program.remove(at)
+                self._program.remove(address)
             return _OK
         if kind not in (2, 4):
             return ""
-        parts = watched_parts(at, size, kind == 4)
+        parts = watched_parts(address, size, kind == 4)
         if not sets:
-            self._program.forget(parts)
+            self._program.unwatch(parts)
             return _OK
         return _OK if self._program.watch(parts) else _ERROR
 
-    def _order(self, packet: str) -> str | ResumeCommand:
+    def _handle_resume(self, packet: str) -> str | ResumeCommand:
+        """Parse a packet that continues, steps, reverses or kills the program.
+
+        Return the command with which to resume, or a reply if the program stays stopped.
+        """
         if packet == "vCont?":
             return "vCont;c;C;s;S;r"
         if packet in ("bc", "bs"):
@@ -259,13 +272,13 @@ class GdbServer:
             passes = passes or how[0] in "CS"
             if how[0] in "sSr":
                 thread = self._stopped.thread
-                stepped = self._threads.get(_number(whom), thread) if whom else thread
+                stepped = self._threads.get(_parse_thread_id(whom), thread) if whom else thread
                 if how[0] == "r":
-                    span = range(*(int(one, 16) for one in how[1:].split(",")))
+                    span = range(*(int(digits, 16) for digits in how[1:].split(",")))
         return ResumeCommand(stepped=stepped, span=span, passes=passes)
 
 
-def _number(text: str) -> int:
+def _parse_thread_id(text: str) -> int:
     """Parse a thread id. The result is 0 if it stands for any thread."""
     return 0 if text in ("", "-1") else int(text, 16)
 

@@ -57,7 +57,8 @@ class HttpQuestion:
 
 
 def _parse(data: bytes) -> HTTPResponse:
-    response = HTTPResponse(_Received(data))  # type: ignore[arg-type]
+    """Parse the status line and headers of raw HTTP response bytes."""
+    response = HTTPResponse(_BytesSocket(data))  # type: ignore[arg-type]
     response.begin()
     return response
 
@@ -75,7 +76,7 @@ def _is_complete(data: bytes) -> bool:
     return has_length
 
 
-class _Received:
+class _BytesSocket:
     """Presents received bytes to `HTTPResponse` as a socket."""
 
     def __init__(self, data: bytes) -> None:

@@ -28,7 +28,7 @@ from demi.debugger.program_visit import (
     ProgramMoment,
     ProgramVisit,
     ResumeCommand,
-    Stopped,
+    StopEvent,
     VisitOver,
 )
 from demi.debugger.python_process import may_run_python
@@ -107,7 +107,7 @@ class GdbVisit:
                 remedy="on Linux with ptrace, leave out black_box=True",
             )
         self._world, self._trace, self._node = world, trace, node
-        self._commands, self._output = [("-ex", one) for one in commands], output
+        self._commands, self._output = [("-ex", command) for command in commands], output
         self._is_batch = output is not None
         self._folder = tempfile.mkdtemp(prefix="demi-gdb-")
         if script:
@@ -115,7 +115,9 @@ class GdbVisit:
             Path(path).write_text(script, "utf-8")
             self._commands.append(("-x", path))
         self._process: subprocess.Popen[bytes] | None = None
-        self.visit = ProgramVisit(subject, trace, node, self._tell, self._interrupted, lenient)
+        self.visit = ProgramVisit(
+            subject, trace, node, self._report_stop, self._is_interrupted, lenient
+        )
         self._server = GdbServer(self.visit.program, self, self._start)
 
     def run(self, goal: ProgramMoment | InStep | None) -> int:
@@ -133,7 +135,8 @@ class GdbVisit:
                 self._process.wait()
             shutil.rmtree(self._folder, ignore_errors=True)
 
-    def _tell(self, stopped: Stopped, text: str) -> ResumeCommand:
+    def _report_stop(self, stopped: StopEvent, text: str) -> ResumeCommand:
+        """Report a stop to gdb, and return how to resume. The first one also warns of missing symbols."""
         if self._process is None:  # gdb cannot print it yet
             program = self._world.found_outside(self.visit.program.path)
             if not has_symbols(program):
@@ -143,9 +146,10 @@ class GdbVisit:
             else:
                 self._output.write(f"{text}\n".encode())
                 self._output.flush()
-        return self._server.tell(stopped, text)
+        return self._server.report_stop(stopped, text)
 
-    def _interrupted(self) -> bool:
+    def _is_interrupted(self) -> bool:
+        """Return whether the user has pressed Ctrl-C in gdb."""
         return self._server.is_interrupted()
 
     def _start(self) -> PacketSocket:
@@ -156,7 +160,7 @@ class GdbVisit:
         for setting in (*_SETTINGS, f"set solib-search-path {place}"):
             words += ["-iex", setting]
         words += ["-ex", f"target remote {path}"]
-        words += [word for one in self._commands for word in one]
+        words += [word for command in self._commands for word in command]
         environment = {**os.environ, "DEBUGINFOD_URLS": ""}  # it would ask the internet
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(path)
@@ -179,17 +183,19 @@ class GdbVisit:
 
     # ---- what gdb asks besides memory
 
-    def put(self, thread: Thread, registers: bytes) -> str:
-        return self.visit.put(thread, registers)
+    def set_registers(self, thread: Thread, registers: bytes) -> str:
+        """Set a thread's registers for gdb. Return the reason if that is refused, or else ""."""
+        return self.visit.set_registers(thread, registers)
 
-    def changes(self) -> None:
+    def note_memory_changed(self) -> None:
+        """Note that gdb has modified the program's memory, so the replay may diverge."""
         self.visit.changed = True
 
     def command(self, words: list[str]) -> str:
         """Return the reply to `monitor event`, `monitor at N`, or a command that `writes.py` uses."""
         match words:
             case ["event"]:
-                return self._event()
+                return self._describe_current_step()
             case ["at", number] if number.isdigit() and 0 < int(number) <= len(self._trace):
                 self.visit.go_to(InStep(int(number)))
                 return f"continue leads to {title(self._trace, int(number))}"
@@ -201,7 +207,8 @@ class GdbVisit:
                 return f"{ASKED_STEP}{self.visit.step}"
         return _HELP
 
-    def _event(self) -> str:
+    def _describe_current_step(self) -> str:
+        """Describe the current step of the replay, for `monitor event`."""
         step = self.visit.step
         return title(self._trace, step) if step <= len(self._trace) else "the end of the run"
 
@@ -233,7 +240,7 @@ def debug(
     return GdbVisit(subject, trace, visit.node, commands, lenient=lenient).run(goal)
 
 
-def asked(
+def run_gdb_commands(
     subject: Subject,
     trace: Trace,
     visit: Visit,
@@ -253,9 +260,9 @@ def asked(
     return text.removesuffix("[Inferior 1 (Remote target) detached]\n")
 
 
-def refused(subject: Subject, trace: Trace, visit: Visit, place: str) -> str:
+def why_no_breakpoint(subject: Subject, trace: Trace, visit: Visit, place: str) -> str:
     """Return why gdb cannot set a breakpoint at a line or function, or "" if it can."""
-    text = asked(subject, trace, visit, [f"echo {_REFUSED}\\n", f"break {place}"])
+    text = run_gdb_commands(subject, trace, visit, [f"echo {_REFUSED}\\n", f"break {place}"])
     said = text.partition(f"{_REFUSED}\n")[2].splitlines()
     is_set = any(line.startswith("Breakpoint 1 at ") for line in said)
     return "" if is_set or not said else said[0].rstrip(".")
@@ -283,16 +290,19 @@ def last_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...]:
             return python
     if has_gdb():
         commands = ["set print frame-arguments none", "set width 0", f"backtrace {FRAMES}"]
-        found = frames_of(asked(subject, trace, Visit(len(trace), node), commands, end=True))
+        found = frames_of(
+            run_gdb_commands(subject, trace, Visit(len(trace), node), commands, end=True)
+        )
         if found:
             return found
     stacks: list[str] = []
 
-    def look(stopped: Stopped, text: str) -> ResumeCommand:
+    def read_stack(stopped: StopEvent, text: str) -> ResumeCommand:
+        """Record the stopped thread's stack, and end the debugging session."""
         stacks.extend(stack_of(stopped.thread).split(" < "))
         raise VisitOver
 
-    ProgramVisit(subject, trace, node, look).run(None)
+    ProgramVisit(subject, trace, node, read_stack).run(None)
     return tuple(stacks)
 
 
@@ -303,7 +313,8 @@ def _last_python_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, 
     """
     found: list[tuple[str, ...]] = []
 
-    def read_stack(stopped: Stopped, text: str) -> ResumeCommand:
+    def read_stack(stopped: StopEvent, text: str) -> ResumeCommand:
+        """Record the stopped thread's Python stack if the process runs Python, and end the session."""
         thread = stopped.thread
         if isinstance(runtime_of(thread.process), PythonInterpreter):
             found.append(tuple(stack_of(thread).split(" < ")) if python_frames(thread) else ())

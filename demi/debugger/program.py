@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType
 
-from demi.core.errors import UsageError, is_users, nearest
+from demi.core.errors import UsageError, is_user_file, nearest
 from demi.core.target import Target
 from demi.interpose.python.inspection import Inside
 from demi.scheduler.sources import is_installed, sources_of
@@ -33,12 +33,13 @@ class ProgramFiles:
         """Return whether a file, named as in a code object, belongs to the program."""
         found = self._known.get(file)
         if found is None:
-            found = self._known[file] = self._has(file)
+            found = self._known[file] = self._is_program_file(file)
         return found
 
-    def _has(self, file: str) -> bool:
+    def _is_program_file(self, file: str) -> bool:
+        """Decide, without the cache, whether a file belongs to the program under test."""
         script = getattr(sys.modules.get("__main__"), "__file__", None)  # which has started demi
-        if not is_users(file) or file == script:
+        if not is_user_file(file) or file == script:
             return False
         file = os.path.realpath(file)
         if file.startswith(self._folders) or self._target.code:
@@ -53,7 +54,9 @@ class ProgramFiles:
             *self._nodes.files(),
             *map(str, sources_of(self._target)),
         )  # its own come last, and win
-        known = {os.path.realpath(file): os.path.abspath(file) for file in files if is_users(file)}
+        known = {
+            os.path.realpath(file): os.path.abspath(file) for file in files if is_user_file(file)
+        }
         if os.path.isfile(name):
             return known.get(os.path.realpath(name), os.path.abspath(name))
         end = os.sep + os.path.normpath(name)
@@ -71,7 +74,7 @@ def _folders(package: str) -> list[str]:
     except (ImportError, ValueError):
         return []
     places = [] if spec is None else spec.submodule_search_locations or [spec.origin or ""]
-    return [os.path.realpath(one) + (os.sep if os.path.isdir(one) else "") for one in places]
+    return [os.path.realpath(place) + (os.sep if os.path.isdir(place) else "") for place in places]
 
 
 def split_line(place: str) -> tuple[str, int]:
@@ -96,7 +99,7 @@ def require_code(file: str, line: int, place: str, with_top_level: bool = False)
         code = compile(Path(file).read_bytes(), file, "exec", dont_inherit=True)
     except (SyntaxError, ValueError):  # The program may use a newer Python than demi does.
         return
-    lines = set(_lines(code))
+    lines = set(_lines_in_functions(code))
     if with_top_level:
         lines.update(number for _, _, number in code.co_lines() if number)
     if line not in lines:
@@ -116,7 +119,7 @@ def split_breakpoint(place: str) -> tuple[str, int]:
     return ":".join(parts), int(nth[:9])
 
 
-def _lines(code: CodeType) -> Iterable[int]:
+def _lines_in_functions(code: CodeType) -> Iterable[int]:
     """Yield the lines inside functions. All other code runs at import, before the first step."""
     for part in code.co_consts:
         if isinstance(part, CodeType):
@@ -125,4 +128,4 @@ def _lines(code: CodeType) -> Iterable[int]:
                 yield from (
                     lines - {part.co_firstlineno} or lines
                 )  # one with a body behind its head, or not
-            yield from _lines(part)
+            yield from _lines_in_functions(part)

@@ -21,10 +21,10 @@ from typing import NamedTuple
 from demi.core.errors import DivergenceError, TargetError
 from demi.debugger.breakpoints import Cause, TracedProgram
 from demi.debugger.registers import (
-    extended,
     floats_of,
     put_extended,
     put_registers,
+    read_extended_state,
     registers_of,
 )
 from demi.debugger.visits import title
@@ -57,7 +57,7 @@ class ResumeCommand(NamedTuple):
     Attributes:
         back: Go to the previous stop.
         instruction: Go back by only one instruction.
-        there: Go to the `Earlier` instruction with this count, because gdb needs its memory.
+        there: Go to the `EarlierState` instruction with this count, because gdb needs its memory.
         stepped: A thread to stop again after its next instruction outside of `span`.
         span: The addresses that such a step runs through.
         passes: Deliver the signal at which the thread has stopped.
@@ -71,7 +71,7 @@ class ResumeCommand(NamedTuple):
     passes: bool = False
 
 
-class Earlier(NamedTuple):
+class EarlierState(NamedTuple):
     """The state of a thread before one of its last instructions.
 
     `behind` is the number of instructions since its last system call, and `stack` starts at the address
@@ -85,8 +85,8 @@ class Earlier(NamedTuple):
     stack: bytes
 
 
-class Stopped(NamedTuple):
-    """A stop to report to gdb.
+class StopEvent(NamedTuple):
+    """A stop of the debugged program, to be reported to gdb.
 
     Attributes:
         thread: The thread that has stopped.
@@ -100,13 +100,13 @@ class Stopped(NamedTuple):
     thread: Thread
     number: int = 0
     why: str = ""
-    past: Sequence[Earlier] = ()
+    past: Sequence[EarlierState] = ()
     shows: bool = False
     has_written: bool = False
 
 
 class ProgramMoment(NamedTuple):
-    """A moment of a run.
+    """A point in a native program's execution that can be found again in a replay.
 
     Attributes:
         step: The step that it lies in.
@@ -153,11 +153,11 @@ class VisitOver(Exception):
     """The user has ended the debugging session."""
 
 
-class _Again(Exception):
+class _RestartReplay(Exception):
     """The replay must start over."""
 
 
-class _Called(NamedTuple):
+class _SavedCallState(NamedTuple):
     """The state of a thread before gdb made it call a function."""
 
     registers: bytes
@@ -190,7 +190,7 @@ class ProgramVisit:
         subject: Subject,
         trace: Trace,
         node: str,
-        tell: Callable[[Stopped, str], ResumeCommand],
+        tell: Callable[[StopEvent, str], ResumeCommand],
         interrupted: Callable[[], bool] = lambda: False,
         lenient: bool = False,
     ) -> None:
@@ -216,7 +216,7 @@ class ProgramVisit:
         self._stopped: Thread | None = None
         self._aside: Thread | None = None  # runs a function between two steps
         self._counting: Thread | None = None  # goes on instruction by instruction
-        self._called: list[_Called] = []
+        self._called: list[_SavedCallState] = []
         self._command = ResumeCommand()
 
     def run(self, goal: Goal | None) -> None:
@@ -234,12 +234,12 @@ class ProgramVisit:
                         replay(
                             self._subject,
                             self._trace,
-                            before=self._before,
-                            after=self._after,
+                            before=self._before_step,
+                            after=self._after_step,
                             changed=lambda: self.changed or self._lenient,
                         )
                     )
-                except _Again:
+                except _RestartReplay:
                     continue
         except VisitOver:
             pass
@@ -251,6 +251,7 @@ class ProgramVisit:
         self._goal = goal
 
     def _begin(self) -> None:
+        """Reset the state of the visit for a new replay from the start."""
         self._first = self._kernel.traps
         self.step, self._seen_at = 0, -1
         self._arriving = self._ending = False
@@ -261,13 +262,14 @@ class ProgramVisit:
 
     # ---- steps
 
-    def _before(self, step: int) -> None:
+    def _before_step(self, step: int) -> None:
+        """Prepare for a step: insert the breakpoints, and arrange to stop if the goal lies in this step."""
         self.step = step
         self._seen.clear()
         if not self._has_stopped and self._node.processes:
             self.program.choose()
-        self.program.place()  # where a library was mapped meanwhile
-        self.program.look()
+        self.program.insert_breakpoints()  # where a library was mapped meanwhile
+        self.program.save_watched_values()
         goal = self._goal
         if self._is_up():
             self._last = ProgramMoment(step)
@@ -276,7 +278,7 @@ class ProgramVisit:
             if marked.address not in self.program.points:
                 self._hidden = marked.address
                 self.program.points.add(self._hidden)
-                self.program.place()
+                self.program.insert_breakpoints()
         elif isinstance(goal, LastBefore) and goal.here.step == step:
             self._turn_back()
         elif isinstance(goal, Instruction) and goal.here.step == step:
@@ -288,15 +290,16 @@ class ProgramVisit:
             )
         elif goal == InStep(step):
             if self._trace.entries[step - 1].name.node == self._name:
-                self._single_steps(True)
+                self._set_single_stepping(True)
             else:
                 self._stop_between_steps()
         elif goal is None and self._interrupted():
             self._stop_between_steps(signal.SIGINT)
 
-    def _after(self, step: int) -> None:
+    def _after_step(self, step: int) -> None:
+        """Stop after a step if the goal was its first instruction, but the program executed none."""
         if self._arriving:
-            self._single_steps(False)
+            self._set_single_stepping(False)
             self._stop_between_steps(text=f"{self._name} executes no instruction in this step")
 
     def _handle_end(self, done: Replayed) -> None:
@@ -306,12 +309,12 @@ class ProgramVisit:
             self._turn_back()
         if isinstance(self._goal, Instruction):
             self._goal, self._is_blocked = self._goal.here, True
-            raise _Again
+            raise _RestartReplay
         if self.only_writes:
             if done.divergence is not None:  # what was written is not known of the recorded run
                 raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
             raise VisitOver
-        text = self._verdict(done)
+        text = self._describe_end(done)
         while self._is_up():
             self._stop_between_steps(why=_END, text=text)
             text = ""
@@ -327,7 +330,8 @@ class ProgramVisit:
             )
         self._goal, self._seeks_end = self._last, True
 
-    def _verdict(self, done: Replayed) -> str:
+    def _describe_end(self, done: Replayed) -> str:
+        """Describe how a replay has ended: its violation, and whether it differed from the recording."""
         seen, known, away = done.outcome.violation, self._trace.violation, done.divergence
         ended = seen.fingerprint if seen else "no violation"
         if away is None:
@@ -345,9 +349,11 @@ class ProgramVisit:
         )
 
     def _is_up(self) -> bool:
+        """Return whether any process of the debugged program is running."""
         return bool(self.program.processes)
 
-    def _single_steps(self, on: bool) -> None:
+    def _set_single_stepping(self, on: bool) -> None:
+        """Switch single-stepping on or off for all threads of the program."""
         self._arriving = on
         for thread in self.program.threads:
             if not thread.gone:
@@ -361,9 +367,9 @@ class ProgramVisit:
         if not thread.gone:
             thread.machine.look()
         self._here = ProgramMoment(self.step)
-        at = thread.machine.regs[RIP]
-        self._stop(Stopped(thread, number, why), text)
-        if thread.machine.regs[RIP] != at:  # gdb calls a function, and the thread is in a call
+        address = thread.machine.regs[RIP]
+        self._stop(StopEvent(thread, number, why), text)
+        if thread.machine.regs[RIP] != address:  # gdb calls a function, and the thread is in a call
             self._run_aside(thread)
 
     def _run_aside(self, thread: Thread) -> None:
@@ -380,30 +386,30 @@ class ProgramVisit:
         """Note that a process has loaded a program, which may be the debugged one starting again."""
         if not self._has_stopped:
             self.program.choose()
-        self.program.loaded(process)
+        self.program.on_program_loaded(process)
         if self._arriving:
-            self._single_steps(True)
+            self._set_single_stepping(True)
 
     def born(self, thread: Thread, lent: bool) -> None:
         """Give a new process the breakpoints, unless it still borrows its parent's memory after `vfork`."""
         if lent:
             assert thread.process.parent is not None
-            self.program.lift(thread.process.parent)
+            self.program.lift_breakpoints(thread.process.parent)
         else:
-            self.program.born(thread)
+            self.program.on_thread_created(thread)
 
     def returned(self, process: Process) -> None:
         """Restore the breakpoints of a process whose `vfork` child has released its memory."""
-        self.program.place()
+        self.program.insert_breakpoints()
 
     def trapped(self, thread: Thread) -> int:
         """Report or skip a SIGTRAP, and return the status of the thread's next stop."""
         machine, program = thread.machine, self.program
         if thread is self._counting:
-            return self._count(thread)
+            return self._step_to_instruction(thread)
         if not program.includes(thread.process):
             return machine.go_on()
-        cause, at = program.cause(thread)
+        cause, address = program.cause(thread)
         if cause is Cause.OWN:
             return machine.go_on()
         is_breakpoint = cause is Cause.BREAKPOINT
@@ -412,29 +418,31 @@ class ProgramVisit:
         if cause is Cause.STEP:
             is_arrived = self._arriving
             if is_arrived:
-                self._single_steps(False)
+                self._set_single_stepping(False)
             elif thread is not self._command.stepped or self._goal is not None:
                 machine.step_singly(False)
                 return machine.go_on()
-            elif at in self._command.span:
+            elif address in self._command.span:
                 return machine.go_on()
             self._here = self._moment(thread, is_seen=False)
-            self._stop(Stopped(thread, 0 if is_arrived else signal.SIGTRAP))
+            self._stop(StopEvent(thread, 0 if is_arrived else signal.SIGTRAP))
             return self._resume(thread)
-        program.place()
+        program.insert_breakpoints()
         moment, is_back = self._moment(thread), isinstance(self._goal, ProgramMoment)
         if cause is Cause.WATCHED:
-            is_nothing = not program.written(thread.process, at) and not program.reads(at)
+            is_nothing = not program.has_watched_value_changed(
+                thread.process, address
+            ) and not program.watches_reads(address)
         else:
-            is_nothing = at == self._hidden or program.in_loader(thread.process, at)
+            is_nothing = address == self._hidden or program.in_loader(thread.process, address)
         if not self._is_due(moment, is_nothing=is_nothing):
             return program.pass_over(thread) if is_breakpoint else machine.go_on()
         self._here = moment
         program.show_earlier(is_back and cause is Cause.WATCHED)
-        why = "swbreak:;" if is_breakpoint else program.watch_reason(at)
+        why = "swbreak:;" if is_breakpoint else program.watch_reason(address)
         if self.only_writes:  # gdb has no watchpoint of its own, and would go on
             why = ""
-        self._stop(Stopped(thread, signal.SIGTRAP, why, has_written=self.only_writes))
+        self._stop(StopEvent(thread, signal.SIGTRAP, why, has_written=self.only_writes))
         return self._resume(thread)
 
     def signalled(self, thread: Thread, number: int) -> int | None:
@@ -447,7 +455,7 @@ class ProgramVisit:
         moment = self._moment(thread)
         if self._is_due(moment, is_nothing=True):
             self._here = moment
-            self._stop(Stopped(thread, number))
+            self._stop(StopEvent(thread, number))
             if not self._command.passes:
                 return self._resume(thread)
         if fatal and self.program.is_main(thread.process):
@@ -466,9 +474,9 @@ class ProgramVisit:
             self._last = moment = self._moment(leaving[0])
             if not isinstance(self._goal, LastBefore) and self._is_due(moment):
                 self._here, self._ending = moment, True
-                self._stop(Stopped(leaving[0]), f"{self._name} ends here: exit {status >> 8}")
+                self._stop(StopEvent(leaving[0]), f"{self._name} ends here: exit {status >> 8}")
                 self._ending = False
-        self.program.gone(process)
+        self.program.on_process_exit(process)
 
     # ---- one instruction back
 
@@ -482,25 +490,25 @@ class ProgramVisit:
                     self._counting = thread
                     thread.machine.step_singly(True)
             for process in self.program.processes:
-                self.program.lift(process)
+                self.program.lift_breakpoints(process)
 
-    def _count(self, thread: Thread) -> int:
+    def _step_to_instruction(self, thread: Thread) -> int:
         """Single-step to the wanted instruction, and return the status of the thread's next stop."""
-        goal, machine, past = self._goal, thread.machine, deque[Earlier](maxlen=_PAST_MAX)
+        goal, machine, past = self._goal, thread.machine, deque[EarlierState](maxlen=_PAST_MAX)
         assert isinstance(goal, Instruction)
         status, made = _STEPPED, 0
-        while status == _STEPPED and not self._is_there(thread, goal, made):
+        while status == _STEPPED and not self._has_reached(thread, goal, made):
             if made == _COUNTED_MAX:
                 self._goal, self._is_blocked = goal.here, True
-                raise _Again
+                raise _RestartReplay
             below = machine.regs[RSP] - _BELOW
             stack = os.pread(thread.process.memory, _PAST_STACK, below)
-            past.append(Earlier(made, machine.regs[:], floats_of(thread), below, stack))
+            past.append(EarlierState(made, machine.regs[:], floats_of(thread), below, stack))
             status = machine.go_on()
             made += 1
         machine.step_singly(False)
         self._counting = None
-        self.program.place()
+        self.program.insert_breakpoints()
         if status != _STEPPED:
             return status  # the run is at its end without it
         self._here = self._moment(thread, is_seen=False)
@@ -508,10 +516,11 @@ class ProgramVisit:
         looked_for = goal.behind is None
         self._is_blocked = (looked_for and not past) or (goal.behind or 0) < 0
         shows = looked_for and bool(past)
-        self._stop(Stopped(thread, signal.SIGTRAP, "", past, shows))
+        self._stop(StopEvent(thread, signal.SIGTRAP, "", past, shows))
         return self._resume(thread)
 
-    def _is_there(self, thread: Thread, goal: Instruction, made: int) -> bool:
+    def _has_reached(self, thread: Thread, goal: Instruction, made: int) -> bool:
+        """Return whether a thread is at the goal instruction after `made` single steps."""
         if goal.behind is not None:
             return made >= goal.behind
         here = goal.here
@@ -529,6 +538,10 @@ class ProgramVisit:
     # ---- moments
 
     def _moment(self, thread: Thread, *, is_seen: bool = True) -> ProgramMoment:
+        """Identify a thread's current point of execution by the step, the system calls and a state digest.
+
+        If `is_seen` is true, this counts as a visit to that state.
+        """
         regs, calls = thread.machine.regs, self._kernel.traps - self._first
         if calls != self._seen_at:
             self._seen.clear()
@@ -559,23 +572,24 @@ class ProgramVisit:
     def _turn_back(self) -> None:
         """Restart the replay towards the last stop that was found, or towards the start if there is none."""
         self._goal = self._found or ProgramMoment(1)
-        self._forget_mark()
-        raise _Again
+        self._remove_hidden_breakpoint()
+        raise _RestartReplay
 
-    def _forget_mark(self) -> None:
+    def _remove_hidden_breakpoint(self) -> None:
+        """Remove the internal breakpoint that marked the goal's address, if there is one."""
         if self._hidden:
             self.program.remove(self._hidden)
             self._hidden = 0
 
     # ---- stops
 
-    def _stop(self, stopped: Stopped, text: str = "") -> None:
+    def _stop(self, stopped: StopEvent, text: str = "") -> None:
         """Hand control to the debugger. Raise _Again if the user goes to an earlier moment."""
         at_start = self._goal == ProgramMoment(1) and not text
         counted, self._counted = self._counted, None
         self._goal, self._stopped = None, stopped.thread
         self._seeks_end = self._is_kept = False
-        self._forget_mark()
+        self._remove_hidden_breakpoint()
         if at_start:
             stopped = stopped._replace(why=_BEGIN)
         lines = [text] if text else []
@@ -591,19 +605,21 @@ class ProgramVisit:
             lines.append(_BLOCKED)
         order = self._tell(stopped, "\n".join(lines))
         while order.instruction and not self._here.state:
-            order = self._tell(Stopped(stopped.thread, 0, _BEGIN), _BLOCKED)
+            order = self._tell(StopEvent(stopped.thread, 0, _BEGIN), _BLOCKED)
         self._command, self._is_blocked = order, False
         self._stopped = None
         self.program.show_earlier(False)
         if order.there is not None and counted is not None:
             self._goal = counted._replace(behind=order.there)
         elif self._goal is None and order.back:
-            one = order.instruction
+            by_instruction = order.instruction
             self._goal = (
-                self._instruction_before(stopped.thread, counted) if one else LastBefore(self._here)
+                self._instruction_before(stopped.thread, counted)
+                if by_instruction
+                else LastBefore(self._here)
             )
         if self._goal is not None:
-            raise _Again
+            raise _RestartReplay
         if order.stepped is not None:
             order.stepped.machine.step_singly(True)
 
@@ -617,13 +633,13 @@ class ProgramVisit:
             machine.put()
         return machine.go_on()
 
-    def put(self, thread: Thread, registers: bytes) -> str:
+    def set_registers(self, thread: Thread, registers: bytes) -> str:
         """Set registers, as gdb does around a function call. Return the reason if refused, or else ""."""
         if thread is not self._stopped or self._ending:
             return "only the thread that has stopped can call a function, and not while it exits"
         if not self._is_kept:
-            now = registers_of(thread), extended(thread), self._kernel.traps, self._here
-            self._called.append(_Called(*now))
+            now = registers_of(thread), read_extended_state(thread), self._kernel.traps, self._here
+            self._called.append(_SavedCallState(*now))
             del self._called[:-_CALLS_MAX]
             self._is_kept = self.changed = True
         put_registers(thread, registers)

@@ -32,7 +32,7 @@ class LinePlace(NamedTuple):
     line: int
 
 
-class LineBefore(NamedTuple):
+class ExecutedLine(NamedTuple):
     """A line that has run, with a number that identifies its thread, and the depth of its stack."""
 
     place: LinePlace
@@ -40,7 +40,7 @@ class LineBefore(NamedTuple):
     depth: int
 
 
-def line_before(past: Sequence[LineBefore]) -> LinePlace | None:
+def line_before(past: Sequence[ExecutedLine]) -> LinePlace | None:
     """Return where `back` leads from the last line: to the previous one of its function or a caller.
 
     If there is none, it leads to whichever line ran before.
@@ -48,9 +48,9 @@ def line_before(past: Sequence[LineBefore]) -> LinePlace | None:
     if len(past) < 2:
         return None
     here = past[-1]
-    for one in reversed(past[:-1]):
-        if one.thread == here.thread and one.depth <= here.depth:
-            return one.place
+    for earlier in reversed(past[:-1]):
+        if earlier.thread == here.thread and earlier.depth <= here.depth:
+            return earlier.place
     return past[-2].place
 
 
@@ -82,12 +82,15 @@ class TypedLines:
         return line
 
 
-def _elsewhere() -> FrameType:
+def _make_unused_frame() -> FrameType:
+    """Return a frame that has already finished, so that no line ever runs in it."""
     return sys._getframe()
 
 
 _CAN_WAIT = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-_NOWHERE = _elsewhere()  # a frame in which nothing ever runs: pdb stops "there" when it goes on
+_NOWHERE = (
+    _make_unused_frame()
+)  # a frame in which nothing ever runs: pdb stops "there" when it goes on
 
 
 class StepDebugger(pdb.Pdb):
@@ -144,7 +147,7 @@ class StepDebugger(pdb.Pdb):
         self._wanted = 0
         self.lines = 0
         self.searching = False
-        self.past: list[LineBefore] = []
+        self.past: list[ExecutedLine] = []
         self._lives: dict[
             int, int
         ] = {}  # id of an outermost frame that has not ended -> its number
@@ -186,7 +189,7 @@ class StepDebugger(pdb.Pdb):
             self.lines += 1
             if self.searching:
                 self.past.append(
-                    LineBefore(LinePlace(self._step, self.lines), *self._stack_of(frame))
+                    ExecutedLine(LinePlace(self._step, self.lines), *self._stack_of(frame))
                 )
         if not self._wanted:
             if not self.searching:
@@ -236,12 +239,14 @@ class StepDebugger(pdb.Pdb):
             super().user_exception(frame, exc_info)
 
     def set_next(self, frame: FrameType) -> None:
+        """Handle pdb's `next`. At a prompt between two steps, it acts as `step`."""
         if frame.f_code is _frame_of.__code__:  # no thread waits there
             self.set_step()
         else:
             super().set_next(frame)
 
     def set_return(self, frame: FrameType) -> None:
+        """Handle pdb's `return`. In a frame that is already returning, it acts as `step`."""
         stop: Any = self
         if frame is stop.frame_returning:  # it is there already: on to the caller
             self.set_step()
@@ -249,11 +254,13 @@ class StepDebugger(pdb.Pdb):
             super().set_return(frame)
 
     def set_continue(self) -> None:
+        """Handle pdb's `continue`: run on, and keep tracing only if there are breakpoints."""
         stop: Any = self
         stop._set_stopinfo(_NOWHERE, None, -1)  # `super` would end the tracing, which is ours
         self.armed = bool(self.breaks)
 
     def set_quit(self) -> None:
+        """Handle pdb's `quit` by ending the debugging session."""
         self._leave()
 
     def do_EOF(self, arg: str) -> None:
@@ -265,6 +272,7 @@ class StepDebugger(pdb.Pdb):
     # ---- at the prompt
 
     def interaction(self, frame: Any, *traceback: Any) -> None:
+        """Run the pdb prompt with all interception suspended, announcing the step if it is a new one."""
         if not self.stopped:
             self.first = LinePlace(self._step, self.lines), self._names[self._node]
         self.stopped = True
@@ -282,34 +290,39 @@ class StepDebugger(pdb.Pdb):
         """Return the program's own frames, and the index of the current one."""
         if self._suspended_stack:
             return self._suspended_stack, len(self._suspended_stack) - 1
-        stack, at = super().get_stack(f, t)
-        inner = [number for number, one in enumerate(stack[:at]) if _is_demi_frame(one[0])]
+        stack, current = super().get_stack(f, t)
+        inner = [number for number, pair in enumerate(stack[:current]) if _is_demi_frame(pair[0])]
         above = inner[-1] + 1 if inner else 0  # whoever called demi is no part of the program
-        kept = [one for one in stack[above:] if self._files.has(one[0].f_code.co_filename)] or stack
-        places = [number for number, one in enumerate(kept) if one is stack[at]]
+        kept = [
+            pair for pair in stack[above:] if self._files.has(pair[0].f_code.co_filename)
+        ] or stack
+        places = [number for number, pair in enumerate(kept) if pair is stack[current]]
         return kept, places[0] if places else len(kept) - 1
 
     def format_stack_entry(self, frame_lineno: Any, lprefix: str = ": ") -> str:
+        """Format a stack frame for pdb with a relative path, or say that the node is waiting."""
         if frame_lineno[0].f_code is _frame_of.__code__:
             return f"{self._names[self._node]} waits for its next event; `self` is the node"
         return super().format_stack_entry(frame_lineno, lprefix).replace(self._here, "")
 
-    def _evaluating(self) -> AbstractContextManager[None]:
+    def _evaluation_context(self) -> AbstractContextManager[None]:
+        """Return the context in which to evaluate the user's code, and note that it may change the run."""
         self.evaluated = True
         return self._nodes.looking(self._node) if self._node >= 0 else nullcontext()
 
     def default(self, line: str) -> Any:
-        with self._evaluating():
+        """Execute a line that is no pdb command as Python, in the context of the current node."""
+        with self._evaluation_context():
             return super().default(line)
 
     def do_p(self, arg: str) -> Any:
         """p EXPRESSION: print its value."""
-        with self._evaluating():
+        with self._evaluation_context():
             return super().do_p(arg)
 
     def do_pp(self, arg: str) -> Any:
         """pp EXPRESSION: print its value over several lines."""
-        with self._evaluating():
+        with self._evaluation_context():
             return super().do_pp(arg)
 
     # ---- elsewhere in the run
@@ -350,7 +363,7 @@ class StepDebugger(pdb.Pdb):
         if arg not in self._names:
             self.error(f"no node {arg!r}; {nearest(arg, self._names)}")
             return
-        self._look(self._names.index(arg))
+        self._select_node(self._names.index(arg))
         self.stack, last = self._suspended_stack, len(self._suspended_stack) - 1
         self._suspended_stack = []
         self._select_frame(last)
@@ -368,22 +381,22 @@ class StepDebugger(pdb.Pdb):
         self._node = node
         self._announced = self._title()
         self.message("before " + self._announced)
-        self._look(node)
+        self._select_node(node)
         self.reset()
         self.armed = True
         self.interaction(None)
         self._announced = ""
 
-    def _look(self, node: int) -> None:
+    def _select_node(self, node: int) -> None:
         """List the threads of a node, and choose the frames of the first in the program's own code."""
         self._node = node
         self._waiting = self._nodes.resting(node)
         best: list[tuple[FrameType, int]] = []
-        for number, one in enumerate(self._waiting):
-            frames = self._frames(one)
+        for number, thread in enumerate(self._waiting):
+            frames = self._frames(thread)
             last = frames[-1][0]
             place = f"{os.path.basename(last.f_code.co_filename)}:{last.f_lineno}"
-            self.message(f"{number:>3}  {one.title}: {last.f_code.co_name} ({place})")
+            self.message(f"{number:>3}  {thread.title}: {last.f_code.co_name} ({place})")
             if not best and self._files.has(last.f_code.co_filename):
                 best = frames
         if not best:
@@ -395,8 +408,9 @@ class StepDebugger(pdb.Pdb):
             best = [(frame, frame.f_lineno)]
         self._suspended_stack = best
 
-    def _frames(self, one: Resting) -> list[tuple[FrameType, int]]:
-        found = [(frame, frame.f_lineno) for frame in one.frames]
+    def _frames(self, resting: Resting) -> list[tuple[FrameType, int]]:
+        """Return a thread's frames with their line numbers, only the program's own if it has any."""
+        found = [(frame, frame.f_lineno) for frame in resting.frames]
         return [pair for pair in found if self._files.has(pair[0].f_code.co_filename)] or found
 
 

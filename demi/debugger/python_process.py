@@ -49,7 +49,7 @@ Besides the commands of pdb (help pdb):
 
 
 class Mode(StrEnum):
-    """When the agent asks whether to stop. It reads these words."""
+    """The occasions on which the agent in the process asks whether to stop. It reads these values."""
 
     LINE = "line"
     """At the start of the line, or of any line of the project if none is given."""
@@ -112,7 +112,11 @@ def goal_at_step(
         is_wanted = location.node == visit.node or not node_is_chosen
         is_request = not may_run_python(world, visit.node) or location.node == visit.node
         if location.kind == SENT and frame.file.endswith(".py") and is_wanted and is_request:
-            steps = (step for step, one in enumerate(trace.entries, 1) if one.id == entry.cause)
+            steps = (
+                step
+                for step, candidate in enumerate(trace.entries, 1)
+                if candidate.id == entry.cause
+            )
             return Goal((location.node,), next(steps, 0), frame.file, frame.line, 1, Mode.STATEMENT)
     return Goal((visit.node,), visit.step) if may_run_python(world, visit.node) else None
 
@@ -148,6 +152,7 @@ def make_command_reader(
     remaining = deque(commands)
 
     def read() -> str:
+        """Echo and return the next command. Raise EOFError when none is left."""
         if not remaining:
             raise EOFError
         write(f"{PROMPT}{remaining[0]}\n")
@@ -203,17 +208,18 @@ class PythonProcessDebugger:
                 return VisitEnd(left=True)
 
     def _replay(self) -> VisitEnd:
+        """Replay the trace once with the pdb agent installed, and return how the run ended."""
         self._step, self._announced_step, self._hits = 0, -1, 0
         self._flags: dict[Process, int] = {}  # the address of each agent's flag
         self._is_armed = self._goal.step == 0
         self._differs = self._is_silent = False
         self._stopped: tuple[ProcessNode, int, int] | None = None
-        with self._agents_installed():
+        with self._install_agents():
             result = replay(
                 self._subject,
                 self._trace,
-                before=self._before,
-                after=self._after,
+                before=self._before_step,
+                after=self._after_step,
                 changed=self._note_difference,
             )
         violation = result.outcome.violation
@@ -226,13 +232,14 @@ class PythonProcessDebugger:
         )
 
     @contextmanager
-    def _agents_installed(self) -> Iterator[None]:
+    def _install_agents(self) -> Iterator[None]:
+        """Within this context, make the nodes' Python processes load the pdb agent, and listen to it."""
         world = self._world
         environments = {node: world.environment_of_node(node) for node in self._goal.nodes}
         for node, environment in environments.items():
             path = os.pathsep.join(filter(None, [_AGENT_FOLDER, environment.get("PYTHONPATH")]))
             world.set_environment(node, {**environment, "PYTHONPATH": path})
-        world.kernel.watch = self._see_call
+        world.kernel.watch = self._handle_agent_syscall
         try:
             yield
         finally:
@@ -241,20 +248,24 @@ class PythonProcessDebugger:
                 world.set_environment(node, environment)
 
     def _note_difference(self) -> bool:
+        """Note that the replay differs from the recording, and return True to let it continue."""
         self._differs = True
         return True
 
-    def _before(self, step: int) -> None:
+    def _before_step(self, step: int) -> None:
+        """Note that a step begins, and arm the agents if it is the goal's step."""
         self._step = step
         if step == self._goal.step:
             self._arm(True)
 
-    def _after(self, step: int) -> None:
+    def _after_step(self, step: int) -> None:
+        """If a step ends while pdb is still executing a command, undo that command by restarting."""
         if self._stopped is not None and self._history:
             self._show(f"*** {self._history.pop()!r} waits for another node, and was undone\n")
             raise _Restart
 
     def _arm(self, is_armed: bool) -> None:
+        """Set the flag in each Python process's memory that tells its agent to look for the goal."""
         self._is_armed = is_armed
         for host in self._world.kernel.hosts:
             for process in host.processes:
@@ -262,20 +273,29 @@ class PythonProcessDebugger:
                 while owner is not None and owner not in self._flags:
                     owner = owner.parent
                 # A forked worker has the flag where its parent has, unless it runs another program.
-                if owner is not None and _flag_is_at(process, self._flags[owner]):
+                if owner is not None and _has_flag_at(process, self._flags[owner]):
                     process.write(self._flags[owner], bytes([is_armed]))
 
-    def _see_call(self, thread: Thread, call: int, arguments: Sequence[int], _: object) -> None:
+    def _handle_agent_syscall(
+        self, thread: Thread, call: int, arguments: Sequence[int], _: object
+    ) -> None:
+        """Serve a request that the agent has disguised as a `setpgid` call, and ignore all other calls.
+
+        The arguments encode the address of a buffer that holds the request and receives the reply.
+        """
         if call != _SETPGID or not arguments[0] & 1 << 31:
             return
         process = thread.process
         address = (-arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
         request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
         kind, _, text = request.partition(" ")
-        reply = self._answer(process, kind, text).encode("utf-8", "replace")[:REPLY_BYTES]
+        reply = self._handle_agent_request(process, kind, text).encode("utf-8", "replace")[
+            :REPLY_BYTES
+        ]
         process.write(address, len(reply).to_bytes(4, "little") + reply)
 
-    def _answer(self, process: Process, kind: str, text: str) -> str:
+    def _handle_agent_request(self, process: Process, kind: str, text: str) -> str:
+        """Return the reply to one request of the agent, such as `hello`, `hit`, `read` or `write`."""
         goal, host = self._goal, self._world.kernel.hosts[process.host.index]
         if kind == "hello":
             self._flags[process], self.has_seen_python = int(text), True
@@ -298,6 +318,7 @@ class PythonProcessDebugger:
         return ""
 
     def _enter_prompt(self, host: ProcessNode) -> None:
+        """Note that a node has stopped at the pdb prompt, and announce the step if it is a new one."""
         if self._stopped is not None:
             return
         # The debugger's own system calls must not count towards a recorded preemption.
@@ -329,6 +350,7 @@ class PythonProcessDebugger:
         return command
 
     def _read_command(self) -> str:
+        """Read one command. Return it if it is for pdb, or else carry it out and return ""."""
         try:
             command = self._read().strip() or (self._history or [""])[-1]
         except EOFError:
@@ -356,12 +378,14 @@ class PythonProcessDebugger:
         return ""
 
     def _show_threads(self, names: Sequence[str]) -> None:
+        """Carry out `node NAME`: print the Python threads of that node."""
         if len(names) != 1 or names[0] not in self._world.names:
             self._show(f"*** name one of these nodes: {', '.join(self._world.names)}\n")
             return
         self._show("".join(f"  {line}\n" for line in describe_threads(self._world, names[0])))
 
     def _go_to_step(self, number: str) -> None:
+        """Carry out `at N`: restart the replay with that step as its goal, or say why that is impossible."""
         if not (number.isascii() and number.isdigit() and 0 < int(number[:18]) <= len(self._trace)):
             self._show(f"*** the trace has steps from 1 to {len(self._trace)}\n")
             return
@@ -375,6 +399,7 @@ class PythonProcessDebugger:
         raise _Restart
 
     def _go_back(self) -> None:
+        """Carry out `back`: restart the replay, and repeat the commands before the last one that moved."""
         moves = [index for index, command in enumerate(self._history) if _MOVES.match(command)]
         if not moves:
             self._show("*** this is the first stop; `at N` goes to an earlier step\n")
@@ -400,7 +425,8 @@ _FLAG_MARK = b"\xfe demi\xfe"
 """Follows the flag in an agent's memory, so that it is never written anywhere else."""
 
 
-def _flag_is_at(process: Process, address: int) -> bool:
+def _has_flag_at(process: Process, address: int) -> bool:
+    """Tell whether a process's memory has the agent's flag at this address."""
     with suppress(OSError):
         return process.read(address + 1, len(_FLAG_MARK)) == _FLAG_MARK
     return False

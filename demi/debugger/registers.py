@@ -47,10 +47,11 @@ _VECTOR_TYPE = (
 )
 
 
-def description() -> str:
+def target_description() -> str:
     """Return gdb's target description, which lists the registers in the order of `registers_of`."""
 
     def rows(names: str, bits: int, kind: str, group: str = "") -> str:
+        """Return a `<reg>` XML element for each of the register names, which are separated by spaces."""
         more = f' group="{group}"' if group else ""
         kinds = {"rbp": "data_ptr", "rsp": "data_ptr", "rip": "code_ptr"}
         return "".join(
@@ -87,14 +88,14 @@ def registers_of(thread: Thread, back: int = 0) -> bytes:
     """Return all registers of a stopped thread, with its instruction pointer reduced by `back`."""
     regs = thread.machine.regs[:]
     regs[RIP] -= back
-    return packed(regs, floats_of(thread))
+    return pack_registers(regs, floats_of(thread))
 
 
 def floats_of(thread: Thread) -> bytes:
-    """Return the floating-point and vector registers in the form that `packed` takes."""
+    """Return the floating-point and vector registers in the form that `pack_registers` takes."""
     buffer = ctypes.create_string_buffer(_FLOATING_SIZE)
     libc().ptrace(_GETFPREGS, thread.machine.tid, None, ctypes.addressof(buffer))
-    state = extended(thread)
+    state = read_extended_state(thread)
     in_use = len(state) >= _XSAVE_UPPER + _UPPER_SIZE and state[_XSAVE_FEATURES] & _AVX_BIT
     upper = state[_XSAVE_UPPER : _XSAVE_UPPER + _UPPER_SIZE] if in_use else bytes(_UPPER_SIZE)
     return buffer.raw + upper
@@ -117,14 +118,14 @@ def _full_tag_word(floats: bytes) -> int:
     return word
 
 
-def packed(regs: Sequence[int], floats: bytes) -> bytes:
+def pack_registers(regs: Sequence[int], floats: bytes) -> bytes:
     """Encode registers for gdb. `regs` holds the general ones in the kernel's order."""
     return b"".join(
         [
             *(int(regs[n]).to_bytes(8, "little") for n in _GENERAL),
             *((int(regs[n]) & 0xFFFFFFFF).to_bytes(4, "little") for n in _SHORT),
-            *(floats[at : at + 10] for at in range(_STACK_OF_FLOATS, _VECTORS, 16)),
-            *(floats[at : at + 2] + b"\0\0" for at in (0, 2)),
+            *(floats[offset : offset + 10] for offset in range(_STACK_OF_FLOATS, _VECTORS, 16)),
+            *(floats[offset : offset + 2] + b"\0\0" for offset in (0, 2)),
             _full_tag_word(floats).to_bytes(4, "little"),
             bytes(16),
             floats[6:8] + b"\0\0",
@@ -146,26 +147,27 @@ def put_registers(thread: Thread, data: bytes) -> None:
     floats = bytearray(register_set(thread, _FLOATING))
     if len(floats) == _FLOATING_SIZE:
         for n in range(8):
-            at = _STACK_OF_FLOATS + 16 * n
-            floats[at : at + 10] = data[_FLOATS + 10 * n : _FLOATS + 10 * n + 10]
+            offset = _STACK_OF_FLOATS + 16 * n
+            floats[offset : offset + 10] = data[_FLOATS + 10 * n : _FLOATS + 10 * n + 10]
         floats[_VECTORS : _VECTORS + 256] = data[_SSE : _SSE + 256]
         floats[_CONTROL : _CONTROL + 4] = data[_SSE + 256 : _SSE + 260]
         put_register_set(thread, _FLOATING, bytes(floats))
     upper = data[_UPPER : _UPPER + _UPPER_SIZE]
     if len(upper) == _UPPER_SIZE and upper != floats_of(thread)[_FLOATING_SIZE:]:
-        state = bytearray(extended(thread))
+        state = bytearray(read_extended_state(thread))
         if len(state) >= _XSAVE_UPPER + _UPPER_SIZE:
             state[_XSAVE_FEATURES] |= _AVX_BIT
             state[_XSAVE_UPPER : _XSAVE_UPPER + _UPPER_SIZE] = upper
             put_extended(thread, bytes(state))
 
 
-def extended(thread: Thread) -> bytes:
+def read_extended_state(thread: Thread) -> bytes:
     """Return the rest of the processor's state that a function call may change, for `put_extended`."""
     return register_set(thread, _EXTENDED)
 
 
 def put_extended(thread: Thread, data: bytes) -> None:
+    """Restore a thread's extended processor state, as `read_extended_state` returned it."""
     put_register_set(thread, _EXTENDED, data)
 
 
@@ -177,6 +179,7 @@ def register_set(thread: Thread, kind: int) -> bytes:
 
 
 def put_register_set(thread: Thread, kind: int, data: bytes) -> None:
+    """Write one of the kernel's register sets of a thread. Raise TargetError if that fails."""
     if data:
         buffer: Any = ctypes.create_string_buffer(data, len(data))
         if _transfer(_SETREGSET, thread, kind, buffer, len(data)) < 0:
@@ -184,6 +187,7 @@ def put_register_set(thread: Thread, kind: int, data: bytes) -> None:
 
 
 def _transfer(request: int, thread: Thread, kind: int, buffer: Any, size: int) -> int:
+    """Read or write a register set through ptrace. Return the number of bytes, or -1 on failure."""
     vector = (ctypes.c_ulonglong * 2)(ctypes.addressof(buffer), size)
     done = libc().ptrace(request, thread.machine.tid, kind, ctypes.addressof(vector))
     return -1 if done < 0 else int(vector[1])

@@ -45,7 +45,7 @@ class CoreFile:
 
 @dataclass(frozen=True, slots=True)
 class AskedCommand:
-    """The result of a query.
+    """The result of a command or request that was run against a stopped system.
 
     Attributes:
         code: The exit code of the command or the HTTP status, or None without a response.
@@ -61,7 +61,7 @@ class AskedCommand:
 
 
 @runtime_checkable
-class WithDisks(Protocol):
+class SupportsDisks(Protocol):
     """A world whose nodes have files in memory."""
 
     def disk_of(self, node: int) -> Disk | None:
@@ -69,7 +69,7 @@ class WithDisks(Protocol):
 
 
 @runtime_checkable
-class WithInputs(Protocol):
+class SupportsNewInputs(Protocol):
     """A world whose nodes are asyncio services."""
 
     current: Step
@@ -78,9 +78,9 @@ class WithInputs(Protocol):
         """Register a further input."""
 
 
-def _in_order(world: World) -> ProcessWorld | WithInputs | None:
+def _as_queryable_world(world: World) -> ProcessWorld | SupportsNewInputs | None:
     """Return the world if it is of a kind that can answer queries, or else None."""
-    return processes(world) or (world if isinstance(world, WithInputs) else None)
+    return processes(world) or (world if isinstance(world, SupportsNewInputs) else None)
 
 
 class StoppedSystem:
@@ -91,17 +91,19 @@ class StoppedSystem:
 
     def __init__(self, subject: Subject, trace: Trace, step: int) -> None:
         self._subject, self._order = subject, list[OrdinaryOrder]()
-        done = replay(subject, trace, until=step, before=self._before, after=self._after)
+        done = replay(subject, trace, until=step, before=self._before_step, after=self._after_step)
         if done.divergence is not None:
             raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
 
-    def _before(self, step: int) -> None:
-        world = _in_order(self._subject.world)
+    def _before_step(self, step: int) -> None:
+        """Before the first step, start tracking the order in which the world's events become pending."""
+        world = _as_queryable_world(self._subject.world)
         if world is not None and not self._order:
             self._order.append(OrdinaryOrder(self._subject.world, world.current))
 
-    def _after(self, step: int) -> None:
-        world = _in_order(self._subject.world)
+    def _after_step(self, step: int) -> None:
+        """Update the tracked order of pending events after a step."""
+        world = _as_queryable_world(self._subject.world)
         if world is not None:
             self._order[0].note(world.current)
 
@@ -117,7 +119,7 @@ class StoppedSystem:
         return world
 
     @property
-    def asker(self) -> str:
+    def default_query_node(self) -> str:
         """The node on which queries run by default: one without a program of its own, if there is one."""
         hosts = self.world.kernel.hosts
         return next((host.name for host in hosts if host.up and host.main is None), hosts[0].name)
@@ -130,7 +132,7 @@ class StoppedSystem:
         if programs is not None:
             shutil.copytree(programs.folder_of(node), to, symlinks=True)
             return
-        disk = world.disk_of(world.names.index(node)) if isinstance(world, WithDisks) else None
+        disk = world.disk_of(world.names.index(node)) if isinstance(world, SupportsDisks) else None
         if disk is None:
             raise TargetError(
                 f"{node} has no files of its own", remedy="use demi debug to inspect it"
@@ -157,23 +159,28 @@ class StoppedSystem:
         """Run a command on a node until it ends, and call `told` with each line of its output.
 
         For asyncio services the query is an HTTP request; see `http_question.py`. An empty `node` selects
-        a suitable one. The rest of the system is held still; see `_answer`.
+        a suitable one. The rest of the system is held still; see `_run_until_response`.
         """
-        if isinstance(self._subject.world, WithInputs):
-            return self._request(self._subject.world, node, HttpQuestion(question), told)
+        if isinstance(self._subject.world, SupportsNewInputs):
+            return self._send_http_request(self._subject.world, node, HttpQuestion(question), told)
         world, words = self.world, split_command(question)
         names = unknown_names(words, world.names)
         if names:
             remedy = nearest(names[0], world.names)
             raise UsageError(f"the system has no node {names[0]!r}", where="--ask", remedy=remedy)
-        process = world.begin_command(world.index[node or self.asker], words, told)
-        result = self._answer(world.current, lambda: process.ended is not None)
+        process = world.begin_command(world.index[node or self.default_query_node], words, told)
+        result = self._run_until_response(world.current, lambda: process.ended is not None)
         ended = process.ended
         return replace(result, code=None if ended is None else ended >> 8 or ended)
 
-    def _request(
-        self, world: WithInputs, node: str, question: HttpQuestion, told: Callable[[str], object]
+    def _send_http_request(
+        self,
+        world: SupportsNewInputs,
+        node: str,
+        question: HttpQuestion,
+        told: Callable[[str], object],
     ) -> AskedCommand:
+        """Send an HTTP request from a node, pass the response's lines to `told`, and return the result."""
         names = self._subject.world.names
         if question.host not in names:
             remedy = nearest(question.host, names)
@@ -184,12 +191,14 @@ class StoppedSystem:
         world.add_input(_QUESTION, question)
         asked = External(Kind.INJECT, (sender,), _QUESTION, None, 1)
         (event,) = self._subject.world.offer((asked,))
-        result = self._answer(self._subject.world.take(event), lambda: question.status != 0)
+        result = self._run_until_response(
+            self._subject.world.take(event), lambda: question.status != 0
+        )
         for line in question.body.splitlines():
             told(line)
         return replace(result, code=question.status if question.status > 0 else None)
 
-    def _answer(self, start: Step, is_answered: Callable[[], bool]) -> AskedCommand:
+    def _run_until_response(self, start: Step, is_answered: Callable[[], bool]) -> AskedCommand:
         """Execute the events that a question causes, until it is answered.
 
         What was pending in the recorded run stays pending, so that the answer describes the state
@@ -202,7 +211,7 @@ class StoppedSystem:
         taken, released, failures = 0, 0, []
         while not is_answered() and taken < EVENTS_MAX:
             enabled = [event for event in world.enabled() if event[0] < FIRST_EXTERNAL]
-            event = self._next([event for event in enabled if event in own], enabled)
+            event = self._choose_next_event([event for event in enabled if event in own], enabled)
             if event is None:
                 break
             step = world.take(event)
@@ -218,7 +227,7 @@ class StoppedSystem:
                 failures.append(step.failure)
         return AskedCommand(None, taken, tuple(failures), released)
 
-    def _next(self, own: list[Event], enabled: list[Event]) -> Event | None:
+    def _choose_next_event(self, own: list[Event], enabled: list[Event]) -> Event | None:
         """Choose the question's oldest message, else any other message, else the earliest timer."""
         order = self._order[0]
         messages = [event for event in own if event[0] != _TIMER]

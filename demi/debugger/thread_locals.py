@@ -21,34 +21,36 @@ def address_of(thread: Thread, offset: int, link: int) -> int:
     """Return a variable's address, given the `link_map` of its file. Raises OSError or ValueError."""
     process = thread.process
     files = [link]
-    while before := _link(process, files[0])[4]:
+    while before := _read_link_map(process, files[0])[4]:
         files.insert(0, before)
-    number = sum(_has_locals(process, _link(process, one)[2]) for one in files)
+    number = sum(_has_locals(process, _read_link_map(process, file)[2]) for file in files)
     if not number:
         raise ValueError
-    table = _word(process, thread.machine.regs[_FS_BASE] + _TABLE)
-    part = _word(process, table + 16 * number)
+    table = _read_word(process, thread.machine.regs[_FS_BASE] + _TABLE)
+    part = _read_word(process, table + 16 * number)
     if part >> 63:  # the thread has not used it yet
         raise ValueError
     return part + offset
 
 
-def _link(process: Process, at: int) -> tuple[int, ...]:
-    return _LINK.unpack(process.read(at, _LINK.size))
+def _read_link_map(process: Process, address: int) -> tuple[int, ...]:
+    """Read the fields of the dynamic loader's `link_map` structure at an address."""
+    return _LINK.unpack(process.read(address, _LINK.size))
 
 
-def _word(process: Process, at: int) -> int:
-    return int.from_bytes(process.read(at, 8), "little")
+def _read_word(process: Process, address: int) -> int:
+    """Read an unsigned 64-bit integer from a process's memory."""
+    return int.from_bytes(process.read(address, 8), "little")
 
 
 def _has_locals(process: Process, dynamic: int) -> bool:
     """Return whether the loaded file that contains an address has thread-local variables."""
     places = mapped(process.pid)
-    path = next((one.path for one in places if one.first <= dynamic < one.last), "")
-    start = next((one.first for one in places if path and one.path == path), 0)
+    path = next((place.path for place in places if place.first <= dynamic < place.last), "")
+    start = next((place.first for place in places if path and place.path == path), 0)
     if not start or process.read(start, 4) != b"\x7fELF":
         return False
-    table = _word(process, start + 32)
+    table = _read_word(process, start + 32)
     size, count = struct.unpack("<2H", process.read(start + 54, 4))
     kinds = (process.read(start + table + size * n, 4) for n in range(count))
     return any(int.from_bytes(kind, "little") == _LOCALS for kind in kinds)

@@ -19,7 +19,7 @@ _settrace = sys.settrace  # the real one: debuggers of others warn of whoever ca
 Trace = Callable[[FrameType, str, Any], Any]
 
 
-def _nothing(frame: FrameType, event: str, arg: Any) -> None:
+def _ignore_event(frame: FrameType, event: str, arg: Any) -> None:
     """Ignore a trace event."""
 
 
@@ -32,18 +32,18 @@ class Tracing:
     def __init__(self, owns: Callable[[CodeType], bool], trace: Trace) -> None:
         self._owns, self._trace = owns, trace
         self._on = False
-        greenlet.settrace(self._switched)
-        _settrace(_nothing)
+        greenlet.settrace(self._on_greenlet_switch)
+        _settrace(_ignore_event)
 
     def begin(self) -> None:
         """Start tracing at the beginning of a step."""
         self._on = True
         _settrace(self._trace)
 
-    def rest(self) -> None:
+    def pause(self) -> None:
         """Stop tracing until the next step."""
         self._on = False
-        _settrace(_nothing)
+        _settrace(_ignore_event)
 
     def end(self) -> None:
         """Remove all trace functions at the end of the run."""
@@ -51,7 +51,8 @@ class Tracing:
         greenlet.settrace(None)
         _settrace(None)
 
-    def _switched(self, event: str, greenlets: Any) -> None:
+    def _on_greenlet_switch(self, event: str, greenlets: Any) -> None:
+        """Install the trace function in the greenlet that has just been switched to, and in its frames."""
         if not self._on:
             return
         frame = sys._getframe().f_back
@@ -75,10 +76,11 @@ class LineTracing:
         self._file, self._line = os.path.realpath(file), line
         self._running, self._reached = running, reached
         self._known: dict[CodeType, bool] = {}
-        tracing = Tracing(self._has, self._call)
-        self.begin, self.rest, self.end = tracing.begin, tracing.rest, tracing.end
+        tracing = Tracing(self._contains_line, self._on_trace_event)
+        self.begin, self.rest, self.end = tracing.begin, tracing.pause, tracing.end
 
-    def _has(self, code: CodeType) -> bool:
+    def _contains_line(self, code: CodeType) -> bool:
+        """Return whether a code object contains the watched line. The result is cached."""
         found = self._known.get(code)
         if found is None:
             same = os.path.realpath(code.co_filename) == self._file
@@ -86,9 +88,10 @@ class LineTracing:
             self._known[code] = found
         return found
 
-    def _call(self, frame: FrameType, event: str, arg: Any) -> Any:
-        if not self._has(frame.f_code):
+    def _on_trace_event(self, frame: FrameType, event: str, arg: Any) -> Any:
+        """Handle a `sys.settrace` event, and call `reached` if a node is at the watched line."""
+        if not self._contains_line(frame.f_code):
             return None
         if event == "line" and frame.f_lineno == self._line and self._running():
             self._reached(frame)
-        return self._call
+        return self._on_trace_event

@@ -45,7 +45,7 @@ class Breakpoint(msgspec.Struct, frozen=True):
 
 
 class DebuggerVisit(msgspec.Struct, frozen=True, tag=True):
-    """The instructions for one visit.
+    """Where one replay under the debugger stops, with the breakpoints and history carried over to it.
 
     Attributes:
         step: The step to stop in.
@@ -105,12 +105,12 @@ class VisitFailed(msgspec.Struct, frozen=True, tag=True):
 
 
 def debug(subject: Subject, trace: Trace, nodes: Inside, visit: DebuggerVisit) -> VisitEnd:
-    """Make visits until the user quits or the run ends.
+    """Run the debugger until the user quits or the run ends, replaying again whenever they go back.
 
     Raises TargetError for an error of the target, and RemoteError for a defect of demi.
     """
     while True:
-        result = _in_a_fork(partial(_Visiting, subject, trace, nodes, visit))
+        result = _in_a_fork(partial(_VisitRunner, subject, trace, nodes, visit))
         if isinstance(result, VisitEnd):
             return result
         visit = result
@@ -121,7 +121,7 @@ EndVisit = Callable[[VisitResult], NoReturn]
 """Ends the process of a visit, and tells its parent what comes next."""
 
 
-def _in_a_fork(visiting: Callable[[EndVisit], _Visiting]) -> DebuggerVisit | VisitEnd:
+def _in_a_fork(visiting: Callable[[EndVisit], _VisitRunner]) -> DebuggerVisit | VisitEnd:
     """Make a visit in a child process, which has the terminal and Ctrl-C, and return its result."""
     reader, writer = os.pipe()
     sys.stdout.flush()
@@ -133,6 +133,7 @@ def _in_a_fork(visiting: Callable[[EndVisit], _Visiting]) -> DebuggerVisit | Vis
         os.close(writer)
 
         def end_visit(outcome: VisitResult) -> NoReturn:
+            """Send the outcome to the parent process, and exit this child."""
             _write(above, msgspec.json.encode(outcome))
             _exit(0)
 
@@ -169,8 +170,8 @@ def _in_a_fork(visiting: Callable[[EndVisit], _Visiting]) -> DebuggerVisit | Vis
     raise TargetError(outcome.what, where=outcome.where, remedy=outcome.remedy)
 
 
-class _Visiting:
-    """One visit, in its own process."""
+class _VisitRunner:
+    """Runs one replay under the debugger, in a process of its own."""
 
     def __init__(
         self,
@@ -188,30 +189,31 @@ class _Visiting:
             nodes,
             subject.world.names,
             lambda: title(trace, self._now),
-            self._go,
-            lambda place: self._go(place, before=True),
-            lambda: self._go(*self._first),
+            self._restart_at,
+            lambda place: self._restart_at(place, before=True),
+            lambda: self._restart_at(*self._first),
             lambda: end_visit(VisitEnd(left=True)),
             visit.typed,
             visit.out,
         )
-        for one in visit.breakpoints:
-            debugger.set_break(one.file, one.line, cond=one.condition or None)
-            debugger.get_breaks(one.file, one.line)[-1].ignore = one.nth - 1
+        for point in visit.breakpoints:
+            debugger.set_break(point.file, point.line, cond=point.condition or None)
+            debugger.get_breaks(point.file, point.line)[-1].ignore = point.nth - 1
         debugger.reset()
         debugger.set_continue()
         debugger.searching = visit.before
         debugger.armed = visit.before or visit.line is None  # on the way to a place, nothing stops
-        _remember(visit.history)
+        _restore_history(visit.history)
         self._tracing = Tracing(lambda code: files.has(code.co_filename), debugger.trace_dispatch)
 
     def run(self) -> VisitEnd:
+        """Replay the trace under the debugger, and return how the run ended."""
         debugger = self._debugger
         seen = replay(
             self._subject,
             self._trace,
-            before=self._before,
-            after=self._after,
+            before=self._before_step,
+            after=self._after_step,
             changed=lambda: self._visit.lenient or debugger.evaluated,
         )
         self._tracing.end()
@@ -224,12 +226,13 @@ class _Visiting:
             stopped=debugger.stopped,
         )
 
-    def _before(self, step: int) -> None:
+    def _before_step(self, step: int) -> None:
+        """Tell the debugger that a step begins, and open the prompt if the goal is just before it."""
         self._now, visit, names = step, self._visit, self._subject.world.names
         here = step == visit.step and not self._debugger.stopped
         if here and visit.line == 0 and visit.before:
             past = self._debugger.past
-            self._go(past[-1].place if past else LinePlace(1, 1))
+            self._restart_at(past[-1].place if past else LinePlace(1, 1))
         if here and visit.line == 0:
             node = names.index(visit.node)
             self._debugger.enter(step, node)
@@ -241,8 +244,12 @@ class _Visiting:
         if self._debugger.armed:
             self._tracing.begin()
 
-    def _after(self, step: int) -> None:
-        self._tracing.rest()
+    def _after_step(self, step: int) -> None:
+        """Pause tracing.
+
+        If the goal's step has passed without a stop, ask for a replay with a wider goal.
+        """
+        self._tracing.pause()
         visit = self._visit
         if step != visit.step or self._debugger.stopped or visit.line is None:
             return
@@ -253,16 +260,18 @@ class _Visiting:
 
     @property
     def _first(self) -> tuple[LinePlace, str]:
+        """The place and the node of the session's first stop, to which `restart` returns."""
         return self._visit.first or self._debugger.first
 
-    def _go(self, place: LinePlace, node: str = "", before: bool = False) -> None:
+    def _restart_at(self, place: LinePlace, node: str = "", before: bool = False) -> None:
+        """End this replay and ask for another that stops at `place`, keeping breakpoints and history."""
         if not 1 <= place.step <= len(self._trace):
             self._debugger.error(f"the trace has steps 1 to {len(self._trace)}")
             return
         points = tuple(
-            Breakpoint(one.file, one.line, 1, one.cond or "")
-            for one in bdb.Breakpoint.bpbynumber
-            if one is not None
+            Breakpoint(point.file, point.line, 1, point.cond or "")
+            for point in bdb.Breakpoint.bpbynumber
+            if point is not None
         )
         given = self._debugger.typed.given
         self._end_visit(
@@ -281,6 +290,7 @@ class _Visiting:
 
 
 def _history() -> tuple[str, ...]:
+    """Return the last lines of readline's command history, or none if readline is missing."""
     try:
         import readline
     except ImportError:  # a Python without it
@@ -290,7 +300,8 @@ def _history() -> tuple[str, ...]:
     return tuple(line for line in lines if line)
 
 
-def _remember(lines: Sequence[str]) -> None:
+def _restore_history(lines: Sequence[str]) -> None:
+    """Replace readline's command history with these lines, if there are any."""
     if lines:
         import readline
 

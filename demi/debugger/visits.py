@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from demi.core.errors import UsageError, nearest
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.render.cause import racing_statements
 from demi.render.cells import brief
 from demi.trace.locations import locations_in
@@ -69,5 +69,5 @@ def title(trace: Trace, step: int) -> str:
     if not step:
         return "the start"
     entry = trace.entries[step - 1]
-    said = "" if entry.msg is None else f"  {brief(spoken(entry.msg), TEXT_MAX)}"
+    said = "" if entry.msg is None else f"  {brief(decode_length_prefixed(entry.msg), TEXT_MAX)}"
     return f"step {step} of {len(trace)}  {entry.id}{said}"

@@ -17,8 +17,8 @@ from demi.debugger.native import (
     ASKED_WRITES,
     GET_SYMBOLS,
     WITHOUT_SYMBOLS,
-    asked,
     frames_of,
+    run_gdb_commands,
 )
 from demi.debugger.visits import Visit
 from demi.scheduler.execute import Subject
@@ -50,7 +50,7 @@ class VariableWrite(NamedTuple):
     stack: tuple[str, ...]
 
 
-def writes(subject: Subject, trace: Trace, node: str, variable: str) -> list[VariableWrite]:
+def list_writes(subject: Subject, trace: Trace, node: str, variable: str) -> list[VariableWrite]:
     """Return the initial value of a variable, and each write to it.
 
     `variable` is a global variable or a field of one, or `0xADDRESS:SIZE`, which needs no symbols. Raises
@@ -85,13 +85,14 @@ set print address off
 backtrace {FRAMES}
 end
 """
-    text = asked(subject, trace, Visit(len(trace), node), script=script, end=True)
+    text = run_gdb_commands(subject, trace, Visit(len(trace), node), script=script, end=True)
     if ASKED_WRITES not in text:
-        raise _refused(text, variable, node)
-    return list(_read(text))
+        raise _unresolved_variable_error(text, variable, node)
+    return list(_parse_gdb_output(text))
 
 
-def _read(text: str) -> Iterator[VariableWrite]:
+def _parse_gdb_output(text: str) -> Iterator[VariableWrite]:
+    """Parse gdb's output into the variable's initial value and its writes."""
     for nth, part in enumerate(text.split(ASKED_STEP)[1:]):
         number, _, rest = part.partition("\n")
         value, _, stack = rest.partition(_STACK)
@@ -103,7 +104,7 @@ def _read(text: str) -> Iterator[VariableWrite]:
         )
 
 
-def _refused(text: str, variable: str, node: str) -> UsageError:
+def _unresolved_variable_error(text: str, variable: str, node: str) -> UsageError:
     """Return the error that explains why gdb could not resolve a variable."""
     lines = [line for line in text.splitlines() if line.startswith(_REFUSED)]
     if WITHOUT_SYMBOLS in text:

@@ -7,13 +7,13 @@ A route through the code, with the names of the papers on the left:
                              (bag), a timer, an external
     (in)dependence           `Relation.dependent`, over the footprints that steps leave    dependence.py
     happens-before, ->       `Execution.past`: one Python int per event, whose bit i is the i-th event
-    race, reversible         `Execution.append`; `Space.disabled`, `Space.over_budget` for
+    race, reversible         `Execution.append`; `Space.disabled_events`, `Space.over_budget` for
                              races that leave no trace                                     state_stack.py
     notdep(e, E)             `Execution.not_after`
     initials I(v)            `Execution.initials`
     weak initials WI(v)      `Sequence.weak_initial`                                           optimal.py
-    sleep, backtrack, done   `Frame.asleep` (sleep + done), `Frame.planned`                depth_first.py
-    wakeup tree, insert      `Branch`, `insert`                                                optimal.py
+    sleep, backtrack, done   `SearchFrame.asleep` (sleep + done), `SearchFrame.planned`    depth_first.py
+    wakeup tree, insert      `WakeupBranch`, `insert`                                          optimal.py
     Mazurkiewicz trace       `Execution.class_id`
 
     file               what                                       after

@@ -32,11 +32,11 @@ from demi.core.errors import UsageError
 from demi.core.events import Event
 from demi.core.invariant import Violation
 from demi.core.world import World, reads_clock
-from demi.dpor.depth_first import First, SearchFrame, Walk, lowest
+from demi.dpor.depth_first import First, SearchFrame, Walk, choose_lowest
 from demi.dpor.execution import Execution
 from demi.dpor.properties import StateTransitions, Violations, livelocks
 from demi.dpor.state_identity import ActorKey, key_of
-from demi.dpor.state_stack import Mark, Space, diverged, schedule
+from demi.dpor.state_stack import Mark, Space, divergence_error, schedule
 from demi.dpor.tally import ExecutionTally, Report, SearchEnd, SearchProgress
 from demi.scheduler.record import Taken
 
@@ -59,8 +59,9 @@ def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> No
     # With a state-dependent relation, e may have another footprint without f. It then counts as an
     # initial only if nothing else precedes it.
     initials = history.initials(before if history.relation.dynamic else before | 1 << e)
-    for at in initials:
-        if events[at] in planned:
+    # One planned initial suffices: exploring it covers an execution in which the race is reversed.
+    for position in initials:
+        if events[position] in planned:
             return
     first = events[initials[0]]
     if first in frame.enabled:
@@ -70,7 +71,7 @@ def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> No
         frame.plan_all()
 
 
-def walk_source(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
+def walk_source(space: Space, tally: ExecutionTally, first: First = choose_lowest) -> Walk:
     """Create a source-DPOR search with sleep sets."""
     return Walk(space, tally, on_race_source, first=first)
 
@@ -88,8 +89,8 @@ def on_race_classic(frame: SearchFrame, history: Execution, f: int, e: int) -> N
         frame.retry_if_wider(events[e], history.footprints[f], history.footprints[e])
     past = history.past[e] | 1 << e
     initials = history.initials(before if before and dynamic else before | 1 << e)
-    leading = [at for at in initials if past >> at & 1] or initials
-    chosen = [events[at] for at in leading]
+    leading = [position for position in initials if past >> position & 1] or initials
+    chosen = [events[position] for position in leading]
     if not any(event in frame.planned for event in chosen):
         for event in chosen:
             if event in frame.enabled:
@@ -97,12 +98,12 @@ def on_race_classic(frame: SearchFrame, history: Execution, f: int, e: int) -> N
                 return
 
 
-def walk_classic(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
+def walk_classic(space: Space, tally: ExecutionTally, first: First = choose_lowest) -> Walk:
     """Create a classic DPOR search, with persistent sets and sleep sets."""
     return Walk(space, tally, on_race_classic, first=first)
 
 
-def walk_naive(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
+def walk_naive(space: Space, tally: ExecutionTally, first: First = choose_lowest) -> Walk:
     """Create a search of all interleavings, without any reduction."""
     return Walk(space, tally, None, sleeping=False, first=first)
 
@@ -112,7 +113,7 @@ ORDERS = ("rotating", "fixed")
 
 @dataclass(slots=True)
 class Turn:
-    """A node of a delay-bounded search.
+    """A node on the stack of a delay-bounded search.
 
     Attributes:
         order: The enabled events, in the base order.
@@ -188,15 +189,15 @@ class DelayWalk:
             queue, spent = self._take(turn, way[len(path)] if len(path) < len(way) else 0)
             path.append(turn)
 
-    def _take(self, turn: Turn, at: int) -> tuple[list[Event], int]:
-        """Take the event that `at` delays select, and return the remaining queue and the total delays."""
+    def _take(self, turn: Turn, index: int) -> tuple[list[Event], int]:
+        """Take the event that `index` delays select, and return the remaining queue and the total delays."""
         space, order = self.space, turn.order
-        turn.at = at
-        space.advance(order[at])
+        turn.at = index
+        space.advance(order[index])
         if space.violation is not None:
-            self.tally.violated(space)
-        ahead, behind = order[:at], order[at + 1 :]
-        return (behind + ahead if self._rotating else ahead + behind), turn.spent + at
+            self.tally.record_violation(space)
+        ahead, behind = order[:index], order[index + 1 :]
+        return (behind + ahead if self._rotating else ahead + behind), turn.spent + index
 
     def _count_run(self, path: list[Turn]) -> None:
         """Count the finished run as complete, or as cut off by the step bound."""
@@ -205,9 +206,9 @@ class DelayWalk:
         self.last = tuple([turn.at for turn in path])
         if len(path) >= space.steps_max and space.enabled():
             space.gate.bit.add("steps")
-            self.tally.cut_off(space, lambda: 0.0)
+            self.tally.count_cut_off(space, lambda: 0.0)
         else:
-            self.tally.maximal(space, lambda: 0.0)
+            self.tally.count_complete(space, lambda: 0.0)
 
 
 StateKey = Callable[[World], Hashable]
@@ -219,7 +220,7 @@ FREEZE_EVERY = 512
 
 
 class ClockRead(Exception):
-    """Restarts a stateful search, because a node has read its clock and clocks must now be part of states."""
+    """Raised to restart a stateful search when a node reads its clock, so that states include the time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +267,9 @@ class StateSearch:
         self.steps: list[Step] = []
         # (state number, saved position, depth)
         self._waiting: deque[tuple[int, Mark, int]] = deque()
-        self._owed = [i for i, one in enumerate(space.invariants) if isinstance(one, Obligation)]
+        self._owed = [
+            i for i, invariant in enumerate(space.invariants) if isinstance(invariant, Obligation)
+        ]
         space.invariants = tuple(
             [replace(o, loops=False) if isinstance(o, Obligation) else o for o in space.invariants]
         )
@@ -279,7 +282,7 @@ class StateSearch:
         self._add(BEGINNING, 0)
         self.done = (0, 1, 0, 0)
 
-    def go_on(self, steps: Sequence[Step], done: tuple[int, int, int, int]) -> None:
+    def resume(self, steps: Sequence[Step], done: tuple[int, int, int, int]) -> None:
         """Resume an earlier search by replaying the step that led to each of its states.
 
         Raises DivergenceError if a step no longer leads to a new state.
@@ -293,12 +296,12 @@ class StateSearch:
                     del marks[passed]
             before = parent
             _, saved, depth = marks[parent]
-            self._back(parent, saved)
+            self._restore_state(parent, saved)
             if self.space.world.allowed(event):
                 self.space.take(event)
                 self._add((parent, event), depth + 1)
             if not self._waiting:
-                raise diverged(
+                raise divergence_error(
                     self.space, depth, "replaying the same events led to a different state"
                 )
             marks[number] = self._waiting.pop()
@@ -352,7 +355,7 @@ class StateSearch:
     def _expand(self, index: int, saved: Mark, depth: int) -> None:
         """Take every enabled step from a state, recording new states and violations."""
         space = self.space
-        self._back(index, saved)
+        self._restore_state(index, saved)
         enabled = space.enabled()
         if depth >= space.steps_max:
             if enabled:
@@ -361,7 +364,7 @@ class StateSearch:
             return
         for place, event in enumerate(enabled):
             if place:
-                self._back(index, saved)
+                self._restore_state(index, saved)
             space.take(event)
             self.transitions += 1
             if space.violation is not None:
@@ -406,7 +409,7 @@ class StateSearch:
         ways = [(self._path(loop[0]), loop[1]) for loop in found if loop is not None]
         return livelocks(self.space.setup, ways)
 
-    def _back(self, index: int, saved: Mark) -> None:
+    def _restore_state(self, index: int, saved: Mark) -> None:
         """Put the world back into the state with this number."""
         self.space.restore_path(saved, self._path(index) if self.space.re_executes else ())
 

@@ -36,14 +36,14 @@ class Bounds:
 
     def __post_init__(self) -> None:
         """Raise UsageError if a bound is negative."""
-        for one in fields(self):
-            value = getattr(self, one.name)
+        for bound in fields(self):
+            value = getattr(self, bound.name)
             if value is not None and value < 0:
-                raise UsageError(f"the bound {one.name} may not be negative")
+                raise UsageError(f"the bound {bound.name} may not be negative")
 
     def __str__(self) -> str:
         """Format the bounds as in `steps 40, timers 2`, or as "none"."""
-        named = [(one.name, getattr(self, one.name)) for one in fields(self)]
+        named = [(bound.name, getattr(self, bound.name)) for bound in fields(self)]
         text = ", ".join([f"{name} {value}" for name, value in named if value is not None])
         return text or "none"
 
@@ -53,13 +53,15 @@ class Bounds:
         return frozenset([kind for kind, value in totals if value is not None])
 
 
-def shares(total: int, nodes: int) -> list[tuple[int, ...]]:
+def divisions_among_nodes(total: int, nodes: int) -> list[tuple[int, ...]]:
     """Return every way to divide a total among the nodes, those with the fewest nodes first."""
     found: list[tuple[int, ...]] = [()]
     for _ in range(nodes - 1):
-        found = [(*one, more) for one in found for more in range(total - sum(one) + 1)]
-    whole = [(*one, total - sum(one)) for one in found]
-    return sorted(whole, key=lambda one: (sum(count > 0 for count in one), one))
+        found = [
+            (*division, more) for division in found for more in range(total - sum(division) + 1)
+        ]
+    whole = [(*division, total - sum(division)) for division in found]
+    return sorted(whole, key=lambda division: (sum(count > 0 for count in division), division))
 
 
 class Gate:
@@ -67,7 +69,7 @@ class Gate:
 
     Attributes:
         bit: The names of the bounds that have excluded an event.
-        over_budget: The events that the last `passed` excluded because their total is used up.
+        over_budget: The events that the last `filter_events` excluded because their total is used up.
     """
 
     def __init__(self, bounds: Bounds, nodes: int) -> None:
@@ -93,7 +95,7 @@ class Gate:
         self._counts = dict.fromkeys(self._limits, 0)
         self._fired = (0,) * self._nodes
 
-    def passed(self, enabled: Sequence[Event]) -> list[Event]:
+    def filter_events(self, enabled: Sequence[Event]) -> list[Event]:
         """Return those enabled events that are within the bounds."""
         over = {kind for kind, (most, _) in self._limits.items() if self._counts[kind] >= most}
         kept = []
@@ -113,7 +115,7 @@ class Gate:
                 kept.append(event)
         return kept
 
-    def took(self, event: Event) -> None:
+    def count_event(self, event: Event) -> None:
         """Count an executed event against its bounds."""
         kind, node = kind_of(event), event[1]
         if kind in self._counts:

@@ -34,20 +34,20 @@ def kind_of(event: Event) -> int:
 
 
 class NeedWider(Exception):
-    """Restarts the search with a wider relation, in which sends touch their channel (`tails`).
+    """Raised to restart a search with a wider dependence relation, in which sends on one channel conflict.
 
     This is needed if a node sends in another's name, if the hook's view of a message differs between
     runs, or if an invariant asks whether the system is quiescent.
     """
 
 
-def may_change_rest(step: Step) -> bool:
+def may_change_quiescence(step: Step) -> bool:
     """Return whether a step could begin or end quiescence, in some order of independent steps.
 
     A message or timer that causes another one keeps the system busy before and after it. An external
     event matters only if it sends, arms, cancels or drops something.
     """
-    leads_on = bool(step.sent) or any(one not in step.cancelled for one in step.armed)
+    leads_on = bool(step.sent) or any(timer not in step.cancelled for timer in step.armed)
     if step.event[0] < FIRST_EXTERNAL:
         return not leads_on
     return leads_on or bool(step.cancelled or step.lost)
@@ -69,12 +69,12 @@ class Footprint(NamedTuple):
     content: int = -1
     pushed: int = 0
 
-    def may_conflict_beyond(self, one: Footprint, other: Footprint) -> bool:
-        """Return whether a step that is independent of both `one` and `other` could depend on this one."""
-        writes = one.writes | other.writes
+    def may_conflict_beyond(self, footprint: Footprint, other: Footprint) -> bool:
+        """Return whether a step that is independent of both given steps could depend on this one."""
+        writes = footprint.writes | other.writes
         return bool(
             self.writes & ~writes
-            or self.reads & ~(writes | one.reads | other.reads)
+            or self.reads & ~(writes | footprint.reads | other.reads)
             or self.content != other.content
             or self.pushed & ~other.pushed
         )
@@ -170,7 +170,7 @@ class Relation:
             key: tuple[str, object] = (world.label(event), world.fingerprint(event))
         elif kind == INJECT:
             external = world.external(event)
-            key = (external.label, _frozen(external.args))
+            key = (external.label, _freeze(external.args))
         else:
             return -1
         number = self._contents.get(key)
@@ -226,11 +226,11 @@ class Relation:
         kind, node, peer, _ = event
         writes, reads = 1 << node, 0
         if kind == DELIVER:
-            at = node * self._nodes + peer
+            channel = node * self._nodes + peer
             if self._links:
-                reads |= 1 << (self._link0 + at)
+                reads |= 1 << (self._link0 + channel)
             if self._disturbed:
-                writes |= 1 << (self._head0 + at)
+                writes |= 1 << (self._head0 + channel)
         elif kind in LINKS:
             writes = self._link_writes(event)
         elif kind in (DROP, DUPLICATE):
@@ -255,10 +255,10 @@ class Relation:
         writes = pushed = 0
         for kind, dst, src, _ in step.sent:
             if kind == DELIVER:
-                at = dst * self._nodes + src
-                pushed |= 1 << at
+                channel = dst * self._nodes + src
+                pushed |= 1 << channel
                 if self.tails:
-                    writes |= 1 << (self._tail0 + at)
+                    writes |= 1 << (self._tail0 + channel)
                 if self.model == "mailbox":
                     writes |= 1 << (self._inbox0 + dst)
         return writes, pushed
@@ -284,8 +284,8 @@ class Relation:
             return self._global
         external = self._world.external(event)
         src, dst = (self._world.names.index(name) for name in external.nodes)
-        at = dst * self._nodes + src
-        writes = 1 << (self._head0 + at) | 1 << (self._tail0 + at)
+        channel = dst * self._nodes + src
+        writes = 1 << (self._head0 + channel) | 1 << (self._tail0 + channel)
         # It also changes which other messages may arrive, and what the sender knows.
         if self.model in ("causal", "mailbox"):
             writes |= 1 << dst | 1 << src | 1 << (self._inbox0 + dst)
@@ -314,18 +314,22 @@ class Relation:
         """Return whether two steps are dependent, so that they may not be swapped."""
         aw, ar, ap, ac, apushed = a
         bw, br, bp, bc, bpushed = b
+        # Two steps conflict on a resource that one of them writes and the other reads or writes.
         common = aw & (bw | br) | ar & bw
         if not common:
             return False
+        # The `commutes` hook may only excuse a conflict on exactly one resource, which must be a node
+        # (the low bits), and only if the contents of both steps are known.
         if ac < 0 or bc < 0 or common & (common - 1) or common >> self._nodes:
             return True
+        # Steps of one process keep their order, and two sends on one channel would change its order.
         if ap == bp or apushed & bpushed:
             return True
         pair = (ac, bc)
         commute = self._commute.get(pair)
-        return not (self.asked(ac, bc) if commute is None else commute)
+        return not (self.ask_commutes_hook(ac, bc) if commute is None else commute)
 
-    def asked(self, a: int, b: int) -> bool:
+    def ask_commutes_hook(self, a: int, b: int) -> bool:
         """Return whether the `commutes` hook accepts two contents in both orders, and cache the answer."""
         assert self.hook is not None
         (label_a, msg_a), (label_b, msg_b) = self._known[a], self._known[b]
@@ -336,8 +340,8 @@ class Relation:
         return commute
 
 
-def _frozen(args: Any) -> object:
+def _freeze(args: Any) -> object:
     """Convert nested dictionaries and lists to hashable tuples."""
     if isinstance(args, dict):
-        return tuple(sorted((key, _frozen(value)) for key, value in args.items()))
-    return tuple(_frozen(part) for part in args) if isinstance(args, list) else args
+        return tuple(sorted((key, _freeze(value)) for key, value in args.items()))
+    return tuple(_freeze(part) for part in args) if isinstance(args, list) else args

@@ -71,20 +71,20 @@ class SearchFrame:
 
     def plan_all(self) -> None:
         """Add all enabled events to this node's backtrack set."""
-        for one in self.enabled:
-            self.plan(one)
+        for event in self.enabled:
+            self.plan(event)
 
     def plan_without(self, event: Event) -> None:
-        """Plan another event here, because `event` caused a violation.
+        """Add another event to this node's backtrack set, because `event` ended the run with a violation.
 
         A run ends at its first violation, so it does not cover the events that are independent of
         `event`. That event is now asleep, and any other one suffices as a start.
         """
         asleep = self.asleep
-        if all(one in asleep for one in self.todo):
-            for one in self.enabled:
-                if one != event and one not in asleep:
-                    self.plan(one)
+        if all(planned in asleep for planned in self.todo):
+            for other in self.enabled:
+                if other != event and other not in asleep:
+                    self.plan(other)
                     return
 
     def retry_if_wider(self, event: Event, before: Footprint, seen: Footprint) -> None:
@@ -108,8 +108,8 @@ class SearchFrame:
         if self.doubts:
             if any(
                 footprint.may_conflict_beyond(before, seen)
-                for one, before, seen in self.doubts
-                if one == event
+                for racing, before, seen in self.doubts
+                if racing == event
             ):
                 self.plan_all()
             self.doubts = [doubt for doubt in self.doubts if doubt[0] != event]
@@ -140,7 +140,7 @@ NO_EVENT: Event = (-1, -1, -1, -1)
 NO_FOOTPRINT = Footprint(0, 0, ())
 
 
-def lowest(events: list[Event]) -> Event:
+def choose_lowest(events: list[Event]) -> Event:
     """Pick the first event in sorted order. This is the default base strategy."""
     return events[0]
 
@@ -158,7 +158,7 @@ class Walk:
         on_race: OnRace | None,
         *,
         sleeping: bool = True,
-        first: First = lowest,
+        first: First = choose_lowest,
     ) -> None:
         self.space = space
         self.tally = tally
@@ -202,13 +202,13 @@ class Walk:
             self.frames.append(FixedFrame(space.enabled(), {}, event, NO_FOOTPRINT, None))
             space.advance(event)
             if space.violation is not None:
-                self.tally.violated(space)
+                self.tally.record_violation(space)
         self.base = len(self.frames)
         if stack:
             self._rebuild(stack)
         else:
             last = path[-1] if path else NO_EVENT
-            self._enter(space.enabled(), self._renumbered(asleep), last, NO_FOOTPRINT)
+            self._enter(space.enabled(), self._renumber_sleep_set(asleep), last, NO_FOOTPRINT)
 
     @property
     def stack(self) -> list[Node]:
@@ -233,16 +233,20 @@ class Walk:
         for depth, (event, asleep, planned) in enumerate(stack):
             footprint = space.advance(event)[0] if depth else NO_FOOTPRINT
             frame = SearchFrame(
-                space.enabled(), self._renumbered(asleep), event, footprint, space.save()
+                space.enabled(), self._renumber_sleep_set(asleep), event, footprint, space.save()
             )
             following = stack[depth + 1][0] if depth + 1 < len(stack) else None
-            for one in planned:
-                frame.plan(one)
-            frame.todo = [one for one in planned if one not in asleep and one != following]
+            for planned_event in planned:
+                frame.plan(planned_event)
+            frame.todo = [
+                saved_event
+                for saved_event in planned
+                if saved_event not in asleep and saved_event != following
+            ]
             frame.tried = len(planned) - len(frame.todo)
             self.frames.append(frame)
 
-    def _renumbered(self, asleep: dict[Event, Footprint]) -> dict[Event, Footprint]:
+    def _renumber_sleep_set(self, asleep: dict[Event, Footprint]) -> dict[Event, Footprint]:
         """Update a saved sleep set's content numbers, which differ between processes."""
         content = self.space.relation.content
         return {
@@ -275,6 +279,7 @@ class Walk:
         space = self.space
         footprint, races = space.advance(event)
         asleep = frame.asleep
+        # A sleeping event stays asleep only while the steps taken are independent of it.
         if asleep and self._sleeping:
             if self._plain:
                 writes = footprint.writes
@@ -289,8 +294,9 @@ class Walk:
         if races and self._on_race is not None:
             self.reverse(races)
         if space.violation is not None:
-            self.tally.violated(space)
+            self.tally.record_violation(space)
             frame.plan_without(event)
+            # An invariant with memory may have been triggered by any earlier step of this run.
             if space.broke_by_memory():
                 owned = self.frames[self.base :]
                 for above, below in pairwise(owned):
@@ -298,7 +304,7 @@ class Walk:
         enabled = space.enabled()
         # Plan before the child is counted, since the search may stop there.
         if self._on_race is not None:
-            for gone in space.disabled(frame.enabled, enabled):
+            for gone in space.disabled_events(frame.enabled, enabled):
                 frame.plan(gone)
                 if space.relation.dynamic:
                     frame.retry_if_wider(gone, footprint, footprint)
@@ -314,13 +320,14 @@ class Walk:
         footprint = history.relation.footprint(event, Step(event), -1, False)
         cause = history.created_at[event]
         past = history.past[cause] | 1 << cause
-        for at in range(end - 1, f, -1):
+        for position in range(end - 1, f, -1):
             if (
-                v >> at & 1
-                and not past >> at & 1
-                and self._dependent(footprint, history.footprints[at])
+                v >> position & 1
+                and not past >> position & 1
+                and self._dependent(footprint, history.footprints[position])
             ):
-                past |= history.past[at] | 1 << at
+                past |= history.past[position] | 1 << position
+        # Append the event only for the duration of the race analysis, since it was never executed.
         history.events.append(event)
         history.past.append(past)
         history.footprints.append(footprint)
@@ -345,7 +352,7 @@ class Walk:
     ) -> None:
         """Push a node, and count it if it is a leaf. It is pushed only once complete, in case of Ctrl-C."""
         space = self.space
-        awake = [one for one in enabled if one not in asleep] if asleep else enabled
+        awake = [event for event in enabled if event not in asleep] if asleep else enabled
         frame = SearchFrame(enabled, asleep, event, footprint, None)
         cut = bool(enabled) and len(self.frames) >= space.steps_max
         self._fresh = False
@@ -353,9 +360,9 @@ class Walk:
             moved = False
             if len(awake) > 1:
                 frame.saved = space.save()
-                moved = self._hook is not None and self._hook.look(frame.saved, awake)
-            for one in awake if self._on_race is None else [self._first(awake)]:
-                frame.plan(one)
+                moved = self._hook is not None and self._hook.spot_check(frame.saved, awake)
+            for chosen in awake if self._on_race is None else [self._first(awake)]:
+                frame.plan(chosen)
             self.frames.append(frame)
             self._fresh = not moved
             return
@@ -365,11 +372,15 @@ class Walk:
                 above.plan_all()
         self.frames.append(frame)
         count = (
-            self.tally.cut_off if cut else self.tally.sleeping if enabled else self.tally.maximal
+            self.tally.count_cut_off
+            if cut
+            else self.tally.count_blocked
+            if enabled
+            else self.tally.count_complete
         )
-        count(space, self.share)
+        count(space, self.explored_fraction)
 
-    def share(self) -> float:
+    def explored_fraction(self) -> float:
         """Estimate the fraction of the tree that is explored, based on what is planned so far."""
         return share_of(
             [

@@ -41,7 +41,7 @@ class SendOrder:
             self._stamp[event] = known[-1]
         self._count[-1] = count
 
-    def before(self, first: Event, second: Event) -> bool:
+    def is_sent_before(self, first: Event, second: Event) -> bool:
         """Return whether `first` was sent causally before `second`."""
         return self._stamp.get(second, 0) & self._bit.get(first, 0) != 0
 
@@ -102,6 +102,7 @@ class Execution:
         here = len(self.events)
         created_at = self.created_at
         cause = created_at.get(event, -1)
+        # The step that created this event and its past can never come after it, so they are no races.
         cover = self.past[cause] | 1 << cause if cause >= 0 else 0
         if self._plain:
             past, races = self._predecessor(event[1], footprint, cover)
@@ -111,7 +112,9 @@ class Execution:
             order, events = self._sends, self.events
             here_too = event[1]  # Causal delivery orders only messages to the same node.
             races = [
-                f for f in races if events[f][1] != here_too or not order.before(events[f], event)
+                f
+                for f in races
+                if events[f][1] != here_too or not order.is_sent_before(events[f], event)
             ]
             order.append(event, step)
         if step.sent:
@@ -152,15 +155,16 @@ class Execution:
             footprint.writes | footprint.reads,
         )
         while rest:
-            at = rest.bit_length() - 1
-            other = footprints[at]
+            # Newest first: the past of a dependent step is ordered through that step, so it is no race.
+            earlier = rest.bit_length() - 1
+            other = footprints[earlier]
             if (other.writes & touched or other.reads & writes) and dependent(other, footprint):
                 if other.process != process:
-                    races.append(at)
-                cover |= past[at] | 1 << at
+                    races.append(earlier)
+                cover |= past[earlier] | 1 << earlier
                 rest &= ~cover
                 continue
-            rest ^= 1 << at
+            rest ^= 1 << earlier
         return cover, races
 
     def pop(self) -> None:
@@ -189,9 +193,9 @@ class Execution:
         rest = sequence
         while rest:
             low = rest & -rest
-            at = low.bit_length() - 1
-            if not past[at] & sequence:
-                found.append(at)
+            position = low.bit_length() - 1
+            if not past[position] & sequence:
+                found.append(position)
             rest ^= low
         return found
 
@@ -207,8 +211,8 @@ class Execution:
             same += 1
         numbers, sums, past = self._numbers, self._sums, self.past
         del numbers[same:], sums[same:]
-        for at in range(same, len(self.events)):
-            below, rest = 0, past[at]
+        for position in range(same, len(self.events)):
+            below, rest = 0, past[position]
             if rest:  # Reuse the sum of the newest event in the past, which covers most of it.
                 newest = rest.bit_length() - 1
                 below = sums[newest] + numbers[newest]
@@ -217,7 +221,7 @@ class Execution:
                 low = rest & -rest
                 below += numbers[low.bit_length() - 1]
                 rest ^= low
-            mixed = (hash((self.events[at], below & _MASK)) * _MIX) & _MASK
+            mixed = (hash((self.events[position], below & _MASK)) * _MIX) & _MASK
             numbers.append(mixed ^ mixed >> 29)
             sums.append(below)
         self._numbered = self.events[:]

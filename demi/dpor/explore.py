@@ -31,12 +31,12 @@ from demi.dpor.algorithms import (
     walk_naive,
     walk_source,
 )
-from demi.dpor.bounds import Bounds, shares
+from demi.dpor.bounds import Bounds, divisions_among_nodes
 from demi.dpor.dependence import NeedWider
-from demi.dpor.depth_first import First, lowest
+from demi.dpor.depth_first import First, choose_lowest
 from demi.dpor.optimal import NeedSource, OptimalWalk
 from demi.dpor.parallel import Part, Partition, SubtreeTask, explore_parallel
-from demi.dpor.result import Result, Saved, all_local, result_of, together
+from demi.dpor.result import Result, Saved, all_local, merge_results, result_of
 from demi.dpor.resume import (
     Searches,
     can_resume,
@@ -104,7 +104,7 @@ def classes_or_states(
     return result
 
 
-def delayed(space: Space, tally: ExecutionTally, first: First) -> DelayWalk:
+def make_delay_search(space: Space, tally: ExecutionTally, first: First) -> DelayWalk:
     """Create a delay-bounded search. Raises UsageError if there is no bound on delays."""
     delays = space.setup.bounds.delays
     if delays is None:
@@ -117,7 +117,7 @@ ALGORITHMS: dict[str, Callable[[Space, ExecutionTally, First], Searches]] = {
     "classic": walk_classic,
     "source": walk_source,
     "optimal": OptimalWalk,
-    "delays": delayed,
+    "delays": make_delay_search,
 }
 STATEFUL = "stateful"
 CUT_RUNS = "optimal DPOR does not support a bound on a total, or runs that hit the step bound"
@@ -137,7 +137,7 @@ def explore(
     keep: int = 1,
     sound_for: str = "local",
     use_commutes: bool = True,
-    first: First = lowest,
+    first: First = choose_lowest,
     on_leaf: Leaf | None = None,
     on_begin: Callable[[], None] | None = None,
     progress: Report | None = None,
@@ -182,7 +182,7 @@ def explore(
             remedy='use the algorithm "auto"',
         )
     if bounds.interruptions is not None and not share:
-        return over_shares(
+        return search_each_division(
             lambda share, seed, keep, seconds, resume: explore(
                 subject,
                 program,
@@ -204,7 +204,7 @@ def explore(
                 resume=resume,
                 share=share,
             ),
-            shares(bounds.interruptions, len(subject.world.names)),
+            divisions_among_nodes(bounds.interruptions, len(subject.world.names)),
             seed,
             keep,
             seconds,
@@ -223,7 +223,9 @@ def explore(
 
     def visit(why: str, states_max: int) -> Result:
         """Run a stateful search of at most `states_max` states; `why` is the reported reason."""
-        return _stateful(setup, why, state_key, keep, states_max, seconds_left(), progress, resume)
+        return _search_states(
+            setup, why, state_key, keep, states_max, seconds_left(), progress, resume
+        )
 
     if resume is not None and resume.get("algorithm") == STATEFUL:
         return visit("resumed", max_executions)
@@ -265,7 +267,7 @@ def explore(
 
 def space_has_loops(subject: Subject) -> bool:
     """Return whether the subject has an obligation, and a world that can recognize repeated states."""
-    owed = any(isinstance(one, Obligation) for one in subject.invariants)
+    owed = any(isinstance(invariant, Obligation) for invariant in subject.invariants)
     return owed and subject.world.observe().moment(whole=False) is not None
 
 
@@ -338,7 +340,7 @@ def explore_processes(
     """Explore with source-DPOR in several processes. See `explore` for the arguments."""
     bounds = bounds or Bounds()
     if bounds.interruptions is not None and not share:
-        return over_shares(
+        return search_each_division(
             lambda share, seed, keep, seconds, resume: explore_processes(
                 make,
                 program,
@@ -355,7 +357,7 @@ def explore_processes(
                 share=share,
                 elsewhere=elsewhere,
             ),
-            shares(bounds.interruptions, len(make().world.names)),
+            divisions_among_nodes(bounds.interruptions, len(make().world.names)),
             seed,
             keep,
             seconds,
@@ -404,7 +406,7 @@ def explore_processes(
     return result
 
 
-def over_shares(
+def search_each_division(
     search: Callable[[tuple[int, ...], int, int, float, Saved | None], Result],
     every: Sequence[tuple[int, ...]],
     seed: int,
@@ -424,8 +426,10 @@ def over_shares(
         left = max(OVER, seconds - (time.monotonic() - began)) if seconds else 0.0
         more = keep and keep - (len(whole.violations) if whole else 0)
         found = search(share, order, more, left, resume if number == begin else None)
-        found = replace(found, seeds={one.fingerprint: order for one, _ in found.violations})
-        before, whole = whole, found if whole is None else together(whole, found)
+        found = replace(
+            found, seeds={violation.fingerprint: order for violation, _ in found.violations}
+        )
+        before, whole = whole, found if whole is None else merge_results(whole, found)
         if found.ended not in (SearchEnd.DONE, SearchEnd.VIOLATION):
             return replace(whole, resume=save_shares(found, number, before))
         if keep and len(whole.violations) >= keep:
@@ -434,7 +438,7 @@ def over_shares(
     return replace(whole, resume=None)
 
 
-def _stateful(
+def _search_states(
     setup: Setup,
     why: str,
     key: StateKey | None,

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from demi.core.events import Event
 from demi.dpor.dependence import Footprint
-from demi.dpor.depth_first import NO_EVENT, NO_FOOTPRINT, First, lowest
+from demi.dpor.depth_first import NO_EVENT, NO_FOOTPRINT, First, choose_lowest
 from demi.dpor.execution import Execution
 from demi.dpor.state_stack import Mark, Space, probe
 from demi.dpor.tally import ExecutionTally, HookCheck, share_of
@@ -66,9 +66,9 @@ class Sequence:
         rest = members
         while rest:
             low = rest & -rest
-            at = low.bit_length() - 1
-            self.where[events[at]] = at
-            footprint = footprints[at]
+            position = low.bit_length() - 1
+            self.where[events[position]] = position
+            footprint = footprints[position]
             writes |= footprint[0]
             reads |= footprint[1]
             rest ^= low
@@ -80,11 +80,11 @@ class Sequence:
 
         Returns its position if it is an initial, -1 if it is independent of all of v, and -2 otherwise.
         """
-        at = self.where.get(event, -1)
+        position = self.where.get(event, -1)
         history = self.history
         members = self.members
-        if at >= 0 and members >> at & 1:
-            return -2 if history.past[at] & members else at
+        if position >= 0 and members >> position & 1:
+            return -2 if history.past[position] & members else position
         if not (footprint[0] & (self.writes | self.reads) or footprint[1] & self.writes):
             return -1
         dependent, footprints = history.relation.dependent, history.footprints
@@ -103,11 +103,12 @@ def insert(v: Sequence, level: list[WakeupBranch]) -> bool:
     """
     while True:
         for branch in level:
-            at = v.weak_initial(branch.event, branch.footprint)
-            if at == -2:
+            position = v.weak_initial(branch.event, branch.footprint)
+            if position == -2:
                 continue
-            if at >= 0:
-                v.members ^= 1 << at
+            if position >= 0:
+                v.members ^= 1 << position
+            # A leaf or a fully matched prefix means that this branch already leads to an equivalent run.
             if not branch.below or not v.members:
                 return False
             level = branch.below
@@ -122,8 +123,8 @@ def _append(v: Sequence, level: list[WakeupBranch]) -> None:
     history, rest = v.history, v.members
     while rest:
         low = rest & -rest
-        at = low.bit_length() - 1
-        branch = WakeupBranch(history.events[at], history.footprints[at])
+        position = low.bit_length() - 1
+        branch = WakeupBranch(history.events[position], history.footprints[position])
         level.append(branch)
         level = branch.below
         rest ^= low
@@ -137,7 +138,7 @@ Saved = tuple[Event, dict[Event, Footprint], tuple[Planned, ...], frozenset[Even
 
 def _tree_to_data(tree: list[WakeupBranch]) -> tuple[Planned, ...]:
     """Convert a wakeup tree to nested tuples, for saving."""
-    return tuple([(one.event, one.footprint, _tree_to_data(one.below)) for one in tree])
+    return tuple([(branch.event, branch.footprint, _tree_to_data(branch.below)) for branch in tree])
 
 
 def _tree_from_data(tree: tuple[Planned, ...]) -> list[WakeupBranch]:
@@ -150,7 +151,7 @@ def _tree_from_data(tree: tuple[Planned, ...]) -> list[WakeupBranch]:
 class OptimalWalk:
     """An optimal-DPOR search. If `Stop` interrupts it, its stack describes the remaining work."""
 
-    def __init__(self, space: Space, tally: ExecutionTally, first: First = lowest) -> None:
+    def __init__(self, space: Space, tally: ExecutionTally, first: First = choose_lowest) -> None:
         self.space = space
         self.tally = tally
         self.frames: list[WakeupNode] = []
@@ -198,9 +199,9 @@ class OptimalWalk:
                 self.frames[-1].races = space.advance(event)[1]
             enabled = space.enabled()
             node = WakeupNode(enabled, dict(asleep), _tree_from_data(tree), broke)
-            awake = [one for one in enabled if one not in node.asleep]
+            awake = [event for event in enabled if event not in node.asleep]
             if self.frames:
-                self.frames[-1].gone = space.disabled(self.frames[-1].enabled, enabled)
+                self.frames[-1].gone = space.disabled_events(self.frames[-1].enabled, enabled)
             if len(enabled) > 1 or tree:
                 node.saved = space.save()
             self.frames.append(node)
@@ -225,7 +226,7 @@ class OptimalWalk:
     def _plan_without(self, node: WakeupNode) -> None:
         """Plan some other event after one that caused a violation; see `SearchFrame.plan_without`."""
         if all(branch.event in node.asleep for branch in node.tree):
-            awake = [one for one in node.enabled if one not in node.asleep]
+            awake = [other for other in node.enabled if other not in node.asleep]
             if awake:
                 node.tree.append(WakeupBranch(self._first(awake), NO_FOOTPRINT))
 
@@ -243,12 +244,14 @@ class OptimalWalk:
         dependent = space.relation.dependent
         asleep = {q: other for q, other in node.asleep.items() if not dependent(other, footprint)}
         broke = (
-            frozenset([one for one in node.broke if one in asleep]) if node.broke else node.broke
+            frozenset([broken for broken in node.broke if broken in asleep])
+            if node.broke
+            else node.broke
         )
         if space.violation is not None:
-            self.tally.violated(space)
-            for one in self.frames if space.broke_by_memory() else [node]:
-                one.broke |= {one.tree[0].event}
+            self.tally.record_violation(space)
+            for frame in self.frames if space.broke_by_memory() else [node]:
+                frame.broke |= {frame.tree[0].event}
         self._enter(asleep, branch.below, branch, broke)
 
     def _enter(
@@ -267,16 +270,16 @@ class OptimalWalk:
         space = self.space
         enabled = space.enabled()
         node = WakeupNode(enabled, asleep, tree, broke)
-        awake = [one for one in enabled if one not in asleep]
+        awake = [event for event in enabled if event not in asleep]
         if self.frames:
             above = self.frames[-1]
-            above.gone = space.disabled(above.enabled, enabled)
+            above.gone = space.disabled_events(above.enabled, enabled)
         if enabled and len(self.frames) >= space.steps_max:
             raise NeedSource
         moved = False
         if len(awake) > 1:
             node.saved = space.save()
-            moved = self._hook is not None and self._hook.look(node.saved, awake)
+            moved = self._hook is not None and self._hook.spot_check(node.saved, awake)
         if awake and not tree:
             tree.append(WakeupBranch(self._first(awake), NO_FOOTPRINT))
         self.frames.append(node)
@@ -284,8 +287,8 @@ class OptimalWalk:
             branch.below = []
         self._fresh = bool(awake) and not moved
         if not awake:
-            count = self.tally.sleeping if enabled else self.tally.maximal
-            count(space, self.share)
+            count = self.tally.count_blocked if enabled else self.tally.count_complete
+            count(space, self.explored_fraction)
             self._reverse_races()
             tree.clear()
 
@@ -316,15 +319,16 @@ class OptimalWalk:
     def _plan(self, node: WakeupNode, v: Sequence) -> None:
         """Insert a continuation into a node's wakeup tree, unless a sleeping event covers it."""
         for event, footprint in node.asleep.items():
-            at = v.weak_initial(event, footprint)
-            if at >= 0 or (at == -1 and event not in node.broke):
+            position = v.weak_initial(event, footprint)
+            # An independent sleeping event covers v only if its run went on, and did not end in a violation.
+            if position >= 0 or (position == -1 and event not in node.broke):
                 return
         insert(v, node.tree)
 
     def _has_sleeping_initial(self, node: WakeupNode, v: int) -> bool:
         """Return whether an initial of the continuation `v` is in the node's sleep set."""
         history = self.space.history
-        return any(history.events[at] in node.asleep for at in history.initials(v))
+        return any(history.events[position] in node.asleep for position in history.initials(v))
 
     def _plan_disabled(self, f: int, event: Event) -> None:
         """Reverse the race of position `f` with an event that it disabled, placing that event as
@@ -353,13 +357,13 @@ class OptimalWalk:
             writes=footprint.writes | seen.writes, reads=footprint.reads | seen.reads
         )
         past = history.past[cause] | 1 << cause if cause >= 0 else 0
-        for at in range(len(history) - 1, f, -1):
+        for position in range(len(history) - 1, f, -1):
             if (
-                v >> at & 1
-                and not past >> at & 1
-                and history.relation.dependent(footprint, history.footprints[at])
+                v >> position & 1
+                and not past >> position & 1
+                and history.relation.dependent(footprint, history.footprints[position])
             ):
-                past |= history.past[at] | 1 << at
+                past |= history.past[position] | 1 << position
         self._plan_last(f, v, event, footprint, past)
         return True
 
@@ -379,13 +383,15 @@ class OptimalWalk:
         disabled.
         """
         space, node, history = self.space, self.frames[f], self.space.history
-        before = [history.events[at] for at in range(f, len(history)) if v >> at & 1]
+        before = [
+            history.events[position] for position in range(f, len(history)) if v >> position & 1
+        ]
         key = (event, *before)
         if key not in node.probed:
             node.probed[key] = probe(space, node.saved, f, before, event)
         return node.probed[key]
 
-    def share(self) -> float:
+    def explored_fraction(self) -> float:
         """Estimate the fraction of the tree that is explored, based on what is planned so far."""
         return share_of(
             [(n.tried - 1, n.tried + max(0, len(n.tree) - 1)) for n in self.frames[:-1]]

@@ -69,7 +69,7 @@ class Partition:
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class RemainingTasks:
     """The unexplored tasks of a search, and whether its dependence relation uses `tails`."""
 
     tails: bool
@@ -108,29 +108,36 @@ class Part:
             self.ended = other.ended
 
 
-def hand_on(walk: Walk, task: SubtreeTask) -> list[SubtreeTask]:
-    """Split the remaining work of a stopped search into tasks, in tree order. This moves the world."""
+def split_remaining_work(walk: Walk, task: SubtreeTask) -> list[SubtreeTask]:
+    """Split the remaining work of a stopped search into tasks, in tree order.
+
+    This changes the world's state.
+    """
     space, frames, stack = walk.space, walk.frames, walk.stack
     events = tuple(space.history.events)
     if not _has_work_left(frames[walk.base : -1]):
         return []
     runs = min(GROWTH * task.runs, RUNS_MAX)
-    for at in range(walk.base, len(events)):
-        frame = frames[at]
-        rest = [one for one in frame.enabled if one not in frame.asleep and one != events[at]]
+    for position in range(walk.base, len(events)):
+        frame = frames[position]
+        rest = [
+            enabled_event
+            for enabled_event in frame.enabled
+            if enabled_event not in frame.asleep and enabled_event != events[position]
+        ]
         if rest:
-            below = tuple(stack[at + 1 - walk.base :])
-            asleep = {**frame.asleep, events[at]: frames[at + 1].footprint}
-            opened = _sibling_tasks(space, events[:at], asleep, rest, runs)
-            begun = [SubtreeTask(events[: at + 1], {}, below, runs)]
-            return [*(begun if _has_work_left(frames[at + 1 : -1]) else []), *opened]
+            below = tuple(stack[position + 1 - walk.base :])
+            asleep = {**frame.asleep, events[position]: frames[position + 1].footprint}
+            opened = _sibling_tasks(space, events[:position], asleep, rest, runs)
+            begun = [SubtreeTask(events[: position + 1], {}, below, runs)]
+            return [*(begun if _has_work_left(frames[position + 1 : -1]) else []), *opened]
     return []
 
 
 def _has_work_left(frames: Sequence[SearchFrame]) -> bool:
     """Return whether any of these nodes still has an event to try."""
     return any(
-        frame.doubts or any(one not in frame.asleep for one in frame.todo) for frame in frames
+        frame.doubts or any(event not in frame.asleep for event in frame.todo) for frame in frames
     )
 
 
@@ -149,8 +156,8 @@ def _sibling_tasks(
             space.history.pop()
         space.forget()
         space.start()
-        for one in path:
-            space.advance(one)
+        for taken in path:
+            space.advance(taken)
         footprint, _ = space.advance(event)
         below = {q: other for q, other in asleep.items() if not dependent(other, footprint)}
         tasks.append(SubtreeTask((*path, event), below, runs=runs))
@@ -172,7 +179,9 @@ def explore_task(
         keep=keep,
         seconds=seconds,
         verify=False,
-        on_leaf=(lambda one: part.ids.append(one.history.class_id())) if collect else None,
+        on_leaf=(lambda finished: part.ids.append(finished.history.class_id()))
+        if collect
+        else None,
     )
     walk = walk_source(space, tally)
     try:
@@ -181,7 +190,7 @@ def explore_task(
             walk.run()
         except Stop:
             if tally.ended is SearchEnd.EXECUTIONS:
-                part.left = hand_on(walk, task)
+                part.left = split_remaining_work(walk, task)
             elif tally.ended is SearchEnd.SECONDS:
                 path = tuple(space.history.events[: walk.base])
                 part.left = [SubtreeTask(path, {}, tuple(walk.stack), task.runs)]
@@ -205,9 +214,9 @@ def explore_parallel(
     seconds: float = 0.0,
     collect: bool = False,
     progress: Callable[[Part, int, int], None] | None = None,
-    resume: Left | None = None,
+    resume: RemainingTasks | None = None,
     elsewhere: Callable[[Partition], TaskEngine[SubtreeTask, Part]] | None = None,
-) -> tuple[Part, Left]:
+) -> tuple[Part, RemainingTasks]:
     """Run source-DPOR in `workers` processes, and return the merged result and the remaining work.
 
     A worker's exception is raised here. On Ctrl-C or timeout, the partial result is returned.
@@ -228,9 +237,9 @@ def explore_parallel(
         left_seconds = max(OVER, deadline - time.monotonic()) if deadline else 0.0
         partition = Partition(setup_of, tails, keep, left_seconds, collect)
         with _pool(make, partition, workers, elsewhere) as pool:
-            whole, left = _gather(_Order(pool, tasks, make), keep, progress)
+            whole, left = _gather(_TaskQueue(pool, tasks, make), keep, progress)
         if not whole.need_wider:
-            return whole, Left(tails, left)
+            return whole, RemainingTasks(tails, left)
         tails, resume = True, None
 
 
@@ -246,7 +255,7 @@ def _pool(
     return Workers(workers, lambda: partition.begin(make()))
 
 
-class _Order:
+class _TaskQueue:
     """The pending tasks of a parallel search, in tree order. Split-off tasks take their parent's place."""
 
     def __init__(
@@ -263,7 +272,7 @@ class _Order:
 
     def _submit(self, tasks: Sequence[SubtreeTask]) -> list[SubtreeTask]:
         """Number the tasks, submit them to the workers and return them."""
-        numbered = [replace(one, number=self.known + at) for at, one in enumerate(tasks)]
+        numbered = [replace(task, number=self.known + index) for index, task in enumerate(tasks)]
         self.known += len(numbered)
         for task in numbered:
             self._pool.submit(task)
@@ -272,7 +281,11 @@ class _Order:
     def wait(self) -> None:
         """Collect finished tasks, and submit those that they split off."""
         for task, answer in self._pool.answers(TICK_SECONDS):
-            part = deadly(self._make, task, answer) if isinstance(answer, Killed) else answer
+            part = (
+                crashed_task_result(self._make, task, answer)
+                if isinstance(answer, Killed)
+                else answer
+            )
             if part.ended is not SearchEnd.SECONDS:
                 part.left = self._submit(part.left)
             self._answers[task.number] = part
@@ -292,7 +305,7 @@ class _Order:
         return list(self._tasks)
 
 
-def deadly(make: Callable[[], Subject], task: SubtreeTask, death: Killed) -> Part:
+def crashed_task_result(make: Callable[[], Subject], task: SubtreeTask, death: Killed) -> Part:
     """Return the error result of a task that kills its worker process every time."""
     names = make().world.names
     taken = [names[event[1]] for event in task.path if event[1] >= 0]
@@ -306,7 +319,7 @@ def deadly(make: Callable[[], Subject], task: SubtreeTask, death: Killed) -> Par
 
 
 def _gather(
-    order: _Order, keep: int, progress: Callable[[Part, int, int], None] | None
+    order: _TaskQueue, keep: int, progress: Callable[[Part, int, int], None] | None
 ) -> tuple[Part, list[SubtreeTask]]:
     """Merge task results in tree order, and return the total with the unfinished tasks.
 

@@ -24,13 +24,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from demi.authoring.liveness import starved
+from demi.authoring.liveness import starved_actions
 from demi.core.errors import TargetError, nearest
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
-from demi.core.invariant import Duty, Violation, memories
+from demi.core.invariant import Duty, Violation, initial_memories
 from demi.core.target import Choice, Conjecture, Message, State, offer
 from demi.core.world import Step, World
-from demi.dpor.state_stack import Setup, Space, diverged, schedule
+from demi.dpor.state_stack import Setup, Space, divergence_error, schedule
 from demi.history.cycles import components
 from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld, actors
@@ -75,7 +75,9 @@ class StateTransitions:
         for component in components(sorted(owed), successors):
             inside = set(component)
             steps = [edge for state in component for edge in self.steps[state] if edge[1] in inside]
-            if steps and not starved([self.due[at] for at in component], [way for way, _ in steps]):
+            if steps and not starved_actions(
+                [self.due[state] for state in component], [way for way, _ in steps]
+            ):
                 return min(component), self._fair_cycle(min(component), inside)
         return None
 
@@ -84,7 +86,9 @@ class StateTransitions:
         way = self._shortest_path(start, inside, lambda duty, state: state == start)
         while True:
             states = [start, *(state for _, state in way[:-1])]
-            hungry = starved([self.due[at] for at in states], [duty for duty, _ in way])
+            hungry = starved_actions(
+                [self.due[state] for state in states], [duty for duty, _ in way]
+            )
             if not hungry:
                 return way
             detour = self._shortest_path(start, inside, self._satisfies(min(hungry)))
@@ -93,9 +97,9 @@ class StateTransitions:
                 detour += self._shortest_path(end, inside, lambda duty, state: state == start)
             way = detour + way
 
-    def _satisfies(self, one: Duty) -> Callable[[Duty, int], bool]:
-        """Return a predicate for the steps that take the action `one` or disable it."""
-        return lambda duty, state: duty == one or one not in self.due[state]
+    def _satisfies(self, wanted: Duty) -> Callable[[Duty, int], bool]:
+        """Return a predicate for the steps that take the action `wanted` or disable it."""
+        return lambda duty, state: duty == wanted or wanted not in self.due[state]
 
     def _shortest_path(
         self, start: int, inside: set[int], there: Callable[[Duty, int], bool]
@@ -134,13 +138,13 @@ def livelocks(setup: Setup, ways: Iterable[tuple[Sequence[Event], Sequence[Edge]
         for event in stem:
             space.take(event)
         for duty, _ in loop:
-            event = next(one for one in world.enabled() if world.duty(one) == duty)
+            event = next(event for event in world.enabled() if world.duty(event) == duty)
             taken.append(event)
             space.take(event)
             if space.violation is not None:
                 break
         if space.violation is None:
-            raise diverged(
+            raise divergence_error(
                 space,
                 len(taken) - 1,
                 "replaying a loop of states did not return to its first state",
@@ -196,12 +200,12 @@ def induct(
             f"{subject.target.name} is not an actor system",
             remedy="use an actor target: demi can put only actors into an arbitrary state",
         )
-    start, session = emptied(world), subject.session(0)
+    start, session = empty_checkpoint(world), subject.session(0)
     session.start()
     at_start = _first_violated(session, conjectures)
     if at_start is not None:
         return Induction(0, 0, 0, Counterexample(State({}), "the system starts", at_start))
-    outside, partly = from_outside(subject)
+    outside, partly = enumerate_externals(subject)
     started = dict(zip(world.names, world.anatomy().nodes, strict=True))
     count = satisfying = breaking = moving = 0
     smallest: Counterexample | None = None
@@ -211,7 +215,7 @@ def induct(
             progress(count)
         _validate_state(state, started)
         put_into(world, start, state)
-        session.memory = memories(subject.invariants)
+        session.memory = initial_memories(subject.invariants)
         session.judge()
         if _first_violated(session, conjectures) is not None:
             continue
@@ -229,10 +233,10 @@ def induct(
 INPUTS_MAX = 100
 
 
-def from_outside(subject: Subject) -> tuple[list[Sequence[External]], tuple[str, ...]]:
+def enumerate_externals(subject: Subject) -> tuple[list[Sequence[External]], tuple[str, ...]]:
     """Enumerate the target's inputs and faults. Also return the kinds that had too many to list fully."""
     profile = subject.target.profile(subject.config)
-    given = [(one,) for one in (*profile.prefix, *profile.postfix) if isinstance(one, External)]
+    given = [(item,) for item in (*profile.prefix, *profile.postfix) if isinstance(item, External)]
     found: dict[tuple[External, ...], None] = dict.fromkeys(given)
     partly = []
     for choice in profile.choices:
@@ -280,7 +284,7 @@ def _validate_state(state: State, started: Mapping[str, Node | None]) -> None:
                 )
 
 
-def emptied(world: ActorWorld) -> object:
+def empty_checkpoint(world: ActorWorld) -> object:
     """Return a checkpoint of the freshly started world, with no messages in flight."""
     for event in world.reset(0).sent:
         world.network.drop(event)
@@ -320,7 +324,7 @@ def _find_breaking_step(
         for event in events:
             if not world.allowed(event):
                 break
-            taken.append(described(world, event))
+            taken.append(describe_event(world, event))
             session.take(event)
             broken = _first_violated(session, conjectures)
             if broken is not None:
@@ -353,7 +357,7 @@ def in_flight(world: World) -> Sequence[Message]:
     ]
 
 
-def described(world: World, event: Event) -> str:
+def describe_event(world: World, event: Event) -> str:
     """Describe an event in words, as in `b gets 2 from a` or `the timer announce of a fires`."""
     if event[0] >= FIRST_EXTERNAL:
         external = world.external(event)
@@ -366,7 +370,7 @@ def described(world: World, event: Event) -> str:
     return f"the timer {world.label(event)} of {node} fires"
 
 
-class Reached:
+class StateMatcher:
     """An observer that checks whether runs reach a given state.
 
     Attributes:
@@ -383,7 +387,7 @@ class Reached:
             for field, value in fields.items()
             if field != DURABLE
         ]
-        put_into(world, emptied(world), state)
+        put_into(world, empty_checkpoint(world), state)
         self._whole = world.moment(True).state
         self.found = self.alike = False
 
@@ -401,6 +405,6 @@ class Reached:
     def _compare(self) -> None:
         """Update `found` and `alike` from the world's current state."""
         nodes = self._world.anatomy().nodes
-        if all(getattr(nodes[at], field, None) == value for at, field, value in self._fields):
+        if all(getattr(nodes[index], field, None) == value for index, field, value in self._fields):
             self.alike |= Counter(map(repr, in_flight(self._world))) == self._messages
             self.found |= self._world.moment(True).state == self._whole

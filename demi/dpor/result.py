@@ -102,14 +102,14 @@ class Result:
 
 def all_local(subject: Subject) -> bool:
     """Return whether all invariants are local, so that one execution per class suffices to check them."""
-    return all(isinstance(one, Local) and one.local for one in subject.invariants)
+    return all(isinstance(invariant, Local) and invariant.local for invariant in subject.invariants)
 
 
 def draws_numbers(world: World) -> bool:
     """Return whether any node has drawn a random number."""
     known = actors(world)
     contexts = known.anatomy().contexts if known is not None else ()
-    return any(one.has_stream for one in contexts)
+    return any(context.has_stream for context in contexts)
 
 
 def _unexplored_choices(space: Space) -> tuple[str, list[str]]:
@@ -124,7 +124,7 @@ def _unexplored_choices(space: Space) -> tuple[str, list[str]]:
         ]
     if can.turns == LOOP:
         notes.append(ONE_OF_A_SET if interrupted else ONE_A_TURN)
-    if can.clocks and not any(one.label == PAUSE for one in space.externals):
+    if can.clocks and not any(external.label == PAUSE for external in space.externals):
         given.append("no pauses")
         notes.append(NO_PAUSES)
     if has_workers(space.world):
@@ -147,7 +147,7 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
     setup = space.setup
     sound = name in EVERY_MOMENT or setup.watched or all_local(setup.subject)
     notes = [] if sound else [MOMENTS]
-    if any(isinstance(one, Obligation) for one in setup.subject.invariants):
+    if any(isinstance(invariant, Obligation) for invariant in setup.subject.invariants):
         loops = space.world.observe().moment(whole=False) is not None
         notes.append(FAIR if loops else AT_REST)
         if loops and name != "stateful":
@@ -196,27 +196,27 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
     )
 
 
-def together(one: Result, other: Result) -> Result:
+def merge_results(result: Result, other: Result) -> Result:
     """Merge the results of two searches of parts of one space. Any overlap is counted twice."""
-    both = (*other.violations, *one.violations)
+    both = (*other.violations, *result.violations)
     violations = {found[0].fingerprint: found for found in both}
-    limits = sorted({word for part in (one, other) for word in part.limit.split(", ") if word})
+    limits = sorted({word for part in (result, other) for word in part.limit.split(", ") if word})
     worst = (Verdict.VIOLATED, Verdict.NOT_FOUND, Verdict.EXHAUSTED)
     return replace(
         other,
-        verdict=min(one.verdict, other.verdict, key=worst.index),
-        complete=one.complete and other.complete,
+        verdict=min(result.verdict, other.verdict, key=worst.index),
+        complete=result.complete and other.complete,
         limit=", ".join(limits),
-        executions=one.executions + other.executions,
-        blocked=one.blocked + other.blocked,
-        cut=one.cut + other.cut,
-        classes=one.classes + other.classes,
-        depth=max(one.depth, other.depth),
-        steps=one.steps + other.steps,
-        seconds=one.seconds + other.seconds,
+        executions=result.executions + other.executions,
+        blocked=result.blocked + other.blocked,
+        cut=result.cut + other.cut,
+        classes=result.classes + other.classes,
+        depth=max(result.depth, other.depth),
+        steps=result.steps + other.steps,
+        seconds=result.seconds + other.seconds,
         violations=tuple(violations.values()),
-        notes=tuple(dict.fromkeys([*one.notes, *other.notes])),
-        seeds={**other.seeds, **one.seeds},
-        states=one.states + other.states,
-        transitions=one.transitions + other.transitions,
+        notes=tuple(dict.fromkeys([*result.notes, *other.notes])),
+        seeds={**other.seeds, **result.seeds},
+        states=result.states + other.states,
+        transitions=result.transitions + other.transitions,
     )

@@ -20,7 +20,7 @@ from demi.dpor.dependence import Footprint
 from demi.dpor.depth_first import Node, Walk
 from demi.dpor.optimal import OptimalWalk, Planned
 from demi.dpor.optimal import Saved as OptimalNode
-from demi.dpor.parallel import Left, Part, SubtreeTask
+from demi.dpor.parallel import Part, RemainingTasks, SubtreeTask
 from demi.dpor.result import Result, Saved
 from demi.dpor.state_stack import Space
 from demi.dpor.tally import SearchEnd
@@ -45,8 +45,8 @@ def header(space: Space, algorithm: str) -> dict[str, Any]:
         "network": can.network,
         "timers": can.timers,
         **({"machine": can.machine} if can.machine > 1 else {}),
-        "program": [[one.id, to_json(one.args)] for one in space.externals],
-        "prefix": [one.id if isinstance(one, External) else list(one) for one in setup.prefix],
+        "program": [[external.id, to_json(external.args)] for external in space.externals],
+        "prefix": [item.id if isinstance(item, External) else list(item) for item in setup.prefix],
         "seed": setup.seed,
         "algorithm": algorithm,
         "bounds": str(setup.bounds),
@@ -75,12 +75,12 @@ def save(walk: Searches, algorithm: str) -> dict[str, Any]:
         "tails": space.relation.tails,
         "counts": [tally.executions, tally.blocked, tally.cut, tally.depth, space.total],
         "bit": sorted(space.gate.bit),
-        "violations": _found(tally.violations),
+        "violations": _encode_violations(tally.violations),
         **place,
     }
 
 
-def save_tasks(space: Space, part: Part, left: Left) -> dict[str, Any]:
+def save_tasks(space: Space, part: Part, left: RemainingTasks) -> dict[str, Any]:
     """Return the state of an interrupted parallel search as JSON."""
     tasks = [
         [
@@ -95,7 +95,7 @@ def save_tasks(space: Space, part: Part, left: Left) -> dict[str, Any]:
         "tails": left.tails,
         "counts": [part.executions, part.blocked, part.cut, part.depth, part.steps],
         "bit": sorted(part.bit),
-        "violations": _found(part.violations),
+        "violations": _encode_violations(part.violations),
         "tasks": tasks,
     }
 
@@ -109,7 +109,7 @@ def save_states(search: StateSearch, algorithm: str) -> dict[str, Any]:
         "counts": [*search.done, space.total],
         "clocks": search.clocks,
         "bit": sorted(space.gate.bit),
-        "violations": _found(search.violations),
+        "violations": _encode_violations(search.violations),
         "states": [[parent, *event] for parent, event in search.steps[1:states]],
         "edges": [[[*duty, to] for duty, to in some] for some in edges],
     }
@@ -120,20 +120,22 @@ def load_states(saved: Saved, search: StateSearch) -> None:
     space = search.space
     try:
         expanded, states, transitions, cut, steps = map(int, saved["counts"])
-        found = [(int(parent), _event(event)) for parent, *event in saved["states"]]
+        found = [(int(parent), _read_event(event)) for parent, *event in saved["states"]]
         edges = [
             [((int(a), int(b), int(c), str(name)), int(to)) for a, b, c, name, to in some]
             for some in saved["edges"]
         ]
-        bit = {str(one) for one in saved["bit"]}
+        bit = {str(name) for name in saved["bit"]}
         violations = _violations_from_json(
             saved, known_inputs(space.setup.program, space.setup.prefix)
         )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
-        raise _damaged(error) from error
-    if len(found) + 1 != states or any(parent >= at for at, (parent, _) in enumerate(found, 1)):
-        raise _damaged(ValueError("its list of states is inconsistent"))
-    search.go_on(found, (expanded, states, transitions, cut))
+        raise _damaged_error(error) from error
+    if len(found) + 1 != states or any(
+        parent >= number for number, (parent, _) in enumerate(found, 1)
+    ):
+        raise _damaged_error(ValueError("its list of states is inconsistent"))
+    search.resume(found, (expanded, states, transitions, cut))
     search.violations.update(violations)
     space.total = steps
     space.gate.bit.update(bit)
@@ -141,10 +143,10 @@ def load_states(saved: Saved, search: StateSearch) -> None:
         search.graph.steps[: len(edges)] = edges
 
 
-def _found(violations: Mapping[str, tuple[Violation, tuple[Taken, ...]]]) -> list[Any]:
+def _encode_violations(violations: Mapping[str, tuple[Violation, tuple[Taken, ...]]]) -> list[Any]:
     """Encode violations and their schedules as JSON."""
     return [
-        [violation_to_json(violation), [_encode_choice(one) for one in choices]]
+        [violation_to_json(violation), [_encode_choice(choice) for choice in choices]]
         for violation, choices in violations.values()
     ]
 
@@ -189,12 +191,12 @@ def load(saved: Saved, walk: Searches) -> None:
         else:
             again = partial(walk.rebuild, [_read_optimal_node(node) for node in saved["stack"]])
         executions, blocked, cut, depth, steps = saved["counts"]
-        bit = {str(one) for one in saved["bit"]}
+        bit = {str(name) for name in saved["bit"]}
         violations = _violations_from_json(
             saved, known_inputs(space.setup.program, space.setup.prefix)
         )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
-        raise _damaged(error) from error
+        raise _damaged_error(error) from error
     again()
     tally.violations.update(violations)
     tally.executions, tally.blocked, tally.cut, tally.depth = executions, blocked, cut, depth
@@ -204,7 +206,7 @@ def load(saved: Saved, walk: Searches) -> None:
     space.gate.bit.update(bit)
 
 
-def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
+def load_tasks(saved: Saved, space: Space) -> tuple[Part, RemainingTasks]:
     """Decode the result of `save_tasks`. Raises UsageError if it is damaged."""
     part = Part()
     if "stack" in saved:
@@ -212,7 +214,7 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
     try:
         tasks = [
             SubtreeTask(
-                tuple([_event(event) for event in path]),
+                tuple([_read_event(event) for event in path]),
                 _read_asleep(asleep),
                 tuple([_read_node(node) for node in stack]),
             )
@@ -224,8 +226,8 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
             _violations_from_json(saved, known_inputs(space.setup.program, space.setup.prefix))
         )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
-        raise _damaged(error) from error
-    return part, Left(bool(saved.get("tails")), tasks)
+        raise _damaged_error(error) from error
+    return part, RemainingTasks(bool(saved.get("tails")), tasks)
 
 
 def save_shares(found: Result, share: int, whole: Result | None) -> Saved | None:
@@ -238,15 +240,17 @@ def save_shares(found: Result, share: int, whole: Result | None) -> Saved | None
     if found.resume is None or whole is None:
         return found.resume and {**found.resume, "share": share}
     plain = {name: getattr(whole, name) for name in _PLAIN}
-    violations = _found({one.fingerprint: (one, choices) for one, choices in whole.violations})
+    violations = _encode_violations(
+        {violation.fingerprint: (violation, choices) for violation, choices in whole.violations}
+    )
     ends = {"verdict": whole.verdict.value, "ended": whole.ended.value, "violations": violations}
     return {**found.resume, "share": share, "whole": {**plain, **ends}}
 
 
 _PLAIN = tuple(
-    one.name
-    for one in fields(Result)
-    if one.name not in ("verdict", "ended", "violations", "resume", "notes")
+    member.name
+    for member in fields(Result)
+    if member.name not in ("verdict", "ended", "violations", "resume", "notes")
 )
 
 
@@ -260,12 +264,12 @@ def load_shares(saved: Saved | None, externals: Sequence[External]) -> tuple[int
         whole["verdict"], whole["ended"] = Verdict(whole["verdict"]), SearchEnd(whole["ended"])
         return int(saved["share"]), Result(**{**whole, "violations": tuple(violations.values())})
     except (KeyError, TypeError, ValueError, StopIteration) as error:
-        raise _damaged(error) from error
+        raise _damaged_error(error) from error
 
 
 def known_inputs(program: Program, prefix: Sequence[Taken]) -> list[External]:
     """Return the external events that the input ids of a saved search can refer to."""
-    return [*program.externals(), *[one for one in prefix if isinstance(one, External)]]
+    return [*program.externals(), *[item for item in prefix if isinstance(item, External)]]
 
 
 def _violations_from_json(
@@ -277,17 +281,17 @@ def _violations_from_json(
         found = violation_from_json(violation)
         violations[found.fingerprint] = (
             found,
-            tuple([_read_choice(one, known) for one in choices]),
+            tuple([_read_choice(choice, known) for choice in choices]),
         )
     return violations
 
 
-def _damaged(error: Exception) -> UsageError:
+def _damaged_error(error: Exception) -> UsageError:
     """Build the error for a saved search that cannot be decoded."""
     return UsageError(f"cannot resume: the saved search is damaged ({error!r})")
 
 
-def _event(numbers: Any) -> Event:
+def _read_event(numbers: Any) -> Event:
     """Decode an event from its list of four numbers."""
     kind, node, peer, n = map(int, numbers)
     return kind, node, peer, n
@@ -296,13 +300,17 @@ def _event(numbers: Any) -> Event:
 def _encode_node(node: Node) -> list[Any]:
     """Encode a node of a depth-first search as JSON."""
     event, asleep, planned = node
-    return [list(event), _encode_asleep(asleep), [list(one) for one in planned]]
+    return [list(event), _encode_asleep(asleep), [list(event) for event in planned]]
 
 
 def _read_node(node: Any) -> Node:
     """Decode a node of a depth-first search."""
     event, asleep, planned = node
-    return _event(event), _read_asleep(asleep), tuple([_event(one) for one in planned])
+    return (
+        _read_event(event),
+        _read_asleep(asleep),
+        tuple([_read_event(event) for event in planned]),
+    )
 
 
 def _encode_optimal_node(node: OptimalNode) -> list[Any]:
@@ -312,15 +320,15 @@ def _encode_optimal_node(node: OptimalNode) -> list[Any]:
         list(event),
         _encode_asleep(asleep),
         _encode_tree(tree),
-        [list(one) for one in sorted(broke)],
+        [list(event) for event in sorted(broke)],
     ]
 
 
 def _read_optimal_node(node: Any) -> OptimalNode:
     """Decode a node of an optimal-DPOR search."""
     event, asleep, tree, *more = node  # Older saved searches lack the set of violating events.
-    broke = frozenset([_event(one) for one in more[0]] if more else ())
-    return _event(event), _read_asleep(asleep), _read_tree(tree), broke
+    broke = frozenset([_read_event(event) for event in more[0]] if more else ())
+    return _read_event(event), _read_asleep(asleep), _read_tree(tree), broke
 
 
 def _encode_tree(tree: tuple[Planned, ...]) -> list[Any]:
@@ -334,18 +342,21 @@ def _encode_tree(tree: tuple[Planned, ...]) -> list[Any]:
 def _read_tree(tree: Any) -> tuple[Planned, ...]:
     """Decode a wakeup tree."""
     return tuple(
-        [(_event(one), _read_footprint(foot), _read_tree(below)) for one, foot, below in tree]
+        [
+            (_read_event(event), _read_footprint(foot), _read_tree(below))
+            for event, foot, below in tree
+        ]
     )
 
 
 def _encode_asleep(asleep: Mapping[Event, Footprint]) -> list[Any]:
     """Encode a sleep set as JSON."""
-    return [[list(one), *_encode_footprint(footprint)] for one, footprint in asleep.items()]
+    return [[list(event), *_encode_footprint(footprint)] for event, footprint in asleep.items()]
 
 
 def _read_asleep(asleep: Any) -> dict[Event, Footprint]:
     """Decode a sleep set."""
-    return {_event(one): _read_footprint(footprint) for one, *footprint in asleep}
+    return {_read_event(event): _read_footprint(footprint) for event, *footprint in asleep}
 
 
 def _encode_footprint(footprint: Footprint) -> list[Any]:
@@ -367,13 +378,13 @@ def _read_footprint(footprint: Any) -> Footprint:
     )
 
 
-def _encode_choice(one: Event | External) -> Any:
+def _encode_choice(choice: Event | External) -> Any:
     """Encode one choice of a schedule: an external event by its id, and any other as four numbers."""
-    return one.id if isinstance(one, External) else list(one)
+    return choice.id if isinstance(choice, External) else list(choice)
 
 
-def _read_choice(one: Any, known: Sequence[External]) -> Event | External:
+def _read_choice(choice: Any, known: Sequence[External]) -> Event | External:
     """Decode one choice of a schedule, looking up external events in `known`."""
-    if not isinstance(one, str):
-        return _event(one)
-    return next(external for external in known if external.id == one)
+    if not isinstance(choice, str):
+        return _read_event(choice)
+    return next(external for external in known if external.id == choice)

@@ -53,7 +53,7 @@ class Numbers:
         known = self.kept.get(id(part))
         return self.keep(part, canonical(part)) if known is None else known[1]
 
-    def renamed(self, where: Where) -> dict[int, int]:
+    def renaming_cache(self, where: Where) -> dict[int, int]:
         """Return the mutable cache that maps numbers to their numbers under a renaming of nodes."""
         known = self._renamed.get(where)
         if known is None:
@@ -78,7 +78,7 @@ def key_of(space: Space) -> Callable[[], Hashable]:
 
     def key() -> Hashable:
         """Combine the world's digest, the invariants' memory and the bounds' counters into a state key."""
-        memory = tuple([numbers.of(one) for one in space.memory])
+        memory = tuple([numbers.of(remembered) for remembered in space.memory])
         gate = space.gate.save() if space.gate.active else None
         return world.digest(), memory, gate, space.violation is not None
 
@@ -96,7 +96,7 @@ class ActorKey:
             portrait is not None
             and free
             and world.capabilities.network != "causal"
-            and all(isinstance(one, Symmetric) for one in subject.invariants)
+            and all(isinstance(invariant, Symmetric) for invariant in subject.invariants)
         )
         self._portrait = portrait
         self._space = space
@@ -107,7 +107,7 @@ class ActorKey:
         self._sorted: dict[tuple[int, ...], list[Where]] = {}
         self._maps: dict[Where, dict[str, str]] = {}
         self._masks = [
-            {other: "@" if at == node else "*" for at, other in enumerate(world.names)}
+            {other: "@" if index == node else "*" for index, other in enumerate(world.names)}
             for node in self._same
         ]
 
@@ -119,14 +119,14 @@ class ActorKey:
         flight = []
         for dst, src, packets in parts.flight:
             numbered = []
-            for one in packets:
-                known = kept.get(id(one))
-                number = numbers.keep(one, _packet_text(one)) if known is None else known[1]
-                numbered.append((number, one))
+            for packet in packets:
+                known = kept.get(id(packet))
+                number = numbers.keep(packet, _packet_text(packet)) if known is None else known[1]
+                numbered.append((number, packet))
             flight.append((dst, src, numbered))
-        memory = [numbers.of(one) for one in self._space.memory]
+        memory = [numbers.of(remembered) for remembered in self._space.memory]
         if not self.symmetric:
-            least = marshal.dumps(self._plain(parts, nodes, flight, memory), 2)
+            least = marshal.dumps(self._numbered_state(parts, nodes, flight, memory), 2)
         else:
             least, *others = [
                 marshal.dumps(self._renamed_state(where, parts, nodes, flight, memory), 2)
@@ -150,7 +150,7 @@ class ActorKey:
                 nodes.append(numbers.keep(saved, world.node_text(node)))
         return nodes
 
-    def _plain(
+    def _numbered_state(
         self, parts: Anatomy, nodes: list[int], flight: list[Flight], memory: list[int]
     ) -> tuple[Any, ...]:
         """Return the whole state as nested numbers, so that equal states serialize to equal bytes."""
@@ -176,27 +176,27 @@ class ActorKey:
         flight: list[Flight],
         memory: list[int],
     ) -> tuple[Any, ...]:
-        """Return the state as `_plain` does, but with the nodes renamed by `where`."""
+        """Return the state as `_numbered_state` does, but with the nodes renamed by `where`."""
         numbers, space, names = self._numbers, self._space, self._names(where)
-        known = numbers.renamed(where)
+        known = numbers.renaming_cache(where)
         moved = [0] * len(where)
-        for node, at in enumerate(where):
+        for node, position in enumerate(where):
             number = nodes[node]
             if number not in known:
                 known[number] = numbers.of_text(self._text(node, names, parts))
-            moved[at] = known[number]
+            moved[position] = known[number]
         sent = []
         for dst, src, packets in flight:
             lane = [where[dst], where[src]]
-            for number, one in packets:
+            for number, packet in packets:
                 if number not in known:
-                    known[number] = numbers.of_text(_packet_text(one, names))
+                    known[number] = numbers.of_text(_packet_text(packet, names))
                 lane.append(known[number])
             sent.append(lane)
         sent.sort()
         remembered = []
         for i, number in enumerate(memory):
-            known = numbers.renamed((i, *where))
+            known = numbers.renaming_cache((i, *where))
             if number not in known:
                 known[number] = numbers.of_text(self._memory(i, where))
             remembered.append(known[number])
@@ -241,9 +241,18 @@ class ActorKey:
         return sorted(
             [
                 self._numbers.of_text(
-                    renamed((one.kind, one.nodes, one.label, one.args, one.one_way), names)
+                    renamed(
+                        (
+                            external.kind,
+                            external.nodes,
+                            external.label,
+                            external.args,
+                            external.one_way,
+                        ),
+                        names,
+                    )
                 )
-                for one in parts.open
+                for external in parts.open
             ]
         )
 
@@ -311,8 +320,8 @@ class ActorKey:
         """Return the renaming that sends the nodes of each group to the given positions."""
         where = [0] * len(self._same)
         for group, place in zip(groups, places, strict=True):
-            for node, at in zip(group, place, strict=True):
-                where[node] = at
+            for node, position in zip(group, place, strict=True):
+                where[node] = position
         return where
 
 

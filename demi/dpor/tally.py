@@ -38,16 +38,16 @@ def as_schedule(space: Space) -> tuple[Taken, ...]:
     taken = [
         space.world.external(event) if event[0] >= FIRST_EXTERNAL else event for event in events
     ]
-    known = [one for one in (*space.prefix, *space.externals) if isinstance(one, External)]
+    known = [item for item in (*space.prefix, *space.externals) if isinstance(item, External)]
     subject, seed = space.setup.subject, space.setup.seed
     names = space.world.names
-    for rows in (_merged(events, stopped), _one_by_one(events, stopped)):
+    for rows in (_merge_turns(events, stopped), _separate_turns(events, stopped)):
         number = Counter([external.stem for external in known])
         choices: list[Taken] = list(space.prefix)
-        for at, turns in rows:
+        for index, turns in rows:
             if turns:
-                choices.append(_interrupt(names[events[at][1]], turns, number))
-            choices.append(taken[at])
+                choices.append(_interrupt(names[events[index][1]], turns, number))
+            choices.append(taken[index])
         found = execute(subject, Scripted(choices), seed).violation
         if found is not None and violation and found.fingerprint == violation.fingerprint:
             break
@@ -59,39 +59,45 @@ def as_schedule(space: Space) -> tuple[Taken, ...]:
 def _replay_stops(space: Space, events: Sequence[Event]) -> list[bool]:
     """Re-execute the events, and return for each whether it left its node between two turns."""
     space.start()
-    return [space.repeat(at, event).stopped for at, event in enumerate(events)]
+    return [space.repeat(index, event).stopped for index, event in enumerate(events)]
 
 
 Rows = Iterator[tuple[int, int]]
 """Pairs of an event's position and the number of turns after which it is interrupted (0: never)."""
 
 
-def _merged(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
+def _merge_turns(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
     """Merge each event with the later turns of its node, and yield where it was interrupted."""
-    for at, event in enumerate(events):
+    for index, event in enumerate(events):
         if kind_of(event) == GOES_ON:
             continue
-        turns, last = 1, at
-        for later in range(at + 1, len(events)):
+        turns, last = 1, index
+        for later in range(index + 1, len(events)):
             if events[later][1] != event[1]:
                 continue
             if kind_of(events[later]) != GOES_ON:
                 break
             turns, last = turns + 1, later
-        yield at, turns if stopped[last] else 0
+        yield index, turns if stopped[last] else 0
 
 
-def _one_by_one(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
+def _separate_turns(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
     """Yield every turn separately, for runs in which other nodes' steps between turns matter."""
-    for at in range(len(events)):
-        yield at, int(stopped[at])
+    for index in range(len(events)):
+        yield index, int(stopped[index])
 
 
 def _interrupt(node: str, turns: int, number: Counter[str]) -> External:
     """Build the next numbered input that interrupts a node after `turns` turns."""
-    one = External(Kind.INJECT, (node,), "interrupt", {"turns": turns})
-    number[one.stem] += 1
-    return External(one.kind, one.nodes, one.label, one.args, number[one.stem])
+    interruption = External(Kind.INJECT, (node,), "interrupt", {"turns": turns})
+    number[interruption.stem] += 1
+    return External(
+        interruption.kind,
+        interruption.nodes,
+        interruption.label,
+        interruption.args,
+        number[interruption.stem],
+    )
 
 
 OVER = 1e-9  # The time left once the limit has passed. It cannot be 0, which means no limit.
@@ -180,7 +186,7 @@ class ExecutionTally:
         self._verify_at = 1 if verify else 0
         self._leaves = 0
 
-    def maximal(self, space: Space, shares: Callable[[], float]) -> None:
+    def count_complete(self, space: Space, shares: Callable[[], float]) -> None:
         """Count a complete execution, and occasionally repeat it to check determinism."""
         self.executions += 1
         if self._on_leaf is not None:
@@ -189,24 +195,24 @@ class ExecutionTally:
             few = self.executions < VERIFY_FIRST
             self._verify_at = self.executions + 1 if few else self.executions * 2
             verify(space, nodes=self.executions == 1)
-        self._leaf(space, shares)
+        self._finish_run(space, shares)
 
-    def sleeping(self, space: Space, shares: Callable[[], float]) -> None:
+    def count_blocked(self, space: Space, shares: Callable[[], float]) -> None:
         """Count a run that was blocked by sleep sets, and stop if there are too many."""
         self.blocked += 1
         runs = self.executions + self.blocked
         if runs > self.BLOCKED_MIN and self.blocked > self._quit_blocked * runs:
             self.stop(SearchEnd.BLOCKED)
-        self._leaf(space, shares)
+        self._finish_run(space, shares)
 
-    def cut_off(self, space: Space, shares: Callable[[], float]) -> None:
+    def count_cut_off(self, space: Space, shares: Callable[[], float]) -> None:
         """Count a run that hit the step bound."""
         self.cut += 1
         if self._on_leaf is not None:
             self._on_leaf(space)
-        self._leaf(space, shares)
+        self._finish_run(space, shares)
 
-    def _leaf(self, space: Space, shares: Callable[[], float]) -> None:
+    def _finish_run(self, space: Space, shares: Callable[[], float]) -> None:
         """Update the depth, report progress and enforce the limits, at the end of any run."""
         self._leaves += 1
         self.depth = max(self.depth, len(space.history))
@@ -238,9 +244,9 @@ class ExecutionTally:
         """Go to the initial state, and record a violation if it already has one."""
         space.start()
         if space.violation is not None:
-            self.violated(space)
+            self.record_violation(space)
 
-    def violated(self, space: Space) -> None:
+    def record_violation(self, space: Space) -> None:
         """Record the current violation if its fingerprint is new, and stop if there are enough."""
         assert space.violation is not None
         self.depth = max(self.depth, len(space.history))
@@ -284,7 +290,7 @@ class HookCheck:
         self._looks = 0
         self._tried: dict[tuple[int, int], int] = {}
 
-    def look(self, saved: Mark, events: list[Event]) -> bool:
+    def spot_check(self, saved: Mark, events: list[Event]) -> bool:
         """Check the hook's claims about these enabled events, and return whether the world was moved.
 
         Raises ContractError if a claim is wrong.
@@ -300,19 +306,19 @@ class HookCheck:
             for b in waiting[place + 1 :]:
                 if a[1] != b[1] or relation.process(a) == relation.process(b):
                     continue
-                for one in (a, b):
-                    if one not in content:
+                for event in (a, b):
+                    if event not in content:
                         if moved:
-                            self._back(saved)
-                        content[one] = relation.content(one)
+                            self._restore(saved)
+                        content[event] = relation.content(event)
                 pair = (content[a], content[b])
-                if self._tried.get(pair, 0) < TRIES_PER_CLAIM and relation.asked(*pair):
+                if self._tried.get(pair, 0) < TRIES_PER_CLAIM and relation.ask_commutes_hook(*pair):
                     self._tried[pair] = self._tried.get(pair, 0) + 1
                     self._compare_orders(saved, a, b)
                     moved = True
         return moved
 
-    def _back(self, saved: Mark) -> None:
+    def _restore(self, saved: Mark) -> None:
         """Return the world to a saved position."""
         space = self._space
         space.load(saved, len(space.history))
@@ -322,19 +328,19 @@ class HookCheck:
         world = self._space.world
         outcomes = []
         for order in ((a, b), (b, a)):
-            self._back(saved)
+            self._restore(saved)
             if not world.allowed(order[0]):
                 return
-            labels = [world.label(one) for one in order]
-            steps = [world.take(one) for one in order if world.allowed(one)]
+            labels = [world.label(ordered) for ordered in order]
+            steps = [world.take(ordered) for ordered in order if world.allowed(ordered)]
             if len(steps) < 2 or any(s.armed or s.cancelled or s.failure for s in steps):
-                self._back(saved)
+                self._restore(saved)
                 return  # Such steps count as dependent anyway.
             sent = {step.event: list(step.sent) for step in steps}
             outcomes.append((sent, world.digest()))
-        self._back(saved)
+        self._restore(saved)
         (sent, digest), (sent_too, digest_too) = outcomes
-        channels = [{one[1:3] for one in sent[event]} for event in (a, b)]
+        channels = [{message[1:3] for message in sent[event]} for event in (a, b)]
         if channels[0] & channels[1]:
             return  # Both send on one channel, so they count as dependent anyway.
         if digest != digest_too or sent != sent_too:

@@ -123,7 +123,9 @@ def fuzz(
     errors = [*finished.errors, *(found.error for found in finished.findings if found.error)]
     violations, advisories = (
         tuple(
-            _found(prepared.loaded.target, found.original, found.trace if found.report else None)
+            _make_found(
+                prepared.loaded.target, found.original, found.trace if found.report else None
+            )
             for found in group
         )
         for group in (
@@ -216,7 +218,7 @@ def explore(
             progress("explore", now.executions)
 
     found = []
-    with _subject(loaded.target, config) as subject:
+    with _build_subject(loaded.target, config) as subject:
         if isinstance(inputs, int):
             job = engine.explore_target(loaded, subject, seed, inputs)
         else:
@@ -225,7 +227,7 @@ def explore(
         for trace in engine.record_violations(job, result):
             can_minimize = minimize and subject.world.capabilities.exact
             minimized = _minimize(subject, trace, progress) if can_minimize else None
-            found.append(_found(loaded.target, trace, minimized))
+            found.append(_make_found(loaded.target, trace, minimized))
     return Exploration(
         result.verdict,
         result.complete,
@@ -264,9 +266,9 @@ def replay(
     from demi.scheduler.replay import follow
     from demi.scheduler.replay import replay as strictly
 
-    trace, chosen = _trace(run, target)
+    trace, chosen = _load_trace_and_target(run, target)
     seed = trace.header.seed
-    with _recorded_subject(chosen, trace, settings) as subject:
+    with _build_recorded_subject(chosen, trace, settings) as subject:
         if not lenient:
             done = strictly(subject, trace)
             again = record(subject, done.choices, seed, strategy=trace.header.strategy)
@@ -274,7 +276,7 @@ def replay(
             return Replay(Run(again, chosen), differs.describe() if differs else "")
         again, absent = follow(subject, trace)
     followed = Replay(Run(again, chosen), absent=absent)
-    if tests_nothing(trace, followed):
+    if is_vacuous_replay(trace, followed):
         happened = len(trace) - len(absent)
         warnings.warn(
             f"only {happened} of {len(trace)} events could happen on {chosen.name};"
@@ -285,7 +287,7 @@ def replay(
     return followed
 
 
-def tests_nothing(trace: Trace, again: Replay) -> bool:
+def is_vacuous_replay(trace: Trace, again: Replay) -> bool:
     """Tell whether a lenient replay missed the violation and also most of the events."""
     from demi.engine.recheck import MIN_EVENT_SHARE
 
@@ -316,10 +318,10 @@ def minimize(
         UsageError: The run has no violation.
         DivergenceError: The run does not replay.
     """
-    trace, chosen = _trace(run, target)
-    with _recorded_subject(chosen, trace) as subject:
+    trace, chosen = _load_trace_and_target(run, target)
+    with _build_recorded_subject(chosen, trace) as subject:
         minimized = _minimize(subject, trace, progress, pipeline, max_replays, _seconds(max_time))
-    return _found(chosen, trace, minimized)
+    return _make_found(chosen, trace, minimized)
 
 
 @confined_call
@@ -334,7 +336,7 @@ def load(path: str | Path, target: Targets | None = None) -> Run:
         TraceError: The file is not a trace. The error names the line.
         TargetError: The target is unknown.
     """
-    return Run(*_trace(path, target))
+    return Run(*_load_trace_and_target(path, target))
 
 
 class _UnknownName(UnknownTargetError, UsageError):
@@ -342,7 +344,7 @@ class _UnknownName(UnknownTargetError, UsageError):
 
 
 @contextmanager
-def _unknown_names() -> Iterator[None]:
+def _convert_unknown_names() -> Iterator[None]:
     """Turn errors about an unknown target inside the context into `_UnknownName`."""
     try:
         yield
@@ -365,7 +367,7 @@ def _configured_targets() -> Configuration:
     return Configuration(whole.folder, paths=whole.paths, sets=sets)
 
 
-@_unknown_names()
+@_convert_unknown_names()
 def _load(target: Targets) -> tuple[Project, LoadedTarget]:
     """Load a target given by name, path or object, and return it with its project."""
     is_name = isinstance(target, str | Path)
@@ -377,7 +379,7 @@ def _load(target: Targets) -> tuple[Project, LoadedTarget]:
     return project, loaded
 
 
-def _subject(target: Target, config: dict[str, Any]) -> Subject:
+def _build_subject(target: Target, config: dict[str, Any]) -> Subject:
     """Build a target's world, after checking that this process has the hash seed it needs."""
     from demi.scheduler.execute import Subject
 
@@ -385,18 +387,18 @@ def _subject(target: Target, config: dict[str, Any]) -> Subject:
     return Subject(target, config)
 
 
-def _recorded_subject(
+def _build_recorded_subject(
     target: Target, trace: Trace, settings: Mapping[str, Any] | None = None
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
     if settings is None:
-        return _subject(target, configure_recorded(target, trace.header.config))
+        return _build_subject(target, configure_recorded(target, trace.header.config))
     newer = {key: value for key, value in target.since.items() if key not in trace.header.config}
-    return _subject(target, configure(target, "none", {**newer, **settings}))
+    return _build_subject(target, configure(target, "none", {**newer, **settings}))
 
 
-@_unknown_names()
-def _trace(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
+@_convert_unknown_names()
+def _load_trace_and_target(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
     """Return a trace, and its target with the invariants that it was recorded with."""
     from demi.scheduler.execute import as_recorded
     from demi.trace.codec import load as read
@@ -432,7 +434,7 @@ def _load_recorded(name: str, target: Targets | None) -> LoadedTarget:
     return load_recorded(name, "", _configured_targets())
 
 
-def _found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
+def _make_found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
     """Wrap a violating trace and its minimized form, if any, as a `Found`."""
     from demi.minimizer.certificate import minimality
 
@@ -463,6 +465,7 @@ def _forward_progress(progress: Report | None) -> Listener:
     from demi.fuzzer.results import HuntProgress
 
     def listen(event: HuntEvent) -> None:
+        """Pass the progress of the search or of the minimizer to the caller's function."""
         if progress is not None and isinstance(event, HuntProgress):
             progress("fuzz", event.runs)
         elif progress is not None and isinstance(event, MinimizeProgress):

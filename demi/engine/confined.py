@@ -1,4 +1,4 @@
-"""Let a confined child finish a call of the API, and bring back the targets in its result.
+"""Run a call of the API in a confined child process, and pass the targets in its result back.
 
 `demi.fuzz("app.main:app")` loads its target in a confined child, and each returned run refers to that
 target. A target holds functions, which cannot leave the child. The caller gets a copy whose functions
@@ -25,11 +25,15 @@ Result = TypeVar("Result")
 
 
 def confined_call(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
-    """Make a function of the API `confinable`. Its `progress` callback stays in the caller's process."""
+    """Decorate an API function so that it can continue in a confined child process.
+
+    Its `progress` callback still runs in the caller's process.
+    """
     scoped = confinable(function)
 
     @functools.wraps(function)
     def call(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        """Call the API function, routing its `progress` callback back to the caller's process."""
         progress = kwargs.get("progress")
         if not callable(progress):
             return scoped(*args, **kwargs)
@@ -64,14 +68,15 @@ def remember_origin(loaded: LoadedTarget, folder: Path | None = None) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class _Reloading:
-    """Stands for a function of a target: a field, or an entry of a field that is a mapping."""
+class _LazyTargetFunction:
+    """A picklable stand-in for a target's function, which reloads the target when it is called."""
 
     origin: _Origin
     field: str
     key: str | None = None
 
     def __call__(self, *args: object, **kwargs: object) -> Any:
+        """Reload the target if necessary, and call the real function."""
         return self._original()(*args, **kwargs)
 
     def __getattr__(self, name: str) -> Any:
@@ -87,7 +92,7 @@ class _Reloading:
         return value if self.key is None else value[self.key]
 
 
-def _portable(value: object, stand_in: _Reloading) -> object:
+def _portable(value: object, stand_in: _LazyTargetFunction) -> object:
     """Return `value` if it is picklable data, and otherwise the stand-in that reloads it."""
     try:
         pickle.dumps(value)
@@ -107,9 +112,11 @@ def _reduce_target(target: Target) -> Any:
             values.append(value)
         elif isinstance(value, Mapping):
             entries = value.items()
-            values.append({k: _portable(v, _Reloading(origin, field.name, k)) for k, v in entries})
+            values.append(
+                {k: _portable(v, _LazyTargetFunction(origin, field.name, k)) for k, v in entries}
+            )
         else:
-            values.append(_portable(value, _Reloading(origin, field.name)))
+            values.append(_portable(value, _LazyTargetFunction(origin, field.name)))
     return Target, tuple(values)
 
 

@@ -131,7 +131,7 @@ def compare_processes(
         if inside is not None:
             cause = (
                 LEFTOVER_STATE
-                if number or _starts_alike(schedule, processes[1:2], trace)
+                if number or _has_same_first_run(schedule, processes[1:2], trace)
                 else ENVIRONMENT
             )
             return trace, Mismatch(inside, cause, trace, None, call)
@@ -145,7 +145,7 @@ def compare_processes(
     return first, None
 
 
-def _starts_alike(schedule: Schedule, double: Sequence[ProcessVariant], trace: Trace) -> bool:
+def _has_same_first_run(schedule: Schedule, double: Sequence[ProcessVariant], trace: Trace) -> bool:
     """Tell whether the first run of an equal process is the same."""
     from demi.scheduler.replay import first_divergence
 
@@ -282,6 +282,7 @@ def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
         start = start_of(subject)
 
         def run(steps: int, observer: Observer | None = None) -> Outcome:
+            """Make the run for a number of steps in a fresh session, with an observer attached."""
             session = subject.session(seed)
             return execute_from_start(
                 subject, start, strategy, session, program=program, steps=steps, observer=observer
@@ -294,7 +295,7 @@ def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
         call = ""
         if divergence is not None:
             length = divergence.step + 1
-            call = _first_call(subject.world, lambda: run(length - start.found_steps))
+            call = _first_differing_syscall(subject.world, lambda: run(length - start.found_steps))
         subject.world.close()
     except DemiError as error:
         return {
@@ -315,7 +316,7 @@ def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
     return {"divergence": asdict(divergence) if divergence else None, "call": call}
 
 
-def _first_call(world: World, run: Callable[[], object]) -> str:
+def _first_differing_syscall(world: World, run: Callable[[], object]) -> str:
     """Return the first system call that differs in two runs, or "" if no processes are traced."""
     from demi.interpose.processes.supervisor import first_difference
     from demi.interpose.processes.world import processes  # slow to import

@@ -18,7 +18,7 @@ from demi.core.atomic_write import remove, write
 from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import INPUT_RAISED_PREFIX, External, Program
 from demi.core.formatting import plural
-from demi.core.target import Profile, varied
+from demi.core.target import Profile, variable_settings
 from demi.engine.loader import LoadedTarget
 from demi.engine.project import load_entry_point, make_subject
 
@@ -56,7 +56,9 @@ class ExplorationJob:
     def limitations(self, chosen: Mapping[str, Any]) -> list[str]:
         """Describe what the exploration leaves out, given the settings that the user chose."""
         notes = []
-        for name, values in varied(self.loaded.target, self.subject.config, chosen).items():
+        for name, values in variable_settings(
+            self.loaded.target, self.subject.config, chosen
+        ).items():
             current = self.subject.config[name]
             if others := [str(value) for value in values if value != current]:
                 notes.append(f"{name} is {current}; demi fuzz also tries {', '.join(others)}")

@@ -79,7 +79,7 @@ def pending_traces(folder: Path | None) -> list[PendingTrace]:
 
 
 class HuntStore:
-    """The store as one search sees it.
+    """The findings database, as one search uses it.
 
     Args:
         prepared: The search.
@@ -205,6 +205,7 @@ class HuntStore:
         from demi.store.database import failing_seeds
 
         def read(store: Store) -> list[tuple[int, Mapping[str, Any]]]:
+            """Query the store for the failing seeds, each with the plan's fields that select its run."""
             found = failing_seeds(store, self._purpose)
             return [(seed, {key: plan[key] for key in _RUN_SELECTORS}) for seed, plan in found]
 
@@ -253,6 +254,7 @@ class HuntStore:
         earlier = replace(self._purpose, config=config)
 
         def read(store: Store) -> Unfinished | None:
+            """Query the store for an unfinished search, under its current or its earlier description."""
             return unfinished(store, self._purpose, seed) or unfinished(store, earlier, seed)
 
         found = self._use(read) if self._exists else None

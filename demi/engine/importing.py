@@ -18,8 +18,8 @@ from demi.core.errors import (
     EnvironmentFailure,
     TargetError,
     TargetImportError,
-    is_users,
-    meant_keyword,
+    is_user_file,
+    suggest_keyword,
 )
 from demi.core.project_environment import advise_on_missing_package, use_project_packages
 from demi.interpose.python.process_setup import ImportLimit
@@ -32,11 +32,11 @@ ENTRY_POINT_GROUP = "demi.targets"
 
 def installed_targets() -> Mapping[str, EntryPoint]:
     """Return the entry points of the targets that installed packages offer, by name."""
-    return installed_on(tuple(sys.path))
+    return list_targets_on_path(tuple(sys.path))
 
 
 @cache
-def installed_on(path: tuple[str, ...]) -> Mapping[str, EntryPoint]:
+def list_targets_on_path(path: tuple[str, ...]) -> Mapping[str, EntryPoint]:
     """Return the targets installed on a module search path, which serves as the cache key."""
     from importlib.metadata import entry_points  # slow to import; many commands need no target
 
@@ -89,12 +89,12 @@ def explain_import_error(error: BaseException, spec: str) -> TargetError:
     frames = [
         f"{os.path.basename(frame.filename)}:{frame.lineno}"
         for frame in traceback.extract_tb(error.__traceback__)
-        if is_users(frame.filename)
+        if is_user_file(frame.filename)
     ]
     location = f", {frames[-1]}" if frames else ""
     if isinstance(error, SyntaxError):
         location = f", {os.path.basename(error.filename or '')}:{error.lineno}"
-    remedy = meant_keyword(error) or "correct the target's code"
+    remedy = suggest_keyword(error) or "correct the target's code"
     if isinstance(error, ModuleNotFoundError):
         remedy = MISSING
         if missing := missing_packages(spec):
@@ -114,7 +114,7 @@ def _find_missing_variable(error: BaseException) -> str:
     for frame in reversed(traceback.extract_tb(error.__traceback__)):
         read = re.findall(r"(?:getenv|environ)\W+(?:get\W+)?[\"'](\w+)", frame.line or "")
         missing = [name for name in read if name not in os.environ]
-        if missing and is_users(frame.filename):
+        if missing and is_user_file(frame.filename):
             return str(missing[0])
     named = re.search(r"(\w+)'?(?: is missing| not found\.|\n\s+Field required)", str(error))
     return named[1] if named else ""

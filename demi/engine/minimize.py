@@ -72,6 +72,7 @@ def deadline(seconds: float) -> Iterator[Deadline]:
         return
 
     def interrupt() -> None:
+        """Mark the deadline as passed, and send SIGINT to the main thread."""
         limit.has_passed = True
         signal.pthread_kill(main_thread, signal.SIGINT)
 

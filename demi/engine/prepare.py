@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import UsageError
 from demi.core.invariant import same_bug
-from demi.core.target import Target, judging
+from demi.core.target import Target, restrict_invariants
 from demi.engine.loader import LoadedTarget
 from demi.engine.project import Project, find_bug, format_set, make_subject, setting_options
 from demi.engine.references import NO_STORE, NO_STORE_REMEDY
@@ -51,7 +51,9 @@ class ViolationFilter:
 
     def apply(self, loaded: LoadedTarget, config: Mapping[str, Any]) -> LoadedTarget:
         """Return the target with only the selected invariants."""
-        return replace(loaded, target=judging(loaded.target, config, self.only, self.ignored))
+        return replace(
+            loaded, target=restrict_invariants(loaded.target, config, self.only, self.ignored)
+        )
 
 
 ANY_VIOLATION = ViolationFilter()

@@ -20,8 +20,8 @@ from demi.core.errors import (
     TargetError,
     TargetRequiredError,
     UsageError,
-    meant_keyword,
     reports_full_disk,
+    suggest_keyword,
 )
 from demi.core.secrets import MASK, is_masked
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
@@ -150,7 +150,7 @@ def make_subject(target: Target, config: dict[str, Any]) -> Subject:
         raise TargetError(
             f"{target.name} cannot be built: {type(error).__name__}: {error}"[:300],
             where=f"{os.path.basename(frame.filename)}:{frame.lineno}",
-            remedy=meant_keyword(error) or "correct the target's code, or its settings",
+            remedy=suggest_keyword(error) or "correct the target's code, or its settings",
         ) from error
 
 

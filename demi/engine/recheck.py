@@ -103,7 +103,7 @@ def recheck_finding(
         for message in _read_messages(process, seconds + HANG_SECONDS, on_tick):
             messages[message.get("about", message["type"])] = message
             if message["type"] == "replay" and not message.get("fingerprint"):
-                on_replay(_judge_passing_replay(message, None))
+                on_replay(_interpret_passing_replay(message, None))
         code = process.wait(_STOP_SECONDS)
     except (TimeoutError, subprocess.TimeoutExpired):
         return Reproduction(
@@ -111,7 +111,7 @@ def recheck_finding(
         )
     finally:
         _stop(process)
-    result, settings = judge_replay(messages, fingerprint, code), messages.get("settings")
+    result, settings = interpret_replay(messages, fingerprint, code), messages.get("settings")
     if settings is None or result.verdict != STILL:
         return result
     return replace(result, recorded=settings["recorded"], today=tuple(settings["today"]))
@@ -153,7 +153,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
                 process.kill()
 
 
-def judge_replay(
+def interpret_replay(
     messages: Mapping[str, Mapping[str, Any]], fingerprint: str, code: int
 ) -> Reproduction:
     """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
@@ -166,7 +166,7 @@ def judge_replay(
     seen = messages["summary"].get("fingerprint")
     if seen and same_bug(fingerprint, seen):
         severity = Severity(messages["summary"].get("severity") or Severity.FAILURE)
-        return Reproduction(STILL, _how_it_fails(messages), severity=severity)
+        return Reproduction(STILL, _describe_failure(messages), severity=severity)
     if seen:
         return Reproduction(UNCLEAR, f"its run now shows {seen}")
     if orders and orders["refused"]:
@@ -174,10 +174,10 @@ def judge_replay(
     if replay is None:
         tried = plural(orders["tried"] if orders else 0, "order")
         return Reproduction(GONE, f"its requests do not fail in any of {tried}")
-    return _judge_passing_replay(replay, orders)
+    return _interpret_passing_replay(replay, orders)
 
 
-def _how_it_fails(messages: Mapping[str, Mapping[str, Any]]) -> str:
+def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
     """Describe in a phrase how a finding still fails, given the JSON messages of its replay."""
     if "replay" not in messages:  # the driver has sent its requests anew
         return "its requests fail"
@@ -189,7 +189,7 @@ def _how_it_fails(messages: Mapping[str, Mapping[str, Any]]) -> str:
     return "its minimized run fails"
 
 
-def _judge_passing_replay(
+def _interpret_passing_replay(
     replay: Mapping[str, Any], orders: Mapping[str, Any] | None
 ) -> Reproduction:
     """Decide what a lenient replay without a violation is worth."""

@@ -73,6 +73,7 @@ def _integer_parser(low: int, high: int = 2**31) -> Callable[[Any], int]:
     """Return a parser that accepts whole numbers from `low` to `high`."""
 
     def parse(value: Any) -> int:
+        """Convert a value to an integer within the range, or raise ValueError."""
         if isinstance(value, (bool, float)) or not low <= int(value) <= high:
             raise ValueError(f"a whole number from {low} to {high}")
         return int(value)
@@ -89,6 +90,7 @@ def seconds(value: Any) -> float:
 
 
 def _parse_seed(value: Any) -> int:
+    """Parse a seed, which is a non-negative integer or "random". Raise ValueError otherwise."""
     if value == "random":
         return RANDOM
     try:
@@ -98,6 +100,7 @@ def _parse_seed(value: Any) -> int:
 
 
 def _parse_workers(value: Any) -> int:
+    """Parse a number of workers, which may be "auto". Raise ValueError if it is out of range."""
     try:
         return AUTO if value == "auto" else _integer_parser(1, WORKERS_MAX)(value)
     except ValueError:
@@ -105,6 +108,7 @@ def _parse_workers(value: Any) -> int:
 
 
 def _parse_bool(value: Any) -> bool:
+    """Parse `true`, `false`, `1` or `0` in any letter case. Raise ValueError otherwise."""
     words = {"true": True, "1": True, "false": False, "0": False}
     if str(value).lower() not in words:
         raise ValueError("true or false")
@@ -112,6 +116,7 @@ def _parse_bool(value: Any) -> bool:
 
 
 def _parse_string(value: Any) -> str:
+    """Return a non-empty string as it is, and raise ValueError for anything else."""
     if not isinstance(value, str) or not value:
         raise ValueError("a non-empty string")
     return value

@@ -75,7 +75,7 @@ class StatusFile:
             remove(self._file)
 
 
-def running(folder: Path) -> Iterator[LiveCampaign]:
+def list_running_searches(folder: Path) -> Iterator[LiveCampaign]:
     """Yield the searches that are running now, and delete the files of processes that have ended."""
     import psutil
 

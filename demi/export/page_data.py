@@ -14,7 +14,7 @@ import msgspec
 
 from demi.authoring.faults import PROCESSES, SERVICES
 from demi.core.events import Kind
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.export.steps import ExportedStep, lanes, violated
 from demi.render.call_tree import CallPicture
 from demi.render.cells import AbbreviatedValue, brief, safe
@@ -59,7 +59,9 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         down.at(step.number - 1, {(place[node],) for node in fold.down if node in place})
         paused.at(step.number - 1, {(place[node],) for node in fold.paused if node in place})
         cuts.at(step.number - 1, _links(fold, place))
-        row = _row(step, place, state, len(touched) > 1) | _more(step, spoken(entry.msg))
+        row = _row(step, place, state, len(touched) > 1) | _more(
+            step, decode_length_prefixed(entry.msg)
+        )
         if sql := sql_of(entry.msg):
             row["said"] = "; ".join(filter(None, (safe(shorten_sql(sql)), row["said"])))
         if entry.decides:

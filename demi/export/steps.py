@@ -15,7 +15,7 @@ from typing import Any
 
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import UNICODE, brief, safe
@@ -138,7 +138,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sender=name.peer if name.kind == Kind.DELIVER else "",
                 label=label,
                 words=_words(entry, name, label),
-                payload=brief(spoken(entry.msg), PAYLOAD_MAX) if shown else "",
+                payload=brief(decode_length_prefixed(entry.msg), PAYLOAD_MAX) if shown else "",
                 changes=tuple(changes),
                 log=tuple(safe(line) for line in entry.log),
                 trouble=_trouble(entry, name, diff),

@@ -15,7 +15,7 @@ from typing import Any
 from demi.core.errors import UsageError
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wait, number
 from demi.core.invariant import Violation
-from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, varied
+from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
 from demi.core.world import LOOP, SupportsSharedClock, World, supports
 from demi.fuzzer.instrumentation import instrumented_for_seed
 from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
@@ -135,7 +135,7 @@ def make_plan(
     profile = replace(profile, steps=steps or profile.steps)
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
-    vary = varied(target, config, chosen)
+    vary = variable_settings(target, config, chosen)
     return FuzzPlan(profile, name, depth, steps=profile.steps, vary=vary, **more)
 
 

@@ -1,4 +1,4 @@
-"""Compare two outcomes up to the differences that mean nothing.
+"""Compare two outcomes, ignoring differences that mean nothing, such as new ids and timestamps.
 
 * Rows that the concurrent requests created may have other ids, as long as all references agree.
 * Generated tokens may have other values, as long as they recur in the same places.
@@ -48,7 +48,7 @@ SIGNIFICANT_DIGITS = 10
 
 @dataclass(frozen=True, slots=True)
 class Allowances:
-    """What two outcomes may differ in."""
+    """The differences between two outcomes that a comparison tolerates."""
 
     generated: GeneratedValues = field(default_factory=GeneratedValues)
     new_ids: Mapping[str, Collection[int]] = field(default_factory=dict)
@@ -405,6 +405,7 @@ def is_web_token(value: object) -> bool:
 
 
 def _is_number(text: str) -> bool:
+    """Tell whether a text is a decimal integer of fewer than 20 digits."""
     return text.isdecimal() and len(text) < 20
 
 

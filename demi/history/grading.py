@@ -110,7 +110,7 @@ class GradedChecker:
             self.ignored |= {re.sub(r" #\d+|\[\]", "", path) for path in self._latest.ignored_paths}
 
     def is_unsteady(self, scenario: Scenario) -> bool:
-        """Tell whether a scenario was left unchecked because its statuses depend on chance or time."""
+        """Tell whether a scenario was left unchecked because its statuses depend on randomness or time."""
         return bool(self.unsteady) and program_key(scenario) in self.unsteady
 
     def evidence(self, scenario: Scenario) -> dict[str, Any]:
@@ -372,7 +372,7 @@ class _RunGrader:
 
     @cached_property
     def _identifier_differences(self) -> list[Difference]:
-        """Ids that two requests share although no order gives them the same one, and the reverse."""
+        """Report ids that two requests share although no sequential order gives that, or vice versa."""
         found = []
         for first, second in combinations(self._results, 2):
             seen = _compare_identifiers(self._seen, first, second)
@@ -402,12 +402,12 @@ def _key_patterns(sides: Sequence[Sequence[Any]]) -> list[str]:
 
 def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, bool]:
     """Tell for each identifying field of two successes of one operation whether both have one value."""
-    one, other = run.at_once[first], run.at_once[second]
-    if one is None or other is None or one.operation != other.operation:
+    result, other = run.at_once[first], run.at_once[second]
+    if result is None or other is None or result.operation != other.operation:
         return {}
-    if not (one.succeeded and other.succeeded):
+    if not (result.succeeded and other.succeeded):
         return {}
-    own, others = dict(_identifiers(one.body)), dict(_identifiers(other.body))
+    own, others = dict(_identifiers(result.body)), dict(_identifiers(other.body))
     return {field: value == others[field] for field, value in own.items() if field in others}
 
 
@@ -439,6 +439,7 @@ def _mask(text: str) -> str:
 
 
 def _status(result: HttpResult | None) -> int | None:
+    """Return the status code of a response, or None if there was no response."""
     return None if result is None else result.status
 
 

@@ -26,8 +26,8 @@ from demi.history.linearizability import (
     Judgement,
     PartFinding,
     check_linearizable,
+    combine_verdicts,
     explain_failure,
-    worst,
 )
 from demi.history.models import Model
 from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
@@ -103,7 +103,7 @@ class Database:
         )
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        """Return the transactions none of whose writes were read."""
+        """Return the transactions that the search may leave out, because none of their writes were read."""
         known = list(operations)
         read: set[tuple[Any, Any]] = set()
         for operation in known:
@@ -137,7 +137,7 @@ def find_order(operations: Sequence[Operation], seconds: float) -> PartFinding:
         for index, entry in enumerate(happened)
     ]
     found = check_linearizable(Database(), whole, seconds=seconds)
-    answer = worst(found)
+    answer = combine_verdicts(found)
     return replace(next(entry for entry in found if entry.answer is answer), key=None)
 
 
@@ -149,7 +149,7 @@ def _dependency_order_is_valid(operations: Sequence[Operation]) -> bool:
     missing = {index for index, operation in enumerate(operations) if operation.status == OK}
     for index in topological_order(operations, workload.graph(STRICT)):
         operation = operations[index]
-        if operation.status != OK and not workload.happened(index):
+        if operation.status != OK and not workload.took_effect(index):
             continue
         missing.discard(index)
         for f, key, value in steps_of(operation):
@@ -334,21 +334,21 @@ class Linearizable(_HistoryInvariant):
                     remedy=f"known: {known}; or check another model, see docs/histories.md",
                 )
             slot = sweep.free_slot()
-            begun = sweep.invoked(PendingOperation(slot, event.f, event.value))
+            begun = sweep.after_invoke(PendingOperation(slot, event.f, event.value))
             return _Key(key.key, begun, (*key.open, (event.process, slot, event))), None
-        found = next((one for one in key.open if one[0] == event.process), None)
+        found = next((pending for pending in key.open if pending[0] == event.process), None)
         if found is None:
             return key, None
         _, slot, call = found
         if event.type == OK:
-            after = sweep.returned(slot, event.value)
+            after = sweep.after_return(slot, event.value)
         else:
-            after = sweep.failed(slot) if event.type == FAIL else sweep.abandoned(slot)
+            after = sweep.after_failure(slot) if event.type == FAIL else sweep.after_timeout(slot)
         if not after.configurations and not after.lost:
-            one = Operation(
+            operation = Operation(
                 event.process, call.f, call.value, event.value, event.type, 0, 1, event.key
             )
-            return key, Detail((node,), explain_failure(one, sweep), self.model.name)
+            return key, Detail((node,), explain_failure(operation, sweep), self.model.name)
         return _Key(key.key, after, tuple(o for o in key.open if o is not found)), None
 
 

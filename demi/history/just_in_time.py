@@ -48,7 +48,7 @@ def total_count(used: int) -> int:
     return found
 
 
-class Visited:
+class VisitedStates:
     """The search states seen so far, which recognizes states that an earlier one subsumes.
 
     `kinds` is the number of kinds of operations with an unknown outcome.
@@ -103,7 +103,7 @@ unknown outcome that have taken effect."""
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """All configurations that are consistent with a history so far.
+    """The state of the incremental checker: all configurations that are consistent with a history so far.
 
     Attributes:
         configurations: Empty if the history is not linearizable.
@@ -129,17 +129,17 @@ class Sweep:
         taken = {operation.slot for operation in self.pending}
         return next(slot for slot in range(len(taken) + 1) if slot not in taken)
 
-    def invoked(self, operation: PendingOperation) -> Sweep:
+    def after_invoke(self, operation: PendingOperation) -> Sweep:
         """Return the sweep after an operation was invoked."""
         if self.lost:
             return self
         return Sweep(self.model, self.configurations, (*self.pending, operation), self.unknown)
 
-    def returned(self, slot: int, result: Any, cap: int = CONFIGURATIONS_MAX) -> Sweep:
+    def after_return(self, slot: int, result: Any, cap: int = CONFIGURATIONS_MAX) -> Sweep:
         """Return the sweep after an operation succeeded with this result."""
         return self.advance(slot, result, cap)[0]
 
-    def failed(self, slot: int) -> Sweep:
+    def after_failure(self, slot: int) -> Sweep:
         """Return the sweep after an operation failed, without the configurations in which it took effect."""
         if self.lost:
             return self
@@ -150,7 +150,7 @@ class Sweep:
         )
         return replace(self, configurations=kept, pending=self._pending_without(slot))
 
-    def abandoned(self, slot: int) -> Sweep:
+    def after_timeout(self, slot: int) -> Sweep:
         """Return the sweep after an operation timed out. It may have taken effect, or may do so later."""
         operation = next((entry for entry in self.pending if entry.slot == slot), None)
         if self.lost or operation is None:
@@ -177,13 +177,13 @@ class Sweep:
             )
             for state, done, predictions, used in self.configurations
         ]
-        visited = Visited(len(unknown))
+        visited = VisitedStates(len(unknown))
         found.sort(key=lambda entry: total_count(entry[3]))
         kept = tuple([entry for entry in found if visited.is_new(entry[:3], entry[3])])
         return Sweep(self.model, kept, self._pending_without(slot), unknown)
 
     def advance(self, slot: int, result: Any, cap: int) -> tuple[Sweep, int]:
-        """Do the work of `returned`, and also return the number of configurations visited.
+        """Do the work of `after_return`, and also return the number of configurations visited.
 
         If that would exceed `cap`, the resulting sweep is `lost`. Configurations that have used
         fewer operations with an unknown outcome are advanced first, so that they subsume the
@@ -195,7 +195,7 @@ class Sweep:
             entry.slot: entry for entry in sorted(self.pending, key=lambda entry: entry.back)
         }
         ended = pending[slot] = pending[slot]._replace(result_known=True, result=result)
-        visited, steps = Visited(len(self.unknown)), 0
+        visited, steps = VisitedStates(len(self.unknown)), 0
         found: dict[Configuration, None] = {}
         waiting: dict[int, list[Configuration]] = {}
         for entry in reversed(self.configurations):

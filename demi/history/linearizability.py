@@ -26,7 +26,7 @@ from typing import Any
 from demi.history.just_in_time import (
     PendingOperation,
     Sweep,
-    Visited,
+    VisitedStates,
     count_increment,
     count_of,
     initial_sweep,
@@ -102,7 +102,7 @@ class _Search:
     def run(self, steps: int) -> SearchedOrders:
         """Search for a linearization, backtracking as needed, for at most `steps` steps."""
         left, size = steps, len(self._operations)
-        visited = Visited(len(self._kinds))
+        visited = VisitedStates(len(self._kinds))
         state, base, window, used = self._model.initial, 0, 0, 0
         visited.is_new((state, base, window), used)
         trail: list[tuple[int, Any, int, int, int, list[_Move]]] = []
@@ -121,16 +121,16 @@ class _Search:
                 return SearchedOrders(None, steps)
             left -= 1
             entry, after, more = moves.pop()
-            at, wide = base, window
+            position, wide = base, window
             if entry:
                 wide |= 1 << ((entry >> 1) - base)
                 while wide & 1:
                     wide >>= 1
-                    at += 1
-            if not visited.is_new((after, at, wide), used + more):
+                    position += 1
+            if not visited.is_new((after, position, wide), used + more):
                 continue
             trail.append((entry, state, base, window, used, moves))
-            state, base, window, used = after, at, wide, used + more
+            state, base, window, used = after, position, wide, used + more
             if entry:
                 self._unlink(entry)
             moves = self._moves(state, used)
@@ -138,7 +138,7 @@ class _Search:
 
     def _moves(self, state: Any, used: int) -> list[_Move]:
         """Return the operations that can take effect next, with the most promising one last."""
-        following, at, operations, alike = (
+        following, position, operations, alike = (
             self._next,
             self._position,
             self._operations,
@@ -159,14 +159,14 @@ class _Search:
                     return [(entry, after, 0)]
                 same = alike[entry >> 1]
                 other = found.get(same)
-                if other is None or at[entry + 1] < at[other[0] + 1]:
+                if other is None or position[entry + 1] < position[other[0] + 1]:
                     found[same] = (entry, after, 0)
             entry = following[entry]
-        self._furthest = max(self._furthest, (at[entry], entry))
+        self._furthest = max(self._furthest, (position[entry], entry))
         moves = []
         for kind, (f, argument, calls) in enumerate(self._kinds):
             taken = count_of(used, kind)
-            if taken < len(calls) and calls[taken] < at[entry]:
+            if taken < len(calls) and calls[taken] < position[entry]:
                 try:
                     after, _ = apply(state, f, argument)
                 except Refused:
@@ -261,13 +261,13 @@ def check_linearizable(
     return [found[key] for key in keys]
 
 
-def worst(findings: Sequence[PartFinding]) -> Judgement:
+def combine_verdicts(findings: Sequence[PartFinding]) -> Judgement:
     """Combine the verdicts on all keys: a violation outweighs "unknown", which outweighs "holds"."""
-    answers = {one.answer for one in findings}
+    answers = {finding.answer for finding in findings}
     return next(
-        one
-        for one in (Judgement.NO, Judgement.UNKNOWN, Judgement.YES)
-        if one in answers or one is Judgement.YES
+        verdict
+        for verdict in (Judgement.NO, Judgement.UNKNOWN, Judgement.YES)
+        if verdict in answers or verdict is Judgement.YES
     )
 
 
@@ -281,13 +281,19 @@ def infer_initial_value(
     """
     if not isinstance(model, Register | KeyValue) or model.initial is not None:
         return None
-    broken = [one.last for one in findings if one.answer is Judgement.NO and one.last is not None]
-    wanted = {one.argument[0] if one.f == "cas" else one.result for one in broken}
+    broken = [
+        finding.last
+        for finding in findings
+        if finding.answer is Judgement.NO and finding.last is not None
+    ]
+    wanted = {
+        operation.argument[0] if operation.f == "cas" else operation.result for operation in broken
+    }
     if len(wanted) != 1 or None in wanted:
         return None
     value = wanted.pop()
     other = check_linearizable(replace(model, initial=value), operations, seconds=seconds)
-    return value if worst(other) is Judgement.YES else None
+    return value if combine_verdicts(other) is Judgement.YES else None
 
 
 def _check_key(
@@ -359,9 +365,9 @@ def check_just_in_time(
             begun = PendingOperation(
                 slot, operation.f, operation.argument, known, operation.result, operation.back or 0
             )
-            sweep = sweep.invoked(begun)
+            sweep = sweep.after_invoke(begun)
             if not known:
-                sweep = sweep.abandoned(slot)
+                sweep = sweep.after_timeout(slot)
             continue
         after, spent = sweep.advance(slots.pop(operation.call), operation.result, left)
         left -= spent

@@ -133,7 +133,7 @@ class KeyValue:
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
         """Return the puts whose value nobody read, unless the history contains appends."""
         known = list(operations)
-        if any(one.f == "append" for one in known):
+        if any(operation.f == "append" for operation in known):
             return frozenset()  # a value could be observed as part of a longer one
         return _unobserved_writes("put", known, self.pure)
 
@@ -158,7 +158,7 @@ class Queue:
         return f != "dequeue" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        """Return no operations: an unobserved enqueue may still matter."""
+        """Return the operations that the checker may ignore: none, since any enqueue may affect the order."""
         return frozenset()  # an unread element still hides those behind it
 
 
@@ -206,7 +206,7 @@ class Counter:
         return f != "read" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        """Return no operations: every add may affect a later read."""
+        """Return the operations that the checker may ignore: none, since any add may affect a later read."""
         return frozenset()  # every addition affects the sum
 
 

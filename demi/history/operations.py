@@ -38,7 +38,7 @@ CLIENT_EVENT = frozenset(ClientEvent._fields)
 """The keys that identify a client event in a trace."""
 
 
-def sentence(event: Mapping[str, Any]) -> str:
+def describe_client_event(event: Mapping[str, Any]) -> str:
     """Format a recorded client event for display, as in `write(x, 1) begins` or `read(x) ok 1`."""
     is_invocation = event["type"] == INVOKE
     arguments = [event["key"], event["value"] if is_invocation else None]

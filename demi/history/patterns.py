@@ -92,7 +92,10 @@ def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
         return None
     if tables != written_tables(second.write):
         return WRITE_SKEW
-    if all(_PLAIN_INSERT.match(one.write) and _is_check(one.read) for one in (first, second)):
+    if all(
+        _PLAIN_INSERT.match(attempt.write) and _is_check(attempt.read)
+        for attempt in (first, second)
+    ):
         return CHECK_THEN_INSERT
     return _classify_updates(first, second)
 

@@ -155,7 +155,7 @@ def _parse_edn(text: str) -> Iterator[ClientEvent]:
     """Yield the client events of an EDN history."""
     forms = read_forms(text)
     if len(forms) == 1 and isinstance(forms[0][1], tuple):
-        forms = [(forms[0][0], one) for one in forms[0][1]]
+        forms = [(forms[0][0], form) for form in forms[0][1]]
     for line_number, value in forms:
         if not isinstance(value, dict):
             raise _line_error(line_number, "an operation must be a map", repr(value))
@@ -206,7 +206,7 @@ def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEven
     f = data.get("f")
     if f is None and _is_transaction(value):
         f = TXN
-    missing = [key for key, one in (("type", data.get("type")), ("f", f)) if one is None]
+    missing = [key for key, given in (("type", data.get("type")), ("f", f)) if given is None]
     if missing:
         known = ", ".join(map(str, data)) or "nothing"
         raise _line_error(

@@ -40,7 +40,7 @@ STATE_PREFIXES = TABLE, MEMORY, OUTGOING, FILES
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """The requests of one test."""
+    """The requests of one concurrency test: the setup, the concurrent requests and the final reads."""
 
     first: tuple[ServiceRequest, ...]
     """The setup requests, which are sent sequentially."""
@@ -55,7 +55,7 @@ class Scenario:
 
     @classmethod
     def of(cls, data: Mapping[str, Any]) -> Scenario:
-        """Read what `as_data` returned."""
+        """Create a scenario from the JSON data that `as_data` returned."""
         return cls(*(tuple(data.get(name, ())) for name in cls.__slots__))
 
 
@@ -138,7 +138,7 @@ class ServiceRun:
 
     @classmethod
     def of(cls, data: Sequence[Any]) -> ServiceRun:
-        """Read what `as_data` returned."""
+        """Create a run from the JSON data that `as_data` returned."""
         first, at_once, then = ([row and HttpResult(*row) for row in part] for part in data[:3])
         clock = (data[3][0], data[3][1]) if len(data) > 3 else None
         return cls(tuple(first), tuple(at_once), tuple(then), clock=clock)

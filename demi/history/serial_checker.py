@@ -78,7 +78,7 @@ class SerialChecker:
             return None
         why = self._search(program, seen, ())
         while why:  # only now is it worth to learn of each order what is generated in it
-            learnt = self._learn(program, {one.order for one in why})
+            learnt = self._learn(program, {mismatch.order for mismatch in why})
             if learnt is None:
                 self.unsteady.add(key)
                 return None
@@ -91,24 +91,24 @@ class SerialChecker:
             or self._fits_without_refused(program, seen)
         ):
             return None
-        why.sort(key=lambda one: -one.depth)
+        why.sort(key=lambda mismatch: -mismatch.depth)
         return SerialViolation(program, seen, tuple(why), self._classify(program, seen, why))
 
     def _classify(self, program: Scenario, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
         """Classify a violation as a server error, a wrong final state or incompatible responses."""
-        serial = [self.serial(program, one.order, PLAIN) for one in why]
-        for at, one in enumerate(seen.at_once):
-            if is_error(one) and not any(is_error(run.at_once[at]) for run in serial):
+        serial = [self.serial(program, mismatch.order, PLAIN) for mismatch in why]
+        for index, result in enumerate(seen.at_once):
+            if is_error(result) and not any(is_error(run.at_once[index]) for run in serial):
                 return ERROR
-        return STATE if any(one.in_state for one in why) else ANSWERS
+        return STATE if any(mismatch.in_state for mismatch in why) else ANSWERS
 
     def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
-        """Return the result of `explain` as the detail of a violation."""
+        """Check a concurrent run, and return a violation's `Detail` if no sequential order explains it."""
         found = self.explain(scenario, seen)
         return None if found is None else Detail((), found.text, found.key, rows=tuple(found.rows))
 
     def serial(self, scenario: Scenario, order: tuple[int, ...], variant: int) -> ServiceRun:
-        """Return a sequential run, which is made only once."""
+        """Return the sequential run of a scenario in a given order, running it only on first use."""
         return self.runs.get(scenario, order, variant)
 
     def _learn(self, program: Scenario, orders: Iterable[tuple[int, ...]]) -> bool | None:
@@ -122,10 +122,10 @@ class SerialChecker:
             plain = self.serial(program, order, PLAIN)
             for how in OTHERS:
                 other = self.serial(program, order, how)
-                for one, same in _pairs(plain, other, order):
-                    if one is None or same is None or one.status != same.status:
+                for result, same in _pairs(plain, other, order):
+                    if result is None or same is None or result.status != same.status:
                         return None
-                    find_differences(one.body, same.body, one.operation, places)
+                    find_differences(result.body, same.body, result.operation, places)
         return len(places) > before
 
     # ---- orders
@@ -140,17 +140,17 @@ class SerialChecker:
         wrong: list[tuple[int, ...]] = []  # how orders begin that differ before their end
         why = []
         for order in possible_orders(seen, out):
-            if any(order[: len(one)] == one for one in wrong):
+            if any(order[: len(prefix)] == prefix for prefix in wrong):
                 continue
             gave = self.serial(program, order, how)
             match = RunMatcher(generated)
-            for at, (one, other) in enumerate(_pairs(seen, gave, order)):
-                if one is None and other is None:
+            for index, (result, other) in enumerate(_pairs(seen, gave, order)):
+                if result is None and other is None:
                     continue
-                if one is None or other is None or not match.also(one, other):
-                    asked = at - len(seen.first)
+                if result is None or other is None or not match.add_pair(result, other):
+                    asked = index - len(seen.first)
                     in_state = asked >= len(order)
-                    why.append(OrderMismatch(order, one, other, in_state, at))
+                    why.append(OrderMismatch(order, result, other, in_state, index))
                     if not in_state:
                         wrong.append(order[: max(0, asked) + 1])
                     break
@@ -164,7 +164,9 @@ class SerialChecker:
 
     def _fits_without_refused(self, program: Scenario, seen: ServiceRun) -> bool:
         """Return whether an order explains the run if some refused requests had no effect."""
-        refused = [i for i, one in enumerate(seen.at_once) if one and one.status in REFUSALS]
+        refused = [
+            i for i, result in enumerate(seen.at_once) if result and result.status in REFUSALS
+        ]
         return any(
             self._search(program, seen, out) is None
             for count in range(1, len(refused) + 1)
@@ -173,19 +175,19 @@ class SerialChecker:
 
 
 def _pairs(
-    one: ServiceRun, other: ServiceRun, order: Sequence[int]
+    run: ServiceRun, other: ServiceRun, order: Sequence[int]
 ) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
     """Pair up the results of two runs: the setup, the concurrent requests in `order`, and the final state."""
-    yield from _zip_results(one.first, other.first)
-    yield from ((one.at_once[at], other.at_once[at]) for at in order)
-    if not one.then:
+    yield from _zip_results(run.first, other.first)
+    yield from ((run.at_once[index], other.at_once[index]) for index in order)
+    if not run.then:
         return
-    tables = [answer for answer in one.then if answer.operation.startswith(TABLE)]
+    tables = [answer for answer in run.then if answer.operation.startswith(TABLE)]
     there = {
         answer.operation: answer for answer in other.then if answer.operation.startswith(TABLE)
     }
     yield from _zip_results(
-        one.then[: len(one.then) - len(tables)], other.then[: len(other.then) - len(there)]
+        run.then[: len(run.then) - len(tables)], other.then[: len(other.then) - len(there)]
     )
     for answer in tables:  # one that is made at first use may be missing, which is as good as empty
         yield answer, there.pop(answer.operation, replace(answer, body=[]))
@@ -196,5 +198,8 @@ def _zip_results(
     some: Sequence[HttpResult], others: Sequence[HttpResult]
 ) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
     """Pair up two sequences of results, padding the shorter one with None."""
-    for at in range(max(len(some), len(others))):
-        yield some[at] if at < len(some) else None, others[at] if at < len(others) else None
+    for index in range(max(len(some), len(others))):
+        yield (
+            some[index] if index < len(some) else None,
+            others[index] if index < len(others) else None,
+        )

@@ -19,10 +19,10 @@ class RunChecker(Protocol):
     run: SerialRun | None
 
     def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
-        """Return what is wrong with a run, or None."""
+        """Check a concurrent run, and return the `Detail` of a violation, or None if the run is correct."""
 
     def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
-        """Return a sequential run, which is made only once."""
+        """Return the sequential run of a scenario in a given order, running it only on first use."""
 
 
 @dataclass(frozen=True, slots=True)

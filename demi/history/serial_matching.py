@@ -16,17 +16,17 @@ _NUMBERED = re.compile(r"(^|_)(id|pk)s?$|[a-z]I[dD]$")
 _LINK = re.compile(r"(https?://[^/\s]+)?(/[\w.~%-]*)+(\?\S*)?")
 
 
-def find_differences(one: Any, other: Any, place: str, found: set[str]) -> None:
+def find_differences(value: Any, other: Any, place: str, found: set[str]) -> None:
     """Add to `found` the paths at which two JSON values differ. Differing keys are recorded as `PATH{}`."""
-    if isinstance(one, dict) and isinstance(other, dict):
-        if one.keys() != other.keys():
+    if isinstance(value, dict) and isinstance(other, dict):
+        if value.keys() != other.keys():
             found.add(place + "{}")
-        for name in one.keys() & other.keys():
-            find_differences(one[name], other[name], f"{place}.{name}", found)
-    elif isinstance(one, list) and isinstance(other, list):
-        for x, y in zip(one, other, strict=False):
+        for name in value.keys() & other.keys():
+            find_differences(value[name], other[name], f"{place}.{name}", found)
+    elif isinstance(value, list) and isinstance(other, list):
+        for x, y in zip(value, other, strict=False):
             find_differences(x, y, place + "[]", found)
-    elif one != other or type(one) is not type(other):
+    elif value != other or type(value) is not type(other):
         found.add(place)
 
 
@@ -52,7 +52,7 @@ class RunMatcher:
         self._bound: list[tuple[tuple[str, Any], tuple[str, Any]]] = []
         self._tries = 0
 
-    def also(self, seen: HttpResult, serial: HttpResult) -> bool:
+    def add_pair(self, seen: HttpResult, serial: HttpResult) -> bool:
         """Return whether one more pair of responses also matches. Too costly a search counts as a match."""
         if _is_deleted(seen) and (_is_deleted(serial) or serial.status == UNKNOWN):
             return True
@@ -68,8 +68,8 @@ class RunMatcher:
                 return False
             self._undo(0)
             goals: Goals = ()
-            for one in reversed(self._goals):
-                goals = (*one, goals)
+            for earlier in reversed(self._goals):
+                goals = (*earlier, goals)
             return self._solve(goals)
         except _TooManyWaysError:
             return True
@@ -100,7 +100,9 @@ class RunMatcher:
                         goals = (value, serial[name], f"{place}.{name}", goals)
                     continue
                 if place + "{}" in self._generated:  # its keys are
-                    both = [[[name, one[name]] for name in one] for one in (seen, serial)]
+                    both = [
+                        [[name, mapping[name]] for name in mapping] for mapping in (seen, serial)
+                    ]
                     goals = (*both, place + "*", goals)
                     continue
             elif isinstance(seen, list | tuple) and isinstance(serial, list | tuple):
@@ -119,26 +121,28 @@ class RunMatcher:
         if len(seen) != len(serial):
             return False
         left, unlike = list(serial), []
-        for at, one in enumerate(seen):
-            if one in left:
-                left.remove(one)
+        for index, item in enumerate(seen):
+            if item in left:
+                left.remove(item)
             else:
-                unlike.append(at)
+                unlike.append(index)
         if not unlike and self._solve(goals):
             return True
         inside = place[:-1] + "[]"
         fits: dict[int, list[int]] = {}  # what has few ways to fit comes first
-        for at in unlike:
-            fits[at] = [
-                n for n, one in enumerate(serial) if self._matches_alone(seen[at], one, inside)
+        for index in unlike:
+            fits[index] = [
+                n
+                for n, candidate in enumerate(serial)
+                if self._matches_alone(seen[index], candidate, inside)
             ]
-            if not fits[at]:
+            if not fits[index]:
                 return False
-        at = min(fits, key=lambda one: len(fits[one]), default=0)
-        rest = seen[:at] + seen[at + 1 :]
-        for n in fits.get(at, range(len(serial))):
+        index = min(fits, key=lambda position: len(fits[position]), default=0)
+        rest = seen[:index] + seen[index + 1 :]
+        for n in fits.get(index, range(len(serial))):
             others = serial[:n] + serial[n + 1 :]
-            if self._solve((seen[at], serial[n], inside, (rest, others, place, goals))):
+            if self._solve((seen[index], serial[n], inside, (rest, others, place, goals))):
                 return True
         return False
 
@@ -169,23 +173,23 @@ class RunMatcher:
         if isinstance(seen, int) and isinstance(serial, int) and _NUMBERED.search(field):
             return self._bind(_id_namespace(place, field), seen, serial)
         if isinstance(seen, str) and isinstance(serial, str) and _LINK.fullmatch(seen):
-            one, other = re.split(r"(\d+)", seen), re.split(r"(\d+)", serial)
-            return one[::2] == other[::2] and all(
-                self._bind(place, x, y) for x, y in zip(one[1::2], other[1::2], strict=True)
+            pieces, other = re.split(r"(\d+)", seen), re.split(r"(\d+)", serial)
+            return pieces[::2] == other[::2] and all(
+                self._bind(place, x, y) for x, y in zip(pieces[1::2], other[1::2], strict=True)
             )
         return bool(seen == serial)
 
     def _same_text(self, seen: str, serial: str) -> bool:
         """Return whether two generated strings match, ignoring timestamps and renaming long tokens."""
-        seen, serial = (_TIME.sub("TIME", one) for one in (seen, serial))
+        seen, serial = (_TIME.sub("TIME", original) for original in (seen, serial))
         if seen == serial:
             return True
         if not re.search(r"\s\S+\s|<\w", seen):
             return self._bind("", seen, serial)
-        one, other = (re.findall(r"\w+|[^\w\s]", text) for text in (seen, serial))
-        return len(one) == len(other) and all(
+        pieces, other = (re.findall(r"\w+|[^\w\s]", text) for text in (seen, serial))
+        return len(pieces) == len(other) and all(
             x == y or (min(len(x), len(y)) > SHORT_WORD and self._bind("", x, y))
-            for x, y in zip(one, other, strict=True)
+            for x, y in zip(pieces, other, strict=True)
         )
 
 

@@ -48,14 +48,13 @@ class SerialViolation:
     @property
     def key(self) -> str:
         """The part of the fingerprint that identifies this bug: its kind and the concurrent operations."""
-        return (
-            f"{self.kind}: {' + '.join(sorted({one['operation'] for one in self.program.at_once}))}"
-        )
+        operations = {request["operation"] for request in self.program.at_once}
+        return f"{self.kind}: {' + '.join(sorted(operations))}"
 
     @property
     def text(self) -> str:
         """A one-line description of the violation."""
-        told = [one for one in self.seen.at_once if one is not None]
+        told = [result for result in self.seen.at_once if result is not None]
         if self.kind == ERROR:
             worst = max(told, key=_severity)
             said = f"is answered {worst.status} only" if worst.status else "gets no answer"
@@ -71,21 +70,33 @@ class SerialViolation:
     @property
     def rows(self) -> list[tuple[str, str, str]]:
         """The report: the setup, concurrent and final responses, and what sequential orders give instead."""
-        rows = [("first", *_format_exchange(one)) for one in self.seen.first]
+        rows = [("first", *_format_exchange(result)) for result in self.seen.first]
         rows += [
-            ("at once", *_format_exchange(one)) for one in self.seen.at_once if one is not None
+            ("at once", *_format_exchange(result))
+            for result in self.seen.at_once
+            if result is not None
         ]
-        shown = next((one for one in self.why if one.in_state == (self.kind == STATE)), self.why[0])
+        shown = next(
+            (
+                other_order
+                for other_order in self.why
+                if other_order.in_state == (self.kind == STATE)
+            ),
+            self.why[0],
+        )
         if shown.in_state and shown.seen is not None:
             asked, _ = _format_exchange(shown.seen)
             rows.append(("then", asked, _format_response(shown.seen, shown.serial)))
         asked_at_once = self.program.at_once
-        two = len(asked_at_once) == len({one["operation"] for one in asked_at_once}) == 2
+        two = len(asked_at_once) == len({request["operation"] for request in asked_at_once}) == 2
         orders: dict[tuple[str, str], str] = {}  # what is found instead -> after which order
-        for one in self.why:
-            if one.serial is not None and one.depth == self.why[0].depth:
-                told = _format_exchange(one.serial)[0], _format_response(one.serial, one.seen)
-                names = (asked_at_once[at]["operation"] for at in one.order)
+        for mismatch in self.why:
+            if mismatch.serial is not None and mismatch.depth == self.why[0].depth:
+                told = (
+                    _format_exchange(mismatch.serial)[0],
+                    _format_response(mismatch.serial, mismatch.seen),
+                )
+                names = (asked_at_once[index]["operation"] for index in mismatch.order)
                 orders.setdefault(told, ", then ".join(names))
         for (asked, answer), order in list(orders.items())[: ORDERS_SHOWN if two else 1]:
             rows.append(("but", asked, answer))
@@ -128,22 +139,22 @@ def _format_response(answer: HttpResult, other: HttpResult | None) -> str:
     return f"{answer.status} {said}".rstrip() if answer.status else "no answer"
 
 
-def _differing_parts(one: Any, other: Any) -> Any:
-    """Return the rows and fields of `one` that differ from `other`, or all of it if none do."""
-    if isinstance(one, dict) and isinstance(other, dict):
+def _differing_parts(part: Any, other: Any) -> Any:
+    """Return the rows and fields of `part` that differ from `other`, or all of it if none do."""
+    if isinstance(part, dict) and isinstance(other, dict):
         differ = {
             name: _differing_parts(value, other.get(name))
-            for name, value in one.items()
+            for name, value in part.items()
             if value != other.get(name)
         }
-        return differ or one
-    if isinstance(one, list) and isinstance(other, list):
-        new = [value for value in one if value not in other]
-        old = [value for value in other if value not in one]
+        return differ or part
+    if isinstance(part, list) and isinstance(other, list):
+        new = [value for value in part if value not in other]
+        old = [value for value in other if value not in part]
         if len(new) == len(old) == 1:
             return _differing_parts(new[0], old[0])
-        return new or one
-    return one
+        return new or part
+    return part
 
 
 def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
@@ -152,15 +163,18 @@ def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
     """
     for part, label, answers in (("first", SETUP, run.first), ("at once", CONCURRENT, run.at_once)):
         before = [told.partition(" ")[0] for word, _, told in rows if word in (part, label)]
-        now = [one for one in answers if one is not None and not one.is_job]
-        taken = [one for one in before if one.isdecimal() and int(one) < REFUSED]
+        now = [answer for answer in answers if answer is not None and not answer.is_job]
+        taken = [status for status in before if status.isdecimal() and int(status) < REFUSED]
         if not taken or not now:
             continue
-        refused = [one for one in now if one.status >= REFUSED]
+        refused = [answer for answer in now if answer.status >= REFUSED]
         if len(refused) > len(now) - (len(taken) if part == "first" else 1):
-            one = refused[0]
-            asked = one.asked or one.operation
-            return f"{asked[:200]} now gets status {one.status}, but it got {taken[0]} when it was recorded"
+            first_refused = refused[0]
+            asked = first_refused.asked or first_refused.operation
+            return (
+                f"{asked[:200]} now gets status {first_refused.status}, "
+                f"but it got {taken[0]} when it was recorded"
+            )
     return ""
 
 

@@ -25,7 +25,7 @@ SCENARIOS_MAX = 2000
 
 
 class SequentialRuns:
-    """Makes each sequential run once.
+    """A cache that makes each sequential run of a scenario only once.
 
     Equal rows of all runs share one object. A large table therefore costs memory only once, and the
     rows that changed can be found by identity.

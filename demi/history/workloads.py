@@ -131,7 +131,7 @@ class ListAppend:
                 text = f"{brief(key)} was read as {brief(list(seen))} and as {brief(list(longest))}"
                 yield Anomaly("incompatible-order", (self._operations[index],), text)
 
-    def happened(self, index: int) -> bool:
+    def took_effect(self, index: int) -> bool:
         """Return whether any transaction read a value that this one appended."""
         return index in self._seen
 
@@ -143,7 +143,11 @@ class ListAppend:
         """
         for key, unread in self._unread.items() if level == SNAPSHOT else ():
             last = self.order.get(key, ())
-            candidates = [one for one in dict(unread) if (key, last) in self.reads[one]]
+            candidates = [
+                transaction
+                for transaction in dict(unread)
+                if (key, last) in self.reads[transaction]
+            ]
             if len(candidates) > 1:
                 yield lost_update(
                     self._operations[candidates[0]],
@@ -242,14 +246,14 @@ class RwRegister:
         self.reads.append(reads)
         self.writes.append(writes)
 
-    def happened(self, index: int) -> bool:
+    def took_effect(self, index: int) -> bool:
         """Return whether the transaction has writes that were committed or read."""
         return bool(self.writes[index])
 
     def faults(self, level: str) -> Iterator[Anomaly]:
         """Yield the anomalies that the level forbids and that need no cycle."""
         committed = level == COMMITTED
-        yield from (one for own, one in self._internal if own or not committed)
+        yield from (anomaly for own, anomaly in self._internal if own or not committed)
         found: dict[tuple[Any, Any], int] = {}
         for index, reads in enumerate(self.reads):
             for key, value in reads.items():
@@ -270,18 +274,18 @@ class RwRegister:
         for index, reads in enumerate(self.reads):
             for key, value in reads.items():
                 readers.setdefault((key, value), []).append(index)
-                one = writer.get((key, value))
-                if one is not None and one != index:
-                    graph.add(one, index, Edge(WR, key, value))
+                transaction = writer.get((key, value))
+                if transaction is not None and transaction != index:
+                    graph.add(transaction, index, Edge(WR, key, value))
         for key, (values, order) in self._version_orders(level).items():
             for position, old in enumerate(values):
                 for later, labels in order.edges[position].items():
                     new, timed = values[later], all(labels)
-                    one, other = writer.get((key, old)), writer.get((key, new))
+                    transaction, other = writer.get((key, old)), writer.get((key, new))
                     if other is None:
                         continue
-                    if one is not None and one != other:
-                        graph.add(one, other, Edge(WW, key, new, timed))
+                    if transaction is not None and transaction != other:
+                        graph.add(transaction, other, Edge(WW, key, new, timed))
                     for reader in readers.get((key, old), ()):
                         if reader != other:
                             graph.add(reader, other, Edge(RW, key, new, timed))
@@ -364,7 +368,11 @@ class Totals:
 
 def are_accounts(operations: Sequence[Operation]) -> bool:
     """Return whether every read returned the balances of several accounts."""
-    results = [one.result for one in operations if one.f == "read" and one.result is not None]
+    results = [
+        operation.result
+        for operation in operations
+        if operation.f == "read" and operation.result is not None
+    ]
     return bool(results) and all(
         isinstance(accounts, tuple)
         and len(accounts) > 1

@@ -22,7 +22,7 @@ from rich.style import Style
 from rich.text import Text
 
 from demi.core.quoting import visible
-from demi.history.operations import CLIENT_EVENT, sentence
+from demi.history.operations import CLIENT_EVENT, describe_client_event
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,7 +283,7 @@ def _brief(
         left[0] -= len(text)
 
     if isinstance(value, Mapping) and value.keys() == CLIENT_EVENT:
-        put(safe(sentence(value), ascii_only))
+        put(safe(describe_client_event(value), ascii_only))
         return
     if not isinstance(value, (Mapping, list, tuple)):
         put(clip(_format_scalar(value, ascii_only), max(8, left[0]), more))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 
 SCAN_MAX = 4000
 COLUMNS_MAX = 30
@@ -34,7 +34,7 @@ def summarize(message: Any) -> Any:
     """Return what a row shows of a message: a shorter text where there is one, or else the message."""
     if sql := sql_of(message):
         return shorten_sql(sql)
-    message = spoken(message)
+    message = decode_length_prefixed(message)
     if isinstance(message, str) and _BINARY.fullmatch(message):
         texts = _TEXT.findall(bytes.fromhex(message[:SCAN_MAX]))
         longest = f': "{max(texts, key=len).decode()}"' if texts else ""

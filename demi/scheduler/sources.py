@@ -21,7 +21,7 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.core.target import Target
 
 FILES_MAX = 300  # a larger target is identified by its first files only
@@ -83,7 +83,7 @@ def _root_files(target: Target, *more: str) -> tuple[str, ...]:
         *target.files,
         *(function.__code__.co_filename for function in _reachable_functions(target)),
     } - {""}
-    return tuple(sorted(file for file in files if is_users(file)))
+    return tuple(sorted(file for file in files if is_user_file(file)))
 
 
 def _reachable_functions(target: Target) -> Iterator[FunctionType]:

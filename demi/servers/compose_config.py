@@ -19,7 +19,7 @@ from typing import Any
 
 from demi.core.errors import TargetError, nearest
 from demi.core.text_files import read_text
-from demi.core.yaml_files import Tagged, read_yaml
+from demi.core.yaml_files import TaggedValue, read_yaml
 from demi.interpose.processes.program import split_command
 from demi.servers.dotenv import VariableError, filled, read_variables
 
@@ -226,8 +226,8 @@ class _Reader:
 
     def _read(self, own: ComposeService, name: str, value: Any, folder: Path) -> Any:
         """Normalize the value of a service's field, substituting variables and resolving paths."""
-        if isinstance(value, Tagged):
-            return Tagged(value.tag, self._read(own, name, value.value, folder))
+        if isinstance(value, TaggedValue):
+            return TaggedValue(value.tag, self._read(own, name, value.value, folder))
         try:
             value = _in_texts(value, self._variables)
         except VariableError as error:
@@ -262,7 +262,7 @@ def merged(base: ComposeService, over: ComposeService) -> ComposeService:
     fields = dict(base.fields)
     for name, value in over.fields.items():
         old = fields.get(name)
-        if isinstance(value, Tagged):
+        if isinstance(value, TaggedValue):
             fields[name] = None if value.tag == "!reset" else value.value
         elif isinstance(old, dict) and isinstance(value, dict):
             fields[name] = {**old, **value}

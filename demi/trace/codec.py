@@ -25,7 +25,7 @@ from typing import IO, Any
 
 import msgspec
 
-from demi.core.atomic_write import finish, make_folder, parts_of
+from demi.core.atomic_write import finish, make_folder, staging_paths
 from demi.core.errors import TraceError, UsageError
 from demi.core.invariant import violation_to_json
 from demi.trace.foreign import HEAD_BYTES, refusal
@@ -185,7 +185,7 @@ class TraceWriter:
         self.path = path
         with _disk_errors(path):
             make_folder(path.parent)
-            self._part, self._whole = parts_of(path)
+            self._part, self._whole = staging_paths(path)
             self._raw: IO[bytes] = self._part.open("wb", buffering=1 << 16)
             self._file: IO[bytes] | gzip.GzipFile = self._raw
             if path.suffix == ".gz":

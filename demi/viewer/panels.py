@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from demi.core.events import Kind
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
@@ -220,7 +220,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))
     if entry.msg not in (None, {}, []):
-        said = brief(spoken(entry.msg), 400, _glyphs(model).more, plain)
+        said = brief(decode_length_prefixed(entry.msg), 400, _glyphs(model).more, plain)
         lines.append((f"content {said}", "payload"))
     if entry.fell:
         lines.append(("reached nobody", "lost"))

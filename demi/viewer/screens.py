@@ -14,7 +14,7 @@ from textual.screen import ModalScreen
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled_row, width
 from demi.viewer.comparison import WORDS
 from demi.viewer.keys import GROUPS
@@ -183,7 +183,8 @@ def detail_rows(model: ViewerModel) -> Rows:
         if entry is not None and entry.msg is not None:
             rows.append(_head("whole content", cells, model.plain))
             rows += [
-                styled_row(line, "") for line in _content(spoken(entry.msg), cells, model.plain)
+                styled_row(line, "")
+                for line in _content(decode_length_prefixed(entry.msg), cells, model.plain)
             ]
         return rows
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.interpose.asyncio.serving import error_listeners
 
 TEXT_MAX = 160
@@ -48,7 +48,7 @@ def exception_in_output(lines: Sequence[str]) -> str:
 
 def _with_place(text: str, frames: Sequence[tuple[str, int]]) -> str:
     """Add the innermost frame of the project, or else that of an installed package."""
-    foreign = [frame for frame in frames if is_users(frame[0])]
+    foreign = [frame for frame in frames if is_user_file(frame[0])]
     own = [frame for frame in foreign if "-packages/" not in frame[0]]
     text = " ".join(text.split())[:TEXT_MAX]
     for file, line in (own or foreign)[-1:]:

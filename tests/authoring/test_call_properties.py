@@ -115,7 +115,7 @@ def tree(*notes: tuple[str, str, str, str, str]) -> CallTree:
 
 
 def said(rule: Rule, calls: CallTree) -> str:
-    detail = rule.judged(calls)
+    detail = rule.check_calls(calls)
     return detail.text if detail is not None else ""
 
 

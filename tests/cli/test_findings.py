@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.recheck import Reproduction, judge_replay
+from demi.engine.recheck import Reproduction, interpret_replay
 from demi.store.findings import STILL
 
 from .conftest import Demi, in_folder
@@ -162,7 +162,7 @@ def test_how_often_a_run_fails_is_said_where_it_does_not_always() -> None:
     for hits, often in ((5, ""), (2, " in 2 of 5 replays")):
         rate = {"hits": hits, "tries": 5}
         told = {"replay": replay, "rate": rate, "summary": {"fingerprint": "Lost"}}
-        assert judge_replay(told, "Lost", 1) == Reproduction(
+        assert interpret_replay(told, "Lost", 1) == Reproduction(
             STILL, f"its minimized run fails{often}"
         )
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from demi.core.errors import TargetError, TraceError
-from demi.core.text_files import BYTES_MAX, decoded, lines_of, read_loosely, read_text
+from demi.core.text_files import BYTES_MAX, decode_text, lines_of, read_loosely, read_text
 from demi.core.yaml_files import read_yaml
 
 TEXT = "Zürich 東京\n\u2028 and \x0b stay\n"
@@ -20,7 +20,7 @@ TEXT = "Zürich 東京\n\u2028 and \x0b stay\n"
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_every_encoding_and_line_end_gives_the_same_text(encoding: str, end: str) -> None:
     text = TEXT + "plain ASCII for the rest of it\n" * 9
-    assert decoded(text.replace("\n", end).encode(encoding)) == (text, "")
+    assert decode_text(text.replace("\n", end).encode(encoding)) == (text, "")
 
 
 def test_what_is_no_utf_8_is_read_and_said(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import pytest
 from cli.conftest import Demi, in_folder
 from export.test_formats import enemy
 
-from demi.engine.status import FOLDER, ProgressStats, StatusFile, running
+from demi.engine.status import FOLDER, ProgressStats, StatusFile, list_running_searches
 from demi.store.database import Purpose, begin, open_store
 from demi.store.findings import add_note, judge, mark, record
 from demi.trace.codec import load, save
@@ -219,12 +219,12 @@ def test_a_hunt_tells_only_while_somebody_watches(tmp_path: Path) -> None:
     assert not reporter.is_watched and not [*tmp_path.iterdir()]
     (tmp_path / FOLDER).mkdir()
     reporter.update(ProgressStats(2.0, {"runs": 9, "states": 3}))
-    (told,) = running(tmp_path)
+    (told,) = list_running_searches(tmp_path)
     assert (told.title, told.figures.counts["runs"]) == ("fuzz x", 9)
     (shown,) = Watched(tmp_path).now()
     assert shown["points"] == [(2.0, 9, 3)]
     reporter.remove()
-    assert [*running(tmp_path)] == []
+    assert [*list_running_searches(tmp_path)] == []
 
 
 def test_a_port_in_use_is_named(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import pytest
 from adapter_client import AdapterClient
 
 from demi.core.errors import UsageError
-from demi.debugger.editor import attached
+from demi.debugger.editor import wait_for_editor
 
 ROOT = Path(__file__).parents[2]
 SERVER = str(ROOT / "examples/bank_server.py")
@@ -59,4 +59,4 @@ def test_an_editor_stops_at_the_step_and_at_its_breakpoints() -> None:
 def test_debugpy_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "debugpy", None)
     with pytest.raises(UsageError, match=r"debugpy is not installed.*demi-debugger\[editor\]"):
-        attached(1, lambda: None)
+        wait_for_editor(1, lambda: None)

@@ -209,7 +209,9 @@ def test_gdb(
     subject: Subject, lines: Sequence[str], at: int, commands: str, expected: list[str]
 ) -> None:
     trace = recorded(subject, lines)
-    text = native.asked(subject, trace, Visit(at or 1, "n"), commands.split("|"), end=not at)
+    text = native.run_gdb_commands(
+        subject, trace, Visit(at or 1, "n"), commands.split("|"), end=not at
+    )
     assert said(text) == expected
 
 
@@ -222,17 +224,17 @@ class Passing:
 
     def loaded(self, process: Process) -> None:
         self.program.choose()
-        self.program.place()
+        self.program.insert_breakpoints()
 
     def born(self, thread: Thread, lent: bool) -> None:
         parent = thread.process.parent
         if lent and parent is not None:
-            self.program.lift(parent)
+            self.program.lift_breakpoints(parent)
         else:
-            self.program.born(thread)
+            self.program.on_thread_created(thread)
 
     def returned(self, process: Process) -> None:
-        self.program.place()
+        self.program.insert_breakpoints()
 
     def trapped(self, thread: Thread) -> int:
         self.met += self.program.cause(thread)[0] is Cause.BREAKPOINT
@@ -242,7 +244,7 @@ class Passing:
         """Is for the program."""
 
     def ends(self, process: Process, status: int) -> None:
-        self.program.gone(process)
+        self.program.on_process_exit(process)
 
 
 def test_a_run_with_breakpoints_is_the_recorded_one_byte_for_byte(
@@ -299,7 +301,7 @@ GIVE = ("give (accounts.c:14)", "main (accounts.c:24)")
 def test_who_wrote_to_a_variable(subject: Subject, variable: str, expected: object) -> None:
     trace = recorded(subject, ("g 1", "g 2"))
     try:
-        found: object = [tuple(one) for one in writes.writes(subject, trace, "n", variable)]
+        found: object = [tuple(one) for one in writes.list_writes(subject, trace, "n", variable)]
     except UsageError as error:
         assert isinstance(expected, str) and expected in error.what and error.remedy
     else:
@@ -312,20 +314,22 @@ def test_writes_of_another_run_than_the_recorded_one_are_refused(subject: Subjec
     first, last = trace.entries
     other = replace(trace, entries=(first, structs.replace(last, msg={"text": "g 2"})))
     with pytest.raises(DivergenceError, match=r"step 2.*causes"):
-        writes.writes(subject, other, "n", "given")
+        writes.list_writes(subject, other, "n", "given")
 
 
 @needs_gdb
 @pytest.mark.slow
 def test_a_program_without_symbols_is_watched_by_address(subject: Subject, folder: Path) -> None:
-    text = native.asked(subject, recorded(subject, ("g 1",)), Visit(1, "n"), ["print &given"])
+    text = native.run_gdb_commands(
+        subject, recorded(subject, ("g 1",)), Visit(1, "n"), ["print &given"]
+    )
     _, _, rest = text.partition("(int *) ")
     place = rest.split()[0]  # the code is the same, and addresses are the same in all runs
     with make(folder, "stripped") as other:
         trace = recorded(other, ("g 1",))
         with pytest.raises(UsageError, match=r"no debug symbols.*build it with -g"):
-            writes.writes(other, trace, "n", "given")
-        found = writes.writes(other, trace, "n", f"{place}:4")
+            writes.list_writes(other, trace, "n", "given")
+        found = writes.list_writes(other, trace, "n", f"{place}:4")
         assert [(one.step, one.value) for one in found] == [(0, "0"), (1, "2")]
 
 
@@ -371,5 +375,7 @@ def say(text):
 @needs_gdb
 def test_gdb_shows_floating_point_and_vector_registers(subject: Subject) -> None:
     commands = ["p/x $ftag", "p sizeof($xmm0.v2_double)", "p sizeof($ymm0)"]
-    text = native.asked(subject, recorded(subject, ("g 1",)), Visit(1, "n"), commands, end=False)
+    text = native.run_gdb_commands(
+        subject, recorded(subject, ("g 1",)), Visit(1, "n"), commands, end=False
+    )
     assert all(f"= {value}\n" in text + "\n" for value in ("0xffff", 16, 32)), text

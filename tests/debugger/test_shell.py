@@ -80,7 +80,7 @@ def test_files_and_answers_are_those_of_the_step(
     assert (tmp_path / "web" / "notes").read_text() == "a\n"
     lines: list[str] = []
     done = stopped.ask("", f"{sys.executable} -S -c '{CLIENT}'", lines.append)
-    assert (stopped.asker, lines, done.code) == ("other", ["a"], 0)
+    assert (stopped.default_query_node, lines, done.code) == ("other", ["a"], 0)
     assert stopped.ask("web", "sh -c 'exit 3'", lines.append).code == 3
     with pytest.raises(UsageError, match="no node 'wbe'"):
         stopped.ask("web", "echo {wbe}", lines.append)

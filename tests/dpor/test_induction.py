@@ -11,8 +11,8 @@ import pytest
 import demi
 from demi.authoring.builder import TargetBuilder
 from demi.core.errors import TargetError
-from demi.core.target import State, Target, judging
-from demi.dpor.properties import Induction, Reached, from_outside, induct
+from demi.core.target import State, Target, restrict_invariants
+from demi.dpor.properties import Induction, StateMatcher, enumerate_externals, induct
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.interpose.actors.world import ActorWorld
@@ -28,7 +28,7 @@ def checked(invariants: int, conjectures: int) -> Induction:
     """With the first so many of each."""
     names = [one.name for one in RING.invariants({})][:invariants]
     assert RING.states is not None
-    subject = Subject(judging(RING, {}, names), {})
+    subject = Subject(restrict_invariants(RING, {}, names), {})
     return induct(subject, RING.states({}), RING.conjectures[:conjectures])
 
 
@@ -133,7 +133,7 @@ def test_each_argument_of_an_input_is_tried_up_to_a_limit() -> None:
     def two(draw: demi.Draw) -> demi.External:
         return demi.input("a", "put", {"amount": draw.integer(1, 2) * 10 + draw.integer(1, 3)})
 
-    made, partly = from_outside(Subject(target.target, {}))
+    made, partly = enumerate_externals(Subject(target.target, {}))
     amounts = [one.args["amount"] for (one,) in made]
     assert sorted(amounts) == [*range(1, 10), 11, 12, 13, 21, 22, 23]
     assert partly == ()
@@ -161,7 +161,7 @@ def test_a_state_that_runs_reach_is_recognized() -> None:
     assert isinstance(subject.world, ActorWorld)
     profile = subject.target.profile({})
     for state, reached in (({"a": {"seen": 1}}, True), ({"b": {"seen": 1}}, False)):
-        look = Reached(subject.world, State(state))
+        look = StateMatcher(subject.world, State(state))
         one_run(subject, FuzzPlan(profile, "random", steps=50), 1, look)
         assert look.found is reached
 
@@ -187,7 +187,7 @@ def test_a_state_has_what_a_node_keeps_over_a_crash() -> None:
     assert isinstance(subject.world, ActorWorld)
     profile = subject.target.profile({})
     for state, found in ((bare, False), (whole, True)):
-        look = Reached(subject.world, state)
+        look = StateMatcher(subject.world, state)
         for number in range(20):
             one_run(subject, FuzzPlan(profile, "random", steps=50), number, look)
         assert (look.found, look.alike) == (found, True)

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import demi
-from demi.authoring.liveness import starved
+from demi.authoring.liveness import starved_actions
 from demi.dpor.properties import StateTransitions
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.diagnostics import RunStats
@@ -229,7 +229,7 @@ def test_a_loop_is_found_exactly_where_a_fair_one_exists(data: st.DataObject) ->
     fair = []
     for component in nx.strongly_connected_components(known):
         inside = [duty for a, b, duty in edges if a in component and b in component]
-        if inside and not starved([graph.due[at] for at in component], inside):
+        if inside and not starved_actions([graph.due[at] for at in component], inside):
             fair.append(component)
     found = graph.loop(0)
     assert (found is not None) == bool(fair)
@@ -242,7 +242,7 @@ def test_a_loop_is_found_exactly_where_a_fair_one_exists(data: st.DataObject) ->
         states.append(to)
     assert states[-1] == at
     assert any(set(states) <= component for component in fair)
-    assert not starved([graph.due[one] for one in states], [duty for duty, _ in way])
+    assert not starved_actions([graph.due[one] for one in states], [duty for duty, _ in way])
 
 
 class Asking(demi.Node):

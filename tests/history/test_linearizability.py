@@ -15,9 +15,9 @@ from demi.history.linearizability import (
     Judgement,
     check_just_in_time,
     check_linearizable,
+    combine_verdicts,
     relevant_operations,
     search,
-    worst,
 )
 from demi.history.models import MODELS, Model, Refused, Register
 from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, Journal, Operation, pair
@@ -106,13 +106,13 @@ def live(model: Model, events: list[ClientEvent]) -> bool:
         if event.type == INVOKE:
             slots[event.process] = sweep.free_slot()
             calls[event.process] = event
-            sweep = sweep.invoked(PendingOperation(slots[event.process], event.f, event.value))
+            sweep = sweep.after_invoke(PendingOperation(slots[event.process], event.f, event.value))
         elif event.type == OK:
-            sweep = sweep.returned(slots[event.process], event.value)
+            sweep = sweep.after_return(slots[event.process], event.value)
         elif event.type == FAIL:
-            sweep = sweep.failed(slots[event.process])
+            sweep = sweep.after_failure(slots[event.process])
         else:
-            sweep = sweep.abandoned(slots[event.process])
+            sweep = sweep.after_timeout(slots[event.process])
         if not sweep.configurations:
             return False
     return True
@@ -133,7 +133,7 @@ def test_all_checkers_agree_with_brute_force(name: str) -> None:
         assert (found.holds, found.last) == (expected, broke), events
         assert (answer is Judgement.YES) is expected, events
         answer = Judgement.YES if expected else Judgement.NO
-        assert worst(check_linearizable(model, operations)) is answer, events
+        assert combine_verdicts(check_linearizable(model, operations)) is answer, events
         assert live(model, events) is expected, events
     assert min(verdicts.values()) > 20, verdicts
 

@@ -10,7 +10,7 @@ import pytest
 import demi
 from demi.authoring.builder import TargetBuilder
 from demi.core.errors import TargetError
-from demi.core.target import configure, judging
+from demi.core.target import configure, restrict_invariants
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
@@ -100,7 +100,7 @@ def test_the_verdict_is_that_of_a_model() -> None:
     target = counter(demi.Linearizable(Counting()), spacing=(0, 2)).target
     config, verdicts = configure(target), []
     for name in ("Serial", "Linearizability"):
-        with Subject(judging(target, config, [name]), config) as subject:
+        with Subject(restrict_invariants(target, config, [name]), config) as subject:
             plan = make_plan(target, config, (), "", 3, 0, seed=0)
             found = [one_run(subject, plan, number).violation for number in range(100)]
             verdicts.append([one is not None for one in found])

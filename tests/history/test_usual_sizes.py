@@ -12,9 +12,9 @@ from demi.history.linearizability import (
     Judgement,
     check_just_in_time,
     check_linearizable,
+    combine_verdicts,
     relevant_operations,
     search,
-    worst,
 )
 from demi.history.models import Register
 from demi.history.operations import OK, Operation
@@ -26,7 +26,7 @@ def verdicts(seeds: range) -> dict[Judgement, int]:
     """How often each answer comes, one read being replaced in every second history."""
     found = dict.fromkeys(Judgement, 0)
     for seed in seeds:
-        answer = worst(
+        answer = combine_verdicts(
             check_linearizable(Register(), register_history(seed, corrupt=bool(seed % 2)))
         )
         assert answer is Judgement.YES or seed % 2, seed
@@ -41,7 +41,7 @@ def test_histories_of_the_usual_size_get_a_verdict() -> None:
 def test_fifty_clients_that_never_rest() -> None:
     for seed in range(5):
         history = register_history(seed, operations=1000, clients=50, unknown=20, busy=True)
-        assert worst(check_linearizable(Register(), history)) is Judgement.YES, seed
+        assert combine_verdicts(check_linearizable(Register(), history)) is Judgement.YES, seed
 
 
 def test_long_histories_of_lists_need_no_search() -> None:

@@ -14,7 +14,7 @@ from systems import LOCK_PROFILE, Relay, fault, field_is, inject, lock, never, p
 
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import External, Kind, Program, Wait
-from demi.core.invariant import Detail, StateInvariant, View, check_all, memories
+from demi.core.invariant import Detail, StateInvariant, View, check_all, initial_memories
 from demi.core.world import World
 from demi.fuzzer.plan import generate
 from demi.interpose.actors.node import Context, Node
@@ -86,7 +86,10 @@ def shortest(subject: Subject, externals: list[External], depth: int) -> int | N
                 world.restore(saved)
                 world.take(event)
                 view = world.observe()
-                if check_all(subject.invariants, view, memories(subject.invariants), 0) is not None:
+                if (
+                    check_all(subject.invariants, view, initial_memories(subject.invariants), 0)
+                    is not None
+                ):
                     return length
                 state = world.digest()
                 if state not in seen:

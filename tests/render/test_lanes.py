@@ -18,7 +18,7 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from demi.core.invariant import Detail, Verdict, Violation
-from demi.core.quoting import spoken
+from demi.core.quoting import decode_length_prefixed
 from demi.render.cells import Row, as_text, clip_label
 from demi.render.lanes import render, rows
 from demi.trace.model import Entry, Footer, RunHeader, Trace
@@ -266,4 +266,4 @@ def test_where_a_thread_was_stopped_and_text_behind_a_length_can_be_read() -> No
     assert any("add#1" in row and "{id: 1}" in row for row in picture)
     assert any("add#2" in row and "  waits before ftruncate wal" in row for row in picture)
     for same in ("ff00", "00000003zz", "cafe", "", {"a": 1}, None, "00000002ff00"):
-        assert spoken(same) == same
+        assert decode_length_prefixed(same) == same

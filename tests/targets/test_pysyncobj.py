@@ -19,7 +19,7 @@ import pytest
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, delivery_id, timer_id
-from demi.core.invariant import Violation, check_all, memories
+from demi.core.invariant import Violation, check_all, initial_memories
 from demi.core.target import configure
 from demi.core.world import Step
 from demi.fuzzer.plan import FuzzPlan, generate
@@ -48,7 +48,7 @@ class Driver:
     world: PySyncObjWorld
     violation: Violation | None = None
     steps: int = 0
-    memory: list[Any] = field(default_factory=lambda: memories(invariants()))
+    memory: list[Any] = field(default_factory=lambda: initial_memories(invariants()))
 
     def go(self, *wanted: str | External) -> Step:
         """Take them all, checking invariants; the last step."""

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from demi.core.events import Event, External, Kind
-from demi.core.invariant import CRASH, Violation, check_all, memories, same_bug
+from demi.core.invariant import CRASH, Violation, check_all, initial_memories, same_bug
 from demi.core.target import configure
 from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
@@ -170,7 +170,7 @@ def execute(name: str, bug: str) -> tuple[int, Violation | None, list[str]]:
     """(steps taken, violation, tokens that were not enabled)."""
     config = configure(TARGET, bug, SETTINGS.get(name, {}))
     invariants = list(TARGET.invariants(config))
-    memory = memories(invariants)
+    memory = initial_memories(invariants)
     hand = Hand(TARGET.make(config), name not in WITHOUT_GENERATIONS)
     taken, absent = 0, []
     for token in OPTIMA[name].split():

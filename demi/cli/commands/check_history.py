@@ -215,8 +215,8 @@ def _check_objects(
     from demi.history.linearizability import (
         Judgement,
         check_linearizable,
+        combine_verdicts,
         infer_initial_value,
-        worst,
     )
 
     for operation in operations:
@@ -228,7 +228,7 @@ def _check_objects(
             )
     try:
         findings = check_linearizable(model, operations, seconds=seconds)
-        answer = worst(findings)
+        answer = combine_verdicts(findings)
         if answer is Judgement.NO and not has_initial:
             begins = infer_initial_value(model, operations, findings, seconds)
             if begins is not None:

@@ -233,7 +233,7 @@ def _print_now(text: str) -> None:
 
 def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
     """Wait for an editor to attach, and replay the run under its debugger."""
-    from demi.debugger.editor import LOOPBACK, attached, follow_in_editor
+    from demi.debugger.editor import LOOPBACK, follow_in_editor, wait_for_editor
 
     place = {"host": LOOPBACK, "port": port}
     entry = {
@@ -247,7 +247,7 @@ def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int
         Line("waits", f"for an editor at {LOOPBACK}:{port}; in .vscode/launch.json of VS Code:"),
         Line("", json.dumps({"version": "0.2.0", "configurations": [entry]}), wrap=False),
     ]
-    attached(port, lambda: job.session.writer.emit(Message("listen", entry, tuple(lines))))
+    wait_for_editor(port, lambda: job.session.writer.emit(Message("listen", entry, tuple(lines))))
     seen = follow_in_editor(job.subject, job.trace, nodes, step)
     if seen.divergence is not None:
         report_divergence(job, seen.divergence)
@@ -298,13 +298,15 @@ def _debug_program(
             place, nth = break_, "1"
         first = [f"break {place}", f"ignore 1 {max(0, int(nth[:9]) - 1)}", "continue"]
         visit, end = Visit(1, visit.node), False
-        why = native.refused(job.subject, job.trace, visit, place)
+        why = native.why_no_breakpoint(job.subject, job.trace, visit, place)
         if why:
             raise UsageError(why, where="--break", remedy=_BREAK_REMEDY)
     if not do and sys.stdin.isatty() and not isinstance(job.session.writer, JsonWriter):
         return native.debug(job.subject, job.trace, visit, first, end=end, lenient=lenient)
     commands = [*first, *(do or ["backtrace"])]
-    text = native.asked(job.subject, job.trace, visit, commands, end=end, lenient=lenient)
+    text = native.run_gdb_commands(
+        job.subject, job.trace, visit, commands, end=end, lenient=lenient
+    )
     lines = [Line("", row, wrap=False, room=0) for row in text.expandtabs().splitlines()]
     data = {"step": visit.step, "node": visit.node, "text": text}
     job.session.writer.emit(Message("debug", data, tuple(lines)))

@@ -16,7 +16,7 @@ from demi.console.violation import keep_and_show
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
-from demi.core.target import judging
+from demi.core.target import restrict_invariants
 from demi.engine.project import make_subject
 
 if TYPE_CHECKING:
@@ -70,7 +70,9 @@ def decide(
     lines: list[Line] = []
     open_questions: list[Proposal] = []
     for proposal in decision.proposals:
-        checking = make_subject(judging(base_target, config, [proposal.invariant]), config)
+        checking = make_subject(
+            restrict_invariants(base_target, config, [proposal.invariant]), config
+        )
         trace = confirm_proposal(checking, proposal)
         if trace is None:
             open_questions.append(proposal)

@@ -19,7 +19,7 @@ from demi.console.writer import Line, Message
 from demi.core.branching import starting_cold
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
-from demi.debugger.expressions import Watching
+from demi.debugger.expressions import WatchSet
 from demi.engine.drivers import driver_for
 from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import matches_expected
@@ -128,7 +128,7 @@ def replay(
     seconds = parse("max_time", max_time, "--max-time") if max_time else 0.0
     times = times if subject.world.capabilities.exact else max(times, inexact_times)
     stop = step_number(run, until)
-    watching = Watching(run, watch, "--watch") if watch else None
+    watching = WatchSet(run, watch, "--watch") if watch else None
     if watching and lenient:
         raise UsageError("--watch needs a strict replay", remedy="leave out --lenient")
     if orders and not lenient:
@@ -181,7 +181,7 @@ def python_nodes(job: ReplayJob) -> Inside:
     return found
 
 
-def reject_side_effects(job: ReplayJob, watching: Watching, found: Divergence | None) -> None:
+def reject_side_effects(job: ReplayJob, watching: WatchSet, found: Divergence | None) -> None:
     """Raise UsageError if a replay diverged because a watched expression changed the program."""
     from demi.scheduler.replay import replay as replay_strictly
 
@@ -189,7 +189,7 @@ def reject_side_effects(job: ReplayJob, watching: Watching, found: Divergence | 
         return
     alone = replay_strictly(job.subject, job.trace).divergence
     if alone is None or alone.step > found.step:
-        word = watching.guilty(job.subject, python_nodes(job)) or "all together"
+        word = watching.find_diverging_expression(job.subject, python_nodes(job)) or "all together"
         raise UsageError(
             f"{word!r} changes the program: {found.title}",
             remedy="use an expression without side effects, or try the change in `demi debug`",
@@ -228,7 +228,7 @@ def report_divergence(
 
 
 def _replay_strictly(
-    job: ReplayJob, stop: int, times: int, watching: Watching | None
+    job: ReplayJob, stop: int, times: int, watching: WatchSet | None
 ) -> tuple[ExitCode, Violation | None]:
     """Replay strictly, and return the exit code and the violation that appeared."""
     from demi.console.messages import value_change_message

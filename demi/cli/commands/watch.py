@@ -16,7 +16,7 @@ from demi.core.formatting import plural
 from demi.debugger.expressions import NewValue
 
 if TYPE_CHECKING:
-    from demi.debugger.expressions import LineReached, Watching
+    from demi.debugger.expressions import LineReached, WatchSet
     from demi.scheduler.replay import Divergence
 
 
@@ -55,7 +55,7 @@ def watch(
       demi watch traces/raft/raft-45.min.jsonl n1.role "len(n2.log)"
       demi watch traces/raft/raft-45.min.jsonl --line node.py:82 sender msg
     """
-    from demi.debugger.expressions import Watching
+    from demi.debugger.expressions import WatchSet
     from demi.debugger.visits import visit_of
 
     session: CommandSession = context.obj
@@ -67,7 +67,7 @@ def watch(
             "there is nothing to watch", remedy="name an expression, as in n1.role, or --line"
         )
     visit_of(run, node=node)
-    watching = None if line or node else Watching(run, expressions or ())
+    watching = None if line or node else WatchSet(run, expressions or ())
     if watching is not None and not watching.expressions:
         for value in watching.values(run.entries):
             session.writer.emit(value_change_message(value))
@@ -85,7 +85,7 @@ def watch(
         )
 
 
-def _watch_expressions(job: ReplayJob, watching: Watching) -> int:
+def _watch_expressions(job: ReplayJob, watching: WatchSet) -> int:
     """Replay the run, and print each change of the watched expressions."""
     with job.session.progress():
         seen = watching.run(job.subject, python_nodes(job))
@@ -97,7 +97,7 @@ def _watch_expressions(job: ReplayJob, watching: Watching) -> int:
 
 def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
     """Print each write to the variables of a traced process, with the stack that made it."""
-    from demi.debugger.writes import writes
+    from demi.debugger.writes import list_writes
     from demi.interpose.python.inspection import inside
 
     if inside(job.subject.world) is not None:
@@ -106,7 +106,7 @@ def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
             f"{node} is written in Python, so its name is part of the expression", remedy=remedy
         )
     for variable in variables:
-        for write in writes(job.subject, job.trace, node, variable):
+        for write in list_writes(job.subject, job.trace, node, variable):
             event = job.trace.entries[write.step - 1].id if write.step else "start"
             job.session.writer.emit(
                 value_change_message(
@@ -120,7 +120,7 @@ def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
 
 def _watch_line(job: ReplayJob, place: str, expressions: list[str]) -> int:
     """Print the expressions each time the run reaches a source line."""
-    from demi.debugger.expressions import reached
+    from demi.debugger.expressions import watch_line
     from demi.debugger.program import ProgramFiles, line_in
 
     nodes, times = python_nodes(job), 0
@@ -136,7 +136,7 @@ def _watch_line(job: ReplayJob, place: str, expressions: list[str]) -> int:
         job.session.writer.emit(Message("line", data, (row,)))
 
     files = ProgramFiles(job.subject.target, nodes)
-    seen = reached(job.subject, job.trace, nodes, line_in(files, place), expressions, show)
+    seen = watch_line(job.subject, job.trace, nodes, line_in(files, place), expressions, show)
     if not times:
         text = f"{place} is not reached in {plural(len(seen.entries), 'step')}"
         job.session.writer.emit(Message("line", {"time": 0}, (Line("line", text),)))

@@ -38,7 +38,7 @@ def why(
     Example:
       demi why traces/pysyncobj/84.min.jsonl
     """
-    from demi.debugger.futures import deciding, explain, marked
+    from demi.debugger.futures import deciding_steps, explain, mark_deciding_steps
     from demi.trace.codec import save
 
     session: CommandSession = context.obj
@@ -52,7 +52,7 @@ def why(
         found = explain(
             subject, run, limit, lambda now: progress.update(f"{count(now.runs)} random orders")
         )
-    turns = deciding(run, found)
+    turns = deciding_steps(run, found)
     write = session.writer.emit if turns else session.writer.detail
     for message in _failure_rate_rows(run, found, {turn.step for turn in turns}):
         write(message)
@@ -69,7 +69,7 @@ def why(
         }
         session.writer.emit(Message("decided", data, (Line("decided", text, hang=2),)))
     if turns:
-        save(marked(run, turns), trace)
+        save(mark_deciding_steps(run, turns), trace)
         text = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
         session.writer.note(notice("marked", text))
     else:

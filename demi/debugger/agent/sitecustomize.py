@@ -80,6 +80,7 @@ class Agent:
             sys.settrace(self._trace)
 
     def _is_goal_file(self, file: str) -> bool:
+        """Tell whether a file is the requested one or, without a request, part of the program itself."""
         if self._file:
             # A node's folder holds copies, whose paths end like the originals' but begin otherwise.
             name = file[len(self._folder) :] if file.startswith(self._folder) else file
@@ -88,13 +89,16 @@ class Agent:
         return not (file.startswith(("<", _STANDARD_LIBRARY)) or "-packages/" in file)
 
     def _is_goal(self, frame: FrameType) -> bool:
+        """Tell whether a frame is at the file and line where the user wants to stop."""
         return self._line in (0, frame.f_lineno) and self._is_goal_file(frame.f_code.co_filename)
 
     def _has_stops(self, frame: FrameType) -> bool:
+        """Tell whether a frame's file contains the requested line or a pdb breakpoint."""
         file, pdb = frame.f_code.co_filename, self._pdb
         return self._is_goal_file(file) or (pdb is not None and pdb.canonic(file) in pdb.breaks)
 
     def _trace(self, frame: FrameType, event: str, argument: Any) -> Any:
+        """Handle a `sys.settrace` event: pass it to pdb while stepping, or stop at a goal or breakpoint."""
         if self._pdb is not None and self._stepping_thread == threading.get_ident():
             self._pdb.trace_dispatch(frame, event, argument)
         elif event == "line":
@@ -111,6 +115,7 @@ class Agent:
         return self._trace
 
     def _stop(self, frame: FrameType) -> None:
+        """Open the pdb prompt in a frame, and trace its callers so that stepping can return to them."""
         pdb = self._start_pdb()
         for caller in _stack(frame):
             caller.f_trace, pdb.botframe = self._trace, caller
@@ -120,6 +125,7 @@ class Agent:
     def _post_mortem(
         self, kind: type[BaseException], error: BaseException, traceback: TracebackType | None
     ) -> None:
+        """Open pdb on an uncaught exception if demi wants to stop there, then print it as usual."""
         if traceback is not None and request("hit"):
             pdb = self._start_pdb()
             pdb.message(f"uncaught {kind.__name__}: {error}")
@@ -127,6 +133,7 @@ class Agent:
         sys.__excepthook__(kind, error, traceback)
 
     def _start_pdb(self) -> Pdb:
+        """Tell demi that the process stops, and return the pdb instance, which is created on first use."""
         request("stop")
         if self._pdb is None:
             self._pdb = self._make_pdb()
@@ -134,6 +141,7 @@ class Agent:
         return self._pdb
 
     def _make_pdb(self) -> Pdb:
+        """Create a pdb whose input and output go through demi."""
         import pdb
 
         agent = self
@@ -142,6 +150,7 @@ class Agent:
             """A pdb that leaves the choice of the trace function to the agent."""
 
             def interaction(self, frame: Any, traceback: Any) -> None:
+                """Run the prompt with the program's output redirected to it, and tell demi when it ends."""
                 request("stop")
                 streams = sys.stdout, sys.stderr
                 sys.stdout = sys.stderr = self.stdout
@@ -152,6 +161,7 @@ class Agent:
                     request("resume")
 
             def set_continue(self) -> None:
+                """Stop single-stepping, but leave the agent's trace function installed."""
                 agent._stepping_thread = 0
 
         terminal: Any = Terminal()
@@ -161,6 +171,7 @@ class Agent:
 
 
 def _stack(frame: FrameType | None) -> list[FrameType]:
+    """Return a frame and all its callers, innermost first."""
     frames = []
     while frame is not None:
         frames.append(frame)

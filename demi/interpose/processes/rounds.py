@@ -244,7 +244,8 @@ def _is_quiet(node: ProcessNode) -> bool:
         or node.locking
         or node.watches
         or node.debugger is not None
-        or node.assertions is not None  # They are written to a file, which is read after each round.
+        or node.assertions
+        is not None  # They are written to a file, which is read after each round.
         or node.has_callers()
     )
 

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import FrameType
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.core.events import Event
 from demi.core.locations import SENT, CodePoint, Suspension
 from demi.core.world import World
@@ -130,7 +130,7 @@ def program_stack(frames: Sequence[FrameType]) -> tuple[CodePoint, ...]:
     return tuple(
         CodePoint(frame.f_code.co_filename, frame.f_lineno or 0, frame.f_code.co_qualname)
         for frame in reversed(frames)
-        if is_users(frame.f_code.co_filename)
+        if is_user_file(frame.f_code.co_filename)
     )
 
 
@@ -157,7 +157,7 @@ class RequestSites:
 
 
 def _is_step(frame: FrameType) -> bool:
-    return frame.f_code.co_name == "take" and not is_users(frame.f_code.co_filename)
+    return frame.f_code.co_name == "take" and not is_user_file(frame.f_code.co_filename)
 
 
 def files_of(modules: Mapping[str, Any]) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.core.events import Event
 from demi.core.locations import DEADLOCKED, PREEMPTED, RESUMED, WAITING, Suspension
 from demi.core.world import Step
@@ -78,7 +78,7 @@ class ThreadsInside:
         own = [
             vars(module)
             for module in image.modules.values()
-            if is_users(getattr(module, "__file__", None) or "<")
+            if is_user_file(getattr(module, "__file__", None) or "<")
         ]
         return NodeNames(self.names[node], image.names(), *own, image.modules)
 

@@ -10,7 +10,7 @@ import importlib
 import sys
 from typing import Any
 
-from demi.core.errors import is_users
+from demi.core.errors import is_user_file
 from demi.webapp.inprocess.schema import objects_of
 
 _DJANGO_MODELS_WITH_CACHES = {
@@ -47,7 +47,7 @@ class FunctionCaches:
 
     def _is_own(self, module: str) -> bool:
         file = getattr(sys.modules.get(module), "__file__", None) or ""
-        is_in_project = bool(file) and is_users(file) and "-packages/" not in file
+        is_in_project = bool(file) and is_user_file(file) and "-packages/" not in file
         return is_in_project or module.partition(".")[0] == self._package
 
 

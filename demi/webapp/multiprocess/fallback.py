@@ -5,7 +5,7 @@ from __future__ import annotations
 import traceback
 from pathlib import Path
 
-from demi.core.errors import ContractError, DemiError, is_users
+from demi.core.errors import ContractError, DemiError, is_user_file
 from demi.interpose.processes.launch import missing
 from demi.webapp.exceptions import describe_exception
 from demi.webapp.inprocess.discovery import StartError
@@ -29,7 +29,7 @@ def explain_fallback(error: Exception, folder: Path) -> str:
     if isinstance(error, ModuleNotFoundError):
         return problem if own_python(folder) else ""
     file = traceback.extract_tb(error.__traceback__)[-1].filename
-    raised_by_project = is_users(file) and "-packages/" not in file
+    raised_by_project = is_user_file(file) and "-packages/" not in file
     lacks_variable = isinstance(error, KeyError) and "os" in Path(file).name
     if not (raised_by_project or lacks_variable):
         return problem

@@ -18,7 +18,7 @@ import pytest
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, number
-from demi.core.invariant import Detail, View, check_all, memories
+from demi.core.invariant import Detail, View, check_all, initial_memories
 from demi.interpose.framing.base import Lines
 from demi.interpose.python import process_setup
 from demi.interpose.python.sandbox import unguarded
@@ -199,7 +199,7 @@ def test_nodes_are_read_when_somebody_looks_and_invariants_asked_of_what_a_step_
     view = world.observe()
     assert list(view.touched) == [0, 1]  # whoever looks for the first time has missed something
     seen = [view.state(0), view.state(1)]
-    memory, changed, steps = memories((Asked(),)), 0, 0
+    memory, changed, steps = initial_memories((Asked(),)), 0, 0
     while enabled := world.enabled():
         event = enabled[0]
         world.take(event)

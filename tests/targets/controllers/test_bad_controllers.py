@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
-from demi.core.invariant import check_all, memories
+from demi.core.invariant import check_all, initial_memories
 from demi.interpose.threads.program import Program
 from demi.targets.sdn.check.invariants import Storm, pair_invariants
 from demi.targets.sdn.check.policy import Policy
@@ -80,7 +80,7 @@ def said(world: NetworkWorld) -> str:
 def run(world: NetworkWorld, steps: int = 5000) -> str:
     """Oldest event first until something is wrong; its fingerprint, "" at rest."""
     invariants = [*pair_invariants(Policy(), False), Storm(400)]
-    memory = memories(invariants)
+    memory = initial_memories(invariants)
     for step in range(steps):
         found = check_all(invariants, world.observe(), memory, step)
         if found is not None:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from demi.core.invariant import check_all, memories
+from demi.core.invariant import check_all, initial_memories
 from demi.core.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.check.all_headers import AllHeaders, every_packet
@@ -88,7 +88,7 @@ def network(*rules: tuple[str, Match, int]) -> NetworkWorld:
 
 def said(made: NetworkWorld, policy: Policy | None = None) -> tuple[str, str]:
     invariants = [every_packet(policy or Policy())]
-    found = check_all(invariants, made.observe(), memories(invariants), 0)
+    found = check_all(invariants, made.observe(), initial_memories(invariants), 0)
     return (found.fingerprint, found.detail.text) if found is not None else ("", "")
 
 

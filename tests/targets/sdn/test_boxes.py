@@ -18,7 +18,7 @@ from work import lines_of
 from demi.cli.commands.decide import confirm_proposal
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, Program, number
-from demi.core.target import Decision, Proposal, configure, judging
+from demi.core.target import Decision, Proposal, configure, restrict_invariants
 from demi.dpor.explore import explore
 from demi.scheduler.execute import Subject
 from demi.targets.sdn.boxes import TARGET, orders
@@ -63,7 +63,7 @@ def test_a_defect_is_proposed_and_confirmed(
     (proposal,) = decision.proposals
     assert proposal.invariant == invariant
     assert [external.id for external in proposal.inputs] == inputs
-    target = judging(TARGET, subject.config, [invariant])
+    target = restrict_invariants(TARGET, subject.config, [invariant])
     trace = confirm_proposal(Subject(target, subject.config), proposal)
     assert trace is not None
     assert trace.externals == len(inputs)

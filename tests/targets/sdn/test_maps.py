@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from demi.core.events import External, Kind
-from demi.core.invariant import check_all, memories
+from demi.core.invariant import check_all, initial_memories
 from demi.targets.sdn.check.maps import ControllerMap
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.world import NetworkWorld
@@ -21,7 +21,7 @@ def said(links: Any, hosts: Any, *inputs: External) -> str:
     world = NetworkWorld(find_topology("line:3"), [toy])
     world.reset(1)
     invariants = [ControllerMap(4.0)]
-    memory = memories(invariants)
+    memory = initial_memories(invariants)
     found = check_all(invariants, world.observe(), memory, 0)
     for one in inputs:
         world.take(world.offer((one,))[0])
