@@ -39,6 +39,12 @@ class SupportsBranching(Protocol):
     def mark_branch_point(self) -> None:
         """Announce that many runs will continue from the current state, so that it gets a checkpoint."""
 
+    def take_over(self) -> None:
+        """Checkpoint the current state and bring the programs to it, so that a debugger may change them.
+
+        The rest of the run leaves no checkpoints.
+        """
+
     def starting_cold(self) -> AbstractContextManager[None]:
         """Return a context in which runs neither use nor take checkpoints."""
 
@@ -61,6 +67,12 @@ def mark_branch_point(world: World) -> None:
     """Ask for a checkpoint of the current state, if the world takes any."""
     if supports(world, SupportsBranching):
         world.mark_branch_point()
+
+
+def take_over(world: World) -> None:
+    """Prepare the programs of a world for a debugger that attaches between two steps."""
+    if supports(world, SupportsBranching):
+        world.take_over()
 
 
 def starting_cold(world: World) -> AbstractContextManager[None]:

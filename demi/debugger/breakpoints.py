@@ -88,6 +88,15 @@ class TracedProgram:
         self.path = next(iter([*servers, *running.values()]))
         self._placed = {process: {} for process, path in running.items() if path == self.path}
 
+    def attach(self) -> None:
+        """Insert the breakpoints and watchpoints into processes that have run without the debugger."""
+        self._placed = {
+            process: {} for process in self.node.processes if program_of(process) == self.path
+        }
+        self.insert_breakpoints()
+        for process in self.processes:
+            self._set_debug_registers(process)
+
     @property
     def processes(self) -> list[Process]:
         """The living processes that run the program."""

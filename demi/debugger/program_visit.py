@@ -1,9 +1,12 @@
 """Stop one native program at any moment of a replay, and move forwards and backwards from there.
 
-Runs repeat exactly, so going back means replaying. A moment is identified by the number of system calls
-before it and by the thread's registers and stack, which stay the same when breakpoints are added or
-removed. Going back to the previous breakpoint takes two replays: one to find that stop, and one to reach
+Runs repeat exactly, so going back means replaying. A moment is identified by its step, the number of system
+calls before it and the thread's registers and stack, which stay the same when breakpoints are added or
+removed. Going back to the previous breakpoint takes replays to find that stop, and one more to reach
 it. The previous instruction is found by single-stepping from the last system call.
+
+A replay towards a known step runs without the debugger until that step, so it can continue from a
+checkpoint. The previous breakpoint is therefore looked for in ever longer stretches of earlier steps.
 
 A stop lies in the middle of a step, and `continue` resumes the recorded run of all nodes. `gdb_server.py`
 serves gdb at a stop.
@@ -18,6 +21,7 @@ from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
+from demi.core.branching import take_over
 from demi.core.errors import DivergenceError, TargetError
 from demi.debugger.breakpoints import Cause, TracedProgram
 from demi.debugger.registers import (
@@ -44,6 +48,9 @@ _STACK = 512  # bytes
 _PAST_MAX = 2_000  # instructions
 _PAST_STACK, _BELOW = 4_096, 128  # bytes of the stack, and of its red zone
 _COUNTED_MAX = 200_000  # instructions since a system call: some seconds
+_STRETCH_GROWTH = (
+    16  # Each stretch of steps in which a breakpoint is looked for is this much longer.
+)
 _CALLS_MAX = 8  # functions that gdb calls within one another
 _EXITS = "exit", "exit_group"
 _BLOCKED = "cannot step back across a system call; use reverse-continue"
@@ -110,7 +117,7 @@ class ProgramMoment(NamedTuple):
 
     Attributes:
         step: The step that it lies in.
-        calls: The number of system calls before it.
+        calls: The number of system calls before it in that step.
         state: A digest of the thread's registers and stack, or b"" for the moment before the step.
         nth: Its number among the moments that agree in all of that.
         address: The address of its instruction.
@@ -133,9 +140,10 @@ Goal = ProgramMoment | InStep
 
 
 class LastBefore(NamedTuple):
-    """The last breakpoint that is reached before a moment."""
+    """The last breakpoint that is reached before a moment. The next replay looks at `steps` steps."""
 
     here: ProgramMoment
+    steps: int = 1
 
 
 class Instruction(NamedTuple):
@@ -209,7 +217,7 @@ class ProgramVisit:
         self._here = ProgramMoment(0)
         self._seen: Counter[bytes] = Counter()
         self._seen_at = -1
-        self._first = self._announced_step = 0
+        self._first = self._announced_step = self._attach_step = 0
         self._hidden = 0  # a breakpoint that marks where somebody was
         self._arriving = self._ending = self._seeks_end = self._is_kept = self._has_stopped = False
         self._is_blocked = False  # by a system call, on the way back by instructions
@@ -225,7 +233,7 @@ class ProgramVisit:
         Raises TargetError if no program runs at that moment.
         """
         self._goal = goal if goal is not None else ProgramMoment(len(self._trace) + 1)
-        self._node.debugger = self
+        self._node.debug_setup = self
         try:
             while True:
                 self._begin()
@@ -244,7 +252,7 @@ class ProgramVisit:
         except VisitOver:
             pass
         finally:
-            self._node.debugger = self._kernel.watch = None
+            self._node.debugger = self._node.debug_setup = self._kernel.watch = None
 
     def go_to(self, goal: Goal) -> None:
         """Make the next command that resumes the run lead to this goal."""
@@ -252,6 +260,8 @@ class ProgramVisit:
 
     def _begin(self) -> None:
         """Reset the state of the visit for a new replay from the start."""
+        self._attach_step = self._first_step_to_see()
+        self._node.debugger = None if self._attach_step else self
         self._first = self._kernel.traps
         self.step, self._seen_at = 0, -1
         self._arriving = self._ending = False
@@ -260,11 +270,29 @@ class ProgramVisit:
         self._called.clear()
         self.changed = self._is_kept = False
 
+    def _first_step_to_see(self) -> int:
+        """Return the step before which the next replay needs the debugger, or 0 for the start."""
+        goal = self._goal
+        if goal is None or not self._has_stopped:
+            return 0
+        step = goal.step if isinstance(goal, Goal) else goal.here.step
+        return max(1, step - goal.steps + 1) if isinstance(goal, LastBefore) else step
+
+    def _attach(self) -> None:
+        """Take over the node's programs, unless the debugger has them already."""
+        if self._node.debugger is None:
+            take_over(self._subject.world)
+            self._node.debugger = self
+            self.program.attach()
+
     # ---- steps
 
     def _before_step(self, step: int) -> None:
         """Prepare for a step: insert the breakpoints, and arrange to stop if the goal lies in this step."""
-        self.step = step
+        if step < self._attach_step:
+            return
+        self._attach()
+        self.step, self._first = step, self._kernel.traps
         self._seen.clear()
         if not self._has_stopped and self._node.processes:
             self.program.choose()
@@ -304,7 +332,8 @@ class ProgramVisit:
 
     def _handle_end(self, done: Replayed) -> None:
         """Handle the end of a replay, which may have diverged."""
-        self.step = min(self.step + 1, len(self._trace) + 1)
+        self._attach()
+        self.step = min(max(self.step, done.outcome.steps) + 1, len(self._trace) + 1)
         if isinstance(self._goal, LastBefore):
             self._turn_back()
         if isinstance(self._goal, Instruction):
@@ -555,7 +584,7 @@ class ProgramVisit:
         return ProgramMoment(self.step, calls, state, nth, regs[RIP])
 
     def _is_due(self, moment: ProgramMoment, *, is_nothing: bool = False) -> bool:
-        """Return whether to report a stop. While searching backwards, raise _Again at the starting
+        """Return whether to report a stop. While searching backwards, raise _RestartReplay at the starting
         moment.
 
         `is_nothing` marks a stop that is skipped when going backwards.
@@ -570,8 +599,13 @@ class ProgramVisit:
         return goal is None or moment == goal
 
     def _turn_back(self) -> None:
-        """Restart the replay towards the last stop that was found, or towards the start if there is none."""
-        self._goal = self._found or ProgramMoment(1)
+        """Restart the replay towards the last stop found, else to look at earlier steps or at the start."""
+        assert isinstance(self._goal, LastBefore)
+        if self._found is None and self._attach_step > 1:
+            steps = _STRETCH_GROWTH * self._goal.steps
+            self._goal = LastBefore(ProgramMoment(self._attach_step), steps)
+        else:
+            self._goal = self._found or ProgramMoment(1)
         self._remove_hidden_breakpoint()
         raise _RestartReplay
 

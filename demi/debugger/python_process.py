@@ -1,7 +1,8 @@
 """Debug a Python program that runs as a traced process, with pdb inside that process.
 
 `agent/sitecustomize.py` is the part that runs there. This side replays the trace, says where to stop,
-and connects pdb to the terminal. Going back means replaying the run and the commands typed so far.
+and connects pdb to the terminal. Going back means replaying the run and the commands typed so far;
+that replay continues from a checkpoint before the step of the first stop.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
+from demi.core.branching import take_over
 from demi.core.invariant import CRASH
 from demi.core.locations import SENT
 from demi.debugger.program import require_code, split_breakpoint, split_line
@@ -191,6 +193,11 @@ class PythonProcessDebugger:
         self._has_stopped = False
         self._way_back: tuple[Goal, deque[str]] | None = None  # in case `at` finds no stop
         self.has_seen_python = False
+        self._kernel = world.kernel
+        self._flags: dict[tuple[str, int, int], int] = {}
+        """The address of each agent's flag, by `_identity`. It is the same in every replay."""
+        self._first_stops: dict[Goal, tuple[int, int]] = {}
+        """For each goal that was reached: the step, and how often its line was hit in earlier steps."""
 
     def run(self, goal: Goal) -> VisitEnd:
         """Stop at a goal, and follow the user's commands until they leave or the run ends."""
@@ -210,7 +217,10 @@ class PythonProcessDebugger:
     def _replay(self) -> VisitEnd:
         """Replay the trace once with the pdb agent installed, and return how the run ended."""
         self._step, self._announced_step, self._hits = 0, -1, 0
-        self._flags: dict[Process, int] = {}  # the address of each agent's flag
+        self._earlier_hits = 0
+        self._attach_step, self._skipped_hits = (
+            (self._goal.step, 0) if self._goal.step else self._first_stops.get(self._goal, (0, 0))
+        )
         self._is_armed = self._goal.step == 0
         self._differs = self._is_silent = False
         self._stopped: tuple[ProcessNode, int, int] | None = None
@@ -239,11 +249,17 @@ class PythonProcessDebugger:
         for node, environment in environments.items():
             path = os.pathsep.join(filter(None, [_AGENT_FOLDER, environment.get("PYTHONPATH")]))
             world.set_environment(node, {**environment, "PYTHONPATH": path})
-        world.kernel.watch = self._handle_agent_syscall
+        # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
+        setup = self, self._goal._replace(step=min(self._goal.step, 1))
+        self._kernel.watch = self._handle_agent_syscall
+        for host in self._kernel.hosts:
+            host.debug_setup = setup if self._attach_step else None
         try:
             yield
         finally:
-            world.kernel.watch = None
+            self._kernel.watch = None
+            for host in self._kernel.hosts:
+                host.debug_setup = None
             for node, environment in environments.items():
                 world.set_environment(node, environment)
 
@@ -254,7 +270,10 @@ class PythonProcessDebugger:
 
     def _before_step(self, step: int) -> None:
         """Note that a step begins, and arm the agents if it is the goal's step."""
-        self._step = step
+        if step == self._attach_step:
+            take_over(self._subject.world)
+            self._hits = self._skipped_hits
+        self._step, self._earlier_hits = step, self._hits
         if step == self._goal.step:
             self._arm(True)
 
@@ -267,14 +286,15 @@ class PythonProcessDebugger:
     def _arm(self, is_armed: bool) -> None:
         """Set the flag in each Python process's memory that tells its agent to look for the goal."""
         self._is_armed = is_armed
-        for host in self._world.kernel.hosts:
+        for host in self._kernel.hosts:
             for process in host.processes:
                 owner: Process | None = process
-                while owner is not None and owner not in self._flags:
+                while owner is not None and _identity(owner) not in self._flags:
                     owner = owner.parent
                 # A forked worker has the flag where its parent has, unless it runs another program.
-                if owner is not None and _has_flag_at(process, self._flags[owner]):
-                    process.write(self._flags[owner], bytes([is_armed]))
+                flag = self._flags[_identity(owner)] if owner is not None else 0
+                if flag and _has_flag_at(process, flag):
+                    process.write(flag, bytes([is_armed]))
 
     def _handle_agent_syscall(
         self, thread: Thread, call: int, arguments: Sequence[int], _: object
@@ -286,7 +306,7 @@ class PythonProcessDebugger:
         if call != _SETPGID or not arguments[0] & 1 << 31:
             return
         process = thread.process
-        address = (-arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
+        address = (~arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
         request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
         kind, _, text = request.partition(" ")
         reply = self._handle_agent_request(process, kind, text).encode("utf-8", "replace")[
@@ -296,9 +316,9 @@ class PythonProcessDebugger:
 
     def _handle_agent_request(self, process: Process, kind: str, text: str) -> str:
         """Return the reply to one request of the agent, such as `hello`, `hit`, `read` or `write`."""
-        goal, host = self._goal, self._world.kernel.hosts[process.host.index]
+        goal, host = self._goal, self._kernel.hosts[process.host.index]
         if kind == "hello":
-            self._flags[process], self.has_seen_python = int(text), True
+            self._flags[_identity(process)], self.has_seen_python = int(text), True
             process.write(int(text), bytes([self._is_armed]) + _FLAG_MARK)
             return f"{goal.mode} {goal.line} {goal.file}"
         if kind == "hit":
@@ -323,6 +343,7 @@ class PythonProcessDebugger:
             return
         # The debugger's own system calls must not count towards a recorded preemption.
         self._stopped, host.stop = (host, host.stop, host.calls), 0
+        self._first_stops.setdefault(self._goal, (self._step, self._earlier_hits))
         self._has_stopped, self._is_silent, self._way_back = True, bool(self._repeated), None
         if not self._is_silent and self._step != self._announced_step:
             self._announced_step = self._step
@@ -408,6 +429,11 @@ class PythonProcessDebugger:
         while self._history and not _MOVES.match(self._history[-1]):
             self._history.pop()  # so that the run ends up at a stop, which pdb then shows
         raise _Restart
+
+
+def _identity(process: Process) -> tuple[str, int, int]:
+    """Return what identifies a process across replays: its node, the node's restarts, and its id."""
+    return process.host.name, process.host.epoch, process.number
 
 
 def describe_threads(world: ProcessWorld, node: str) -> list[str]:

@@ -174,6 +174,16 @@ def test_going_back_repeats_the_run_and_a_blocking_expression_is_undone(project)
         assert not session(subject, trace, unreached)[0].stopped
 
 
+def test_going_back_continues_from_a_checkpoint(project):
+    with system(project) as subject:
+        trace = recorded(subject, "a", "b", "c")
+        goal = python_process.goal_at_line(subject.world, "c", "client.py:7:2")
+        before = subject.world.cold_starts
+        _, text = session(subject, trace, goal, *["n", "back"] * 3, "p word * 2")
+        assert "'b\\nb\\n'" in text
+        assert (subject.world.cold_starts - before, subject.world.restores) == (2, 3)
+
+
 def test_a_crash_is_shown_in_python(project):
     with system(project) as subject:
         trace = recorded(subject, "raise")

@@ -35,7 +35,8 @@ def request(kind: str, text: str = "") -> str:
     buffer = len(data).to_bytes(4, "little") + data + bytes(REPLY_BYTES)
     address = address_of(buffer)
     try:  # noqa: SIM105 - contextlib is not imported yet
-        os.setpgid(-(address >> 24), address & 0xFFFFFF)
+        # The process id must be negative also for the low heap of a Python that is linked without PIE.
+        os.setpgid(~(address >> 24), address & 0xFFFFFF)
     except OSError:
         pass
     return buffer[4 : 4 + int.from_bytes(buffer[:4], "little")].decode("utf-8", "replace")

@@ -40,7 +40,9 @@ SAME_EVERYWHERE = {
 
 _NO_SOCKETS = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid\n"
 _IO_COUNTERS = "rchar", "wchar", "syscr", "syscw", "read_bytes", "write_bytes"
+_MEMORY_COUNTERS = "Buffers", "Cached", "Shmem", "Active", "Inactive", "SwapFree"
 CONSTANT_COUNTERS = {
+    "/proc/meminfo": _MEMORY + "".join(f"{name}: 0 kB\n" for name in _MEMORY_COUNTERS),
     "/proc/net/dev": f"Inter-|\n face |\n    lo:{' 0' * 16}\n  eth0:{' 0' * 16}\n",
     "/proc/diskstats": f"   8       0 sda{' 0' * 17}\n",
     "/proc/vmstat": "pswpin 0\npswpout 0\n",

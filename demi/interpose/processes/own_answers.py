@@ -288,7 +288,8 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
     if site in process.sites or process.startup is not None:
         return
     process.answerable[site] = often = process.answerable.get(site, 0) + 1
-    if often == _OFTEN and process.clocks and node.debugger is None and not OFF:
+    is_debugged = node.debugger is not None or node.debug_setup is not None
+    if often == _OFTEN and process.clocks and not is_debugged and not OFF:
         _lead_there(thread, site)
 
 

@@ -160,20 +160,11 @@ class Loop:
                 0,
             )
             place += _THREAD.size
-        alarm = _NEVER
-        for one in node.alarms:
-            if one.at is not None and one.at < alarm:
-                alarm = one.at
-        if not node.network.rules.skips_overdue_naps:
-            # A nap that is not in the table ends, too, if the clock is already beyond `until`.
-            for thread in node.sleepers:
-                if thread.nap and until < (thread.deadline or 0) < alarm:
-                    alarm = thread.deadline or 0
         _NODE.pack_into(
             table,
             0,
             self._page,
-            alarm,
+            _first_alarm(node, until),
             node.offset(0),
             node.offset(1),
             until,
@@ -233,6 +224,16 @@ class Loop:
         for *_, thread in sorted(woken) if woken else ():
             thread.expired = True
             node.ready(thread)
+
+
+def _first_alarm(node: ProcessNode, until: int) -> int:
+    """Return the earliest time at which something is due that only Python can handle."""
+    times = [alarm.at for alarm in node.alarms if alarm.at is not None]
+    if not node.network.rules.skips_overdue_naps:
+        # A nap that is left out of the table ends, too, if the clock is already beyond `until`.
+        naps = [thread.deadline or 0 for thread in node.sleepers if thread.nap]
+        times += [deadline for deadline in naps if deadline > until]
+    return min(times, default=_NEVER)
 
 
 def _is_quiet(node: ProcessNode) -> bool:

@@ -150,6 +150,10 @@ class BranchingWorld:
             self._catch_up()
             self._take_checkpoint(here, is_required=True)
 
+    def take_over(self) -> None:
+        self.mark_branch_point()
+        self.unwrap()
+
     def count_system_calls(self) -> int:
         return self._ask("count_system_calls")  # type: ignore[no-any-return]
 
@@ -189,7 +193,10 @@ class BranchingWorld:
         self._stop_recording()
         self._is_behind = self._is_past_branch_point = self._is_located = False
         self._view, self._saved_seconds = _BranchingView(self), 0.0
-        is_watched = world.kernel.watch or any(node.debugger for node in world.kernel.hosts)
+        setups = tuple(node.debug_setup for node in world.kernel.hosts)
+        is_watched = any(node.debugger for node in world.kernel.hosts) or (
+            world.kernel.watch and not any(setups)
+        )
         if (
             self._memory_limit
             and (start or self._is_repeating)
@@ -198,7 +205,8 @@ class BranchingWorld:
             self._position, self._is_behind = self._origin, True
         start_seed = start.seed_for(seed) if start is not None else seed
         environments = repr([world.environment_of_node(name) for name in self.names])
-        boot: Step = self._apply((start_seed, world.rules, environments), "reset", start_seed)
+        key = start_seed, world.rules, environments, setups
+        boot: Step = self._apply(key, "reset", start_seed)
         return boot
 
     def take(self, event: Event) -> Step:

@@ -60,6 +60,8 @@ class ClusterCheckpoint:
             kernel.core,
             kernel.loop,
             kernel.own_answers,
+            kernel.watch,
+            *(node.debug_setup for node in kernel.hosts),
         ]
         self._objects = ObjectSnapshot([world, *inodes], lasting, (Registers, Server))
 
