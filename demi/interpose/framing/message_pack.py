@@ -32,6 +32,7 @@ _FIXED_BYTES = {
 """The bytes that follow the first one in nil, booleans, numbers and short extensions."""
 _LENGTH_BYTES = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xC7: 1, 0xC8: 2, 0xC9: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
 _EXTENSIONS = range(0xC7, 0xCA)
+_LONG_STRINGS = range(0xD9, 0xDC)
 _CONTAINERS = {0xDC: (2, 1), 0xDD: (4, 1), 0xDE: (2, 2), 0xDF: (4, 2)}
 """For long arrays and maps, the bytes of their count and the values in each element."""
 _NAME_KEYS = "op", "type", "method", "cmd"
@@ -114,9 +115,27 @@ def _label(value: Any) -> str:
 def read_value(data: bytes) -> Any:
     """Return one value as JSON data, or as hexadecimal if it cannot be decoded."""
     try:
-        return _as_json(msgspec.msgpack.decode(data))
-    except (ValueError, TypeError, RecursionError, OverflowError):
+        try:
+            return _as_json(msgspec.msgpack.decode(data))
+        except UnicodeDecodeError:
+            return _as_json(msgspec.msgpack.decode(b"".join(_mark_binary_strings(data))))
+    except (ValueError, TypeError, RecursionError, OverflowError, FramingError):
         return value_of(data)
+
+
+def _mark_binary_strings(data: bytes) -> Iterator[bytes]:
+    """Yield the items of a value, with each string that is not UTF-8 changed into binary data.
+
+    The first specification had one type for both, and some libraries still write that.
+    """
+    start = 0
+    while item := _measure(data, start):
+        first, encoded, start = data[start], data[start : item[0]], item[0]
+        if 0xA0 <= first <= 0xBF or first in _LONG_STRINGS:
+            content = encoded[1 + _LENGTH_BYTES.get(first, 0) :]
+            if content.decode(errors="replace").encode() != content:
+                encoded = b"\xc6" + len(content).to_bytes(4, "big") + content
+        yield encoded
 
 
 def _as_json(value: Any) -> Any:
