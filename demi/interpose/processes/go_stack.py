@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import lru_cache
 
 from demi.core.locations import CodePoint
@@ -17,6 +18,7 @@ from demi.interpose.processes.process import Mapping, Process, Thread
 from demi.interpose.processes.ptrace import RBP
 
 FRAMES_MAX = 100
+_BAD_FRAME = OSError, ValueError, OverflowError, struct.error
 _RECORD_BYTES = {b"\xf0\xff\xff\xff": 40, b"\xf1\xff\xff\xff": 44}
 """The fixed size of a function's record, by the magic number of Go 1.18 and of Go 1.20."""
 _INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlined code.
@@ -103,7 +105,8 @@ class _LineTable:
 @lru_cache(4)
 def _line_table(elf: ElfFile) -> _LineTable | None:
     """Return the Go line table of an ELF file, or None if it has none in a known format."""
-    data = elf.section(".gopclntab")
+    # A position-independent program has the table among its relocated data.
+    data = elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab")
     if data[:4] not in _RECORD_BYTES:
         return None
     # Newer linkers leave the start of the code out of the header.
@@ -133,14 +136,22 @@ class GoRuntime:
     def stack(self, thread: Thread) -> list[CodePoint]:
         """Return the callers of the system call that a thread is in, innermost first."""
         points: list[CodePoint] = []
-        frame = thread.machine.regs[RBP]
-        try:
-            while frame and len(points) < FRAMES_MAX:
-                frame, return_address = struct.unpack("<QQ", thread.process.read(frame, 16))
-                point = self._table.point_at(return_address - 1 - self._load_bias)
-                if point is None:
+        with suppress(*_BAD_FRAME):
+            for address in return_addresses(thread):
+                point = self._table.point_at(address - 1 - self._load_bias)
+                # Beyond the scheduler lies the goroutine that this thread ran last, which has moved on.
+                if point is None or point.function == "runtime.mcall":
                     break
                 points.append(point)
-        except (OSError, ValueError, OverflowError, struct.error):
-            pass  # Code in C may use the register for something else.
         return points
+
+
+def return_addresses(thread: Thread) -> Iterator[int]:
+    """Yield the return addresses along a thread's chain of frame pointers, innermost first."""
+    frame = thread.machine.regs[RBP]
+    with suppress(*_BAD_FRAME):  # Code in C may use the register for something else.
+        for _ in range(FRAMES_MAX):
+            if not frame:
+                return
+            frame, address = struct.unpack("<QQ", thread.process.read(frame, 16))
+            yield address
