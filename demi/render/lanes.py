@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from textwrap import wrap
+
+from msgspec.structs import replace as replace_fields
 
 from demi.core.events import INTERRUPT, THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.core.invariant import Violation
@@ -116,10 +119,13 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
         if shown.steps and step not in shown.steps:
             hidden += not shown.repeated
             continue
-        if hidden >= COUNTED_MIN:
+        if hidden >= COUNTED_MIN and not shown.notes:
             yield replace(painter.fold_row(hidden, "ordinary"), step=step - hidden)
         hidden = 0
-        yield painter.step(step, *story.read_step(step), repeated=shown.repeated.get(step, ""))
+        if step in shown.notes:
+            yield from painter.annotate(step, *story.read_step(step), shown.notes[step])
+        else:
+            yield painter.step(step, *story.read_step(step), repeated=shown.repeated.get(step, ""))
         if step == painter.bad_step:
             yield painter.violation_row(story.state_after(step))
     if hidden:
@@ -234,6 +240,28 @@ class Painter:
             caption = [(safe(repeated, self.plain), "timer")]
         self._paint_side_texts(strip, caption + self.parts(entry, name, diff))
         return strip.row(step)
+
+    def annotate(
+        self, step: int, entry: Entry, name: EventName, diff: StepDiff, notes: Sequence[str]
+    ) -> Iterator[Row]:
+        """Yield the row of a step and further ones, with its notes in full instead of its details."""
+        layout = self.layout
+        if entry.is_external or not layout.wide:
+            yield self.step(step, replace_fields(entry, log=()), name, diff)
+        room = max(1, layout.cells - layout.side)
+        texts = [
+            line
+            for note in notes
+            for line in wrap(safe(note, self.plain), room, subsequent_indent="  " * (room > 2))
+        ]
+        for index, text in enumerate(texts):
+            strip = Strip(layout.cells)
+            self._paint_lanes(strip, diff)
+            if not index and layout.wide and not entry.is_external:
+                strip.put(1, f"{step:>{layout.gutter - 1}}", "dim")
+                self._draw(strip, entry, name)
+            strip.put(layout.side, text)
+            yield strip.row(step)
 
     def violation_row(self, fold: Fold) -> Row:
         """Return the row below the violating step, which marks the nodes involved.

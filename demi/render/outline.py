@@ -3,7 +3,8 @@
 Timers that fire repeatedly without any effect, and threads that start one after the other, become one
 line. In a minimized run, steps that only open or close a connection are hidden. If more than a screen
 remains, the view keeps the minimizer's chosen events, the accesses to shared data that conflict, the
-changes that the violation mentions, and the messages that led to them.
+changes that the violation mentions, and the messages that led to them. Of a cluster's long run, it keeps
+the turning points instead.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from demi.render.cells import safe
 from demi.render.conflicts import Conversations, unrelated_statements
 from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
+from demi.render.turning_points import find_turning_points
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
@@ -28,6 +30,8 @@ SHOWN_MAX = 40
 """The steps that fit on one screen."""
 WHOLE_MAX = 2 * SHOWN_MAX
 """Up to so many steps are all shown, since a second screen is better than a guess at what matters."""
+CLUSTER_STEPS_MIN, CLUSTER_SERVERS_MIN, LOGGING_STEPS_MIN = 200, 3, 5
+"""A run counts as that of a cluster if it is so long, and so many nodes log in so many steps each."""
 REPEATED_MIN = 3
 """The fewest repeated steps that are folded into one line."""
 INTERRUPTIONS_MAX = 8
@@ -67,12 +71,14 @@ class Outline(NamedTuple):
         connections: Whether all other hidden steps only open or close a connection.
         by_conflict: Whether the steps were chosen because they conflict on shared data or lead to such
             steps.
+        notes: For each turning point of a cluster's long run, the lines that say what happens there.
     """
 
     steps: frozenset[int] = frozenset()
     repeated: Mapping[int, str] = {}
     connections: bool = False
     by_conflict: bool = False
+    notes: Mapping[int, Sequence[str]] = {}
 
     @property
     def description(self) -> str:
@@ -81,6 +87,8 @@ class Outline(NamedTuple):
         phrases += ["repeated steps in one line"] * bool(self.repeated)
         if phrases:
             return ", ".join(phrases)
+        if self.notes:
+            return f"showing {len(self.steps)}: inputs, faults, rare log lines and new values"
         if self.by_conflict:
             return f"showing {len(self.steps)}, the others folded"
         others = "the others in the ordinary order"
@@ -181,6 +189,8 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     ]
     races = _interleave([*_preemption_steps(entries, steps, set().union(*work))])[: SHOWN_MAX // 2]
     interrupted = [step for step, entry in enumerate(entries, 1) if _is_interrupted(entry)]
+    if not races and not interrupted and (notes := _cluster_turning_points(trace)):
+        return Outline(frozenset([*needed, *notes]), notes=notes)
     order = [
         *needed,
         *interrupted[-INTERRUPTIONS_MAX:],
@@ -188,10 +198,19 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
         *_steps_leading_to_violation(trace, steps, last),
     ]
     shown = frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
-    for event_id in sorted(work, key=len):
-        if len(event_id) <= SHOWN_MAX and len(shown | event_id) <= WHOLE_MAX:
-            shown |= event_id
+    for effects in sorted(work, key=len):
+        if len(effects) <= SHOWN_MAX and len(shown | effects) <= WHOLE_MAX:
+            shown |= effects
     return Outline(shown)
+
+
+def _cluster_turning_points(trace: Trace) -> Mapping[int, Sequence[str]]:
+    """Return the turning points of a long run in which several servers keep a log, and else none."""
+    first_input = next((step for step, entry in enumerate(trace, 1) if entry.is_external), 0)
+    logging_steps = Counter(entry.name.node for entry in trace if entry.log)
+    servers = [node for node, count in logging_steps.items() if count >= LOGGING_STEPS_MIN]
+    is_cluster = len(trace) >= CLUSTER_STEPS_MIN and len(servers) >= CLUSTER_SERVERS_MIN
+    return find_turning_points(trace, first_input) if is_cluster else {}
 
 
 def _conflict_steps(

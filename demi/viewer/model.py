@@ -302,8 +302,9 @@ class ViewerModel:
         self.note = f"{self._shown.description}; z: all {self.steps}"
 
     def describe_repetition(self, step: int) -> str:
-        """Return the summary of the repeated steps that a step stands for in the outline, or ""."""
-        return self._shown.repeated.get(step, "") if self.filter == OUTLINE else ""
+        """Return what the outline says about a step, such as the repeated ones that it stands for."""
+        notes = "; ".join(self._shown.notes.get(step, ()))
+        return self._shown.repeated.get(step, notes) if self.filter == OUTLINE else ""
 
     def search(self, text: str) -> None:
         """Go to the next step that contains the text or matches the expression."""
