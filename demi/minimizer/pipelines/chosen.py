@@ -336,6 +336,9 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
         before = events[at - 1].moment[0] if at else 0.0
         low, high = 0.0, events[at].moment[0] - before
         step = high / PRECISION
+        if len(problem.best.plan) > LONG_RUN_STEPS:
+            # Each try takes seconds, so a gain must be worth it in relation to the whole run.
+            step = max(step, (events[-1].moment[0] + problem.known.seconds_to_fail) / PRECISION)
         trying = low
         while high - low > step > 0:
             less = events[at].moment[0] - before - trying
