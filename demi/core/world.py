@@ -353,8 +353,11 @@ class SupportsFunctions(Protocol):
     def watch_functions(self) -> None:
         """Forget which functions were entered lately, and note those that are entered from now on."""
 
-    def recent_functions(self, node: int) -> Sequence[str]:
-        """Return the functions that a node has entered since then, in the order of their first entries."""
+    def recent_functions(self, node: int) -> Mapping[str, bool]:
+        """Return the functions that a node has entered since then, in the order of their first entries.
+
+        The value says whether a function was seen to write to the disk durably.
+        """
 
     def has_stalled_thread(self, node: str) -> bool:
         """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""

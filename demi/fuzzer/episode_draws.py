@@ -29,7 +29,7 @@ FRAMED_GAP_SECONDS = 0.5, 2.0
 FAULT_SECONDS = 0.02, 10.0
 STALL_SECONDS = 0.5, 8.0
 MAX_FAULTS = 1, 1, 2, 4
-FRAME_STALL_SHARE, MAX_FRAME_STALLS = 8, 10
+FRAME_STALL_SHARE, MAX_FRAME_STALLS = 4, 8
 """A frame of stalls takes one in so many of its node's recent functions, up to a limit. A node has many
 threads, and each stops at the first of these functions that it enters."""
 SAMPLES_PER_CHOICE = 32
@@ -165,9 +165,14 @@ class EpisodeDraws:
         world = self._world
         if not (action and _is_open_stall(action[0]) and supports(world, SupportsFunctions)):
             return [action]
-        functions = [*world.recent_functions(self._world.names.index(action[0].nodes[0]))] or [""]
-        count = min(len(functions) // FRAME_STALL_SHARE, MAX_FRAME_STALLS) if is_frame else 1
-        chosen = [functions.pop(self._draws.below(len(functions))) for _ in range(max(count, 1))]
+        recent = world.recent_functions(self._world.names.index(action[0].nodes[0]))
+        functions = [name for name, is_durable in recent.items() if is_durable]
+        # A decision that has gone stale does lasting harm if it is written to the disk, so half of the
+        # stalls come before a function that does this.
+        if not functions or self._draws.below(2):
+            functions = [*recent] or [""]
+        count = min(-(-len(functions) // FRAME_STALL_SHARE), MAX_FRAME_STALLS) if is_frame else 1
+        chosen = [functions.pop(self._draws.below(len(functions))) for _ in range(count)]
         return [
             [replace(action[0], args={FUNCTION: function, SECONDS: seconds}, drawn=None)]
             for function in chosen

@@ -12,11 +12,13 @@ import demi
 from demi.core.errors import UsageError
 from demi.core.events import Kind
 from demi.fuzzer.diagnostics import EXCHANGE
+from demi.fuzzer.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
 from demi.interpose.processes.launch import missing
 from demi.minimizer.passes.episodes import episodes_of, interchangeable_nodes
 from demi.scheduler.execute import Subject
+from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import Chosen
 from demi.scheduler.strategies.roles import rename_nodes
 from demi.trace.codec import digest
@@ -126,3 +128,18 @@ def test_a_search_says_when_one_exchange_fills_its_runs():
 
     hunt = demi.fuzz(target, runs=2)
     assert hunt.activity.happened[EXCHANGE, "a and b"] == 2
+
+
+def test_a_framed_episode_holds_one_fault_while_it_repeats_inputs_among_the_servers(program):
+    target = cluster(program)
+    with Subject(target, {}) as subject:
+        draws = EpisodeDraws(subject.world, target.profile({}).choices, Draws(0))
+        episodes = [draws.draw_episode("client") for _ in range(40)]
+    framed = [episode for episode in episodes if episode.frame]
+    assert 20 < len(framed) < 40
+    assert {node for episode in episodes for node in (episode.focus, episode.partner)} == {*NODES}
+    for episode in framed:
+        ((pause, resume),) = episode.frame
+        assert (pause.label, resume.label) == ("pause", "resume")
+        assert episode.repertoire[0][0].label in ("move", "poke")
+        assert draws.draw_duration(episode, 2.0) < 2.0

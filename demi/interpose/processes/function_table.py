@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import struct
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from demi.interpose.processes.elf import ElfFile
@@ -29,7 +31,7 @@ class Function(NamedTuple):
     grow_path: int = 0
     """In Go, the code that saves the arguments, has the stack enlarged, and starts the function again."""
     grow_call: int = 0
-    """The call of `morestack` in that code."""
+    """The call of `morestack` in that code, which comes last in the function."""
 
 
 class FunctionTable(NamedTuple):
@@ -43,6 +45,16 @@ class FunctionTable(NamedTuple):
     """The address of `time.Sleep`, or 0 if the program is not in Go or never sleeps."""
     go_epilogue: int = 0
     """The address at which `runtime.Gosched` leaves its frame, or 0."""
+
+    def find_go_functions(self, addresses: Iterable[int]) -> Iterator[str]:
+        """Yield the names of the Go functions in the table that contain some link-time addresses."""
+        entries = sorted(self.names)
+        for address in addresses:
+            name = (
+                self.names[entries[index - 1]] if (index := bisect_right(entries, address)) else ""
+            )
+            if name and address <= self.functions[name].grow_call:
+                yield name
 
 
 _tables: dict[tuple[tuple[int, int], str], FunctionTable] = {}

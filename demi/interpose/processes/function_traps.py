@@ -19,11 +19,14 @@ from functools import partial
 from demi.core.errors import TargetError, nearest
 from demi.interpose.processes.elf import elf_of
 from demi.interpose.processes.function_table import Function, FunctionTable, read_functions
+from demi.interpose.processes.go_stack import return_addresses
 from demi.interpose.processes.node import Delay, ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
 from demi.interpose.processes.ptrace import RAX, RBP, RIP, RSP
 
 ANY_FUNCTION = ""
+WATCHED_SYNCS = 24
+"""The stacks of so many calls of `fsync` are read each time that watching begins."""
 _BREAKPOINT = b"\xcc"
 _CALL_BYTES = 5
 
@@ -83,8 +86,21 @@ def watch_process(node: ProcessNode, process: Process) -> None:
 def watch_node(node: ProcessNode) -> None:
     """Forget which functions a node has entered lately, and note those that it enters from now on."""
     node.recent_functions.clear()
+    node.syncs_to_watch = WATCHED_SYNCS
     for process, traps in _running(node):
         traps.plant(process, traps.table.names)
+
+
+def note_sync(node: ProcessNode, thread: Thread) -> None:
+    """Mark the recently entered functions from which a goroutine is calling `fsync`."""
+    traps = thread.process.function_traps
+    if traps is None or not node.syncs_to_watch:
+        return
+    node.syncs_to_watch -= 1
+    callers = (address - traps.load_bias for address in return_addresses(thread))
+    for name in traps.table.find_go_functions(callers):
+        if name in node.recent_functions:
+            node.recent_functions[name] = True
 
 
 def stall_function(node: ProcessNode, function: str, seconds: float) -> None:
@@ -136,7 +152,7 @@ def leave_breakpoint(node: ProcessNode, thread: Thread) -> int | None:
         return thread.machine.go_on(changed=True)
     name = traps.table.names.get(address, "")
     if name:
-        node.recent_functions[name] = None
+        node.recent_functions.setdefault(name, False)
         if name in node.function_coverage:
             node.function_coverage[name] = True
     end = max(traps.stalls.pop(name, 0), traps.stalls.pop(ANY_FUNCTION, 0)) if name else 0
@@ -150,9 +166,9 @@ def _begin_stall(
 ) -> int | None:
     traps: FunctionTraps = thread.process.function_traps
     nanoseconds = end - node.time.now
-    node.stalled_until = max(node.stalled_until, end)
     who = "goroutine" if function.grow_call else "thread"
     node.stall_notes.append(f"a {who} waits {nanoseconds / 1e9:.3g} s before {name}")
+    node.stalled.append((end, f"the stalled {who} may now enter {name}"))
     if function.grow_call:
         thread.machine.regs[RIP] = function.grow_path + traps.load_bias
         traps.sleeps[function.grow_call] = nanoseconds
@@ -162,6 +178,13 @@ def _begin_stall(
     thread.aside = True  # It goes on from an instruction, not from a system call.
     node.alarms.append(Delay(end, partial(_resume, node, thread)))
     return None
+
+
+def end_stalls(node: ProcessNode) -> list[str]:
+    """Forget the stalls whose time is over, and return a line about each for the log of this step."""
+    ended = [note for end, note in node.stalled if end <= node.time.now]
+    node.stalled = [stall for stall in node.stalled if stall[0] > node.time.now]
+    return ended
 
 
 def _resume(node: ProcessNode, thread: Thread) -> None:

@@ -366,13 +366,14 @@ class ProcessWorld(ProcessInspection):
         for host in self.kernel.hosts:
             watch_node(host)
 
-    def recent_functions(self, node: int) -> Sequence[str]:
+    def recent_functions(self, node: int) -> Mapping[str, bool]:
         """See `SupportsFunctions`."""
-        return [*self.kernel.hosts[node].recent_functions]
+        return dict(self.kernel.hosts[node].recent_functions)
 
     def has_stalled_thread(self, node: str) -> bool:
         """See `SupportsFunctions`."""
-        return self.kernel.hosts[self.index[node]].stalled_until > self.kernel.clock.now
+        stalls = self.kernel.hosts[self.index[node]].stalled
+        return any(end > self.kernel.clock.now for end, _ in stalls)
 
     def _working(self, node: int) -> list[tuple[str, int]] | None:
         """Return the calls that a node worked on in this step, for `CallTree`."""

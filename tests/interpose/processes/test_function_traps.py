@@ -53,14 +53,19 @@ def test_a_stall_that_nobody_enters_in_time_has_no_effect(programs):
     assert lines == ["announced", "committed"]
 
 
-@pytest.mark.parametrize("mode", ["exe", pytest.param("pie", marks=pytest.mark.slow)])
-def test_a_goroutine_waits_while_the_others_go_on(programs, tmp_path, mode):
+def compile_go(source: Path, folder: Path, mode: str = "exe") -> Path:
     if shutil.which("go") is None:
         pytest.skip("Go is not installed")
-    source, program = Path(__file__).with_name("two_steps.go"), tmp_path / "steps"
-    settings = {"GO111MODULE": "off", "CGO_ENABLED": "0", "GOCACHE": str(tmp_path / "cache")}
+    program = folder / "steps"
+    settings = {"GO111MODULE": "off", "CGO_ENABLED": "0", "GOCACHE": str(folder / "cache")}
     command = ["go", "build", f"-buildmode={mode}", "-ldflags=-s", "-o", program, source]
     subprocess.run(command, env=os.environ | settings, check=True)
+    return program
+
+
+@pytest.mark.parametrize("mode", ["exe", pytest.param("pie", marks=pytest.mark.slow)])
+def test_a_goroutine_waits_while_the_others_go_on(programs, tmp_path, mode):
+    program = compile_go(Path(__file__).with_name("two_steps.go"), tmp_path, mode)
     lines = lines_after(program, demi.stall("n1", "main.commit", seconds=3.5))
     assert lines[1:-1] in (["tick"] * 2, ["tick"] * 3)
 
@@ -81,3 +86,32 @@ def test_a_search_lists_the_functions_that_never_ran(programs):
     hunt = demi.fuzz(target_of(programs / "two_steps", "^(main|commit|never_called)$"), runs=3)
     assert hunt.activity.never_reached(FUNCTION) == ["never_called"]
     assert not hunt.activity.never
+
+
+SYNCING = """package main
+
+import ("bufio"; "os")
+
+//go:noinline
+func save(file *os.File) { file.WriteString("x"); file.Sync() }
+
+//go:noinline
+func greet() { os.Stdout.WriteString("hello\\n") }
+
+func main() {
+	file, _ := os.Create("data")
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); { greet(); save(file) }
+}
+"""
+
+
+@pytest.mark.slow
+def test_functions_that_lead_to_a_durable_write_are_told_from_others(tmp_path):
+    source = tmp_path / "syncing.go"
+    source.write_text(SYNCING)
+    with Subject(target_of(compile_go(source, tmp_path)), {}) as subject:
+        world = subject.world
+        world.reset(0)
+        world.watch_functions()
+        world.take(*world.offer((demi.input("n1", "write"),)))
+        assert world.recent_functions(0) == {"main.greet": False, "main.save": True}

@@ -29,7 +29,9 @@ os._exit(0)
 @pytest.mark.skipif(bool(missing()[0]), reason="programs cannot be traced here")
 def test_a_program_has_no_terminal_and_its_own_group_in_the_same_session():
     command = [sys.executable, "-u", "-c", IN_A_TERMINAL]
-    done = subprocess.run(command, capture_output=True, text=True, start_new_session=True)
+    done = subprocess.run(
+        command, check=False, capture_output=True, text=True, start_new_session=True
+    )
     assert not done.stderr
     (own_group, own_session, own_terminal), (group, session, terminal) = map(
         str.split, done.stdout.splitlines()

@@ -541,7 +541,7 @@ class BranchingWorld:
     def workers(self, event: Event) -> int:
         return self._ask("workers", event)  # type: ignore[no-any-return]
 
-    def recent_functions(self, node: int) -> Sequence[str]:
+    def recent_functions(self, node: int) -> Mapping[str, bool]:
         return self._ask("recent_functions", node)  # type: ignore[no-any-return]
 
     def has_stalled_thread(self, node: str) -> bool:

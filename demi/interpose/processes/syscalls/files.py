@@ -14,6 +14,7 @@ import stat
 
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.bytecode import cached_bytecode
+from demi.interpose.processes.function_traps import note_sync
 from demi.interpose.processes.machine_files import (
     RANDOM_DEVICES,
     RandomDevice,
@@ -257,6 +258,7 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
     for run in node.own[:2]:  # the folder of all nodes, by its two names
         path = path.removeprefix(run)
     node.synced.sync(inode, path)
+    note_sync(node, thread)
     return 0
 
 
