@@ -56,23 +56,23 @@ def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = R
         bug: One of its named bugs, or "" for its defaults.
         runs: How many seeds to try.
     """
-    one = as_target(target)
-    assert one is not None, f"{target!r} is no target"
-    config = configure(one, bug)
-    profile = one.profile(config)
+    resolved = as_target(target)
+    assert resolved is not None, f"{target!r} is no target"
+    config = configure(resolved, bug)
+    profile = resolved.profile(config)
     plan = FuzzPlan(profile, profile.strategy, seed=1, steps=profile.steps)
-    subject, again = Subject(one, config), Subject(one, config)
+    subject, again = Subject(resolved, config), Subject(resolved, config)
     try:
         for number in range(runs):
             trace = record_run(subject, plan, number)
             assert trace == record_run(again, plan, number), (
-                f"{one.name}: two runs of seed {plan.seed + number} differ; see: demi check"
+                f"{resolved.name}: two runs of seed {plan.seed + number} differ; see: demi check"
             )
             assert loads(encode(trace)) == trace, (
-                f"{one.name}: its trace differs after being saved and loaded"
+                f"{resolved.name}: its trace differs after being saved and loaded"
             )
             difference = replay(again, trace, exact=True).divergence
-            assert difference is None, f"{one.name}: its trace does not replay: {difference}"
+            assert difference is None, f"{resolved.name}: its trace does not replay: {difference}"
     finally:
         subject.world.close()
         again.world.close()
@@ -137,9 +137,9 @@ def check_pass(work: Pass) -> None:
 def check_exporter(written: Format) -> None:
     """Check that an exporter is deterministic, and that its output ends with a newline."""
     _, trace = _violating_run()
-    for one in (trace, replace(trace, entries=(), footer=None)):
-        text = written.write(Source(one, "a.jsonl"))
-        assert text == written.write(Source(one, "a.jsonl")), (
+    for sample in (trace, replace(trace, entries=(), footer=None)):
+        text = written.write(Source(sample, "a.jsonl"))
+        assert text == written.write(Source(sample, "a.jsonl")), (
             "an exporter must write the same text each time"
         )
         assert text.endswith("\n"), "an export must end with a newline"

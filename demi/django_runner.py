@@ -35,6 +35,7 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
 
     @classmethod
     def add_arguments(cls, parser: ArgumentParser) -> None:
+        """Add the `--demi-races-*` and `--demi-strict` options to `manage.py test`."""
         super().add_arguments(parser)
         parser.add_argument(
             "--demi-races-runs", type=int, help="The most concurrent runs of one scene."
@@ -51,6 +52,7 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         self._demi_arguments = options
 
     def run_tests(self, *arguments: Any, **options: Any) -> Any:
+        """Run the project's tests while recording their requests, then race those and print a summary."""
         given = self._demi_arguments
         race_options = RaceOptions.from_arguments(
             os.getcwd(),

@@ -280,12 +280,12 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     if mark is None:
         return
     from demi.core.errors import DemiError
-    from demi.testing import error_text, recorded
+    from demi.testing import error_text, replay_as_test
 
     path = Path(str(pyfuncitem.callspec.params[_TRACE]))
     target, expect = mark.kwargs.get("target", ""), mark.kwargs.get("expect", "passed")
     try:
-        failed = recorded(path, _options(pyfuncitem.config), target, expect)
+        failed = replay_as_test(path, _options(pyfuncitem.config), target, expect)
     except DemiError as error:
         pytest.fail(error_text(error), pytrace=False)
     if failed is not None:

@@ -363,7 +363,9 @@ def _drive_here(
 
 
 @confinable
-def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> FailedTest | None:
+def replay_as_test(
+    path: Path, options: PytestOptions, target: str, expect: str
+) -> FailedTest | None:
     """Replay a trace as a regression test. Raise DemiError if it cannot be replayed at all.
 
     Args:

@@ -24,7 +24,7 @@ from mkdocs.structure.pages import Page
 import demi
 from demi.cli.app import COMMANDS
 from demi.export import html
-from demi.export.steps import Source, violated
+from demi.export.steps import Source, violation_line
 from demi.trace.codec import load
 
 log = logging.getLogger("mkdocs.site_hooks")  # a warning fails a strict build
@@ -233,6 +233,6 @@ def recorded_run_pages() -> dict[str, str]:
         trace = load(file)
         name = f"runs/{file.parent.name}-{file.name.removesuffix('.min.jsonl')}.html"
         pages[name] = html.write(Source(trace, file.name))
-        violation = violated(trace).replace("|", "\\|").replace("<", "&lt;")
+        violation = violation_line(trace).replace("|", "\\|").replace("<", "&lt;")
         lines.append(f"| [{PurePosixPath(name).stem}]({name}) | {len(trace)} | {violation} |")
     return pages | {RUNS_PAGE: "\n".join(lines) + "\n"}

@@ -27,7 +27,7 @@ from demi.interpose.asyncio.world import LIFE_SECONDS, RUN_SECONDS, STEP_SECONDS
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
 from demi.interpose.payload import VALUES
-from demi.interpose.service_model import MODELED, ServiceModel, chosen
+from demi.interpose.service_model import MODELED, ServiceModel, select_models
 
 Factory = Callable[..., Node]
 
@@ -345,7 +345,7 @@ class _Services:
     def world(self, config: Config, inputs: Mapping[str, Input]) -> AsyncioWorld:
         """Build the asyncio world for a configuration."""
         options = {name: config.get(name, value) for name, value in self._options.items()}
-        models = chosen(self._models, config.get(MODELED, "")) if self._models else {}
+        models = select_models(self._models, config.get(MODELED, "")) if self._models else {}
         return AsyncioWorld(
             {
                 name: Service(

@@ -174,9 +174,9 @@ class Cluster(Generic[Task, Answer]):
             return []
         while not self._done.empty():
             found.append(self._done.get())
-        return [answer for future in found for answer in self._received(future)]
+        return [answer for future in found for answer in self._collect_result(future)]
 
-    def _received(self, future: Any) -> list[tuple[Task, Answer | Killed]]:
+    def _collect_result(self, future: Any) -> list[tuple[Task, Answer | Killed]]:
         """Return the result of a finished future, or resubmit its task if the worker was lost."""
         task, tries = self._pending.pop(future)
         if future.status == "finished":

@@ -1,4 +1,4 @@
-"""Describe connections that were blocked, and tell the confined process which of its lines asked.
+"""Describe blocked connections, and tell the confined process which of its source lines made them.
 
 The supervisor knows the address, but only the confined process knows its Python stack. So the
 supervisor appends the address to a shared log and signals the thread before it lets the call fail.
@@ -75,7 +75,7 @@ class BlockedConnection:
         return next((kind for kind in kinds if kind), "")
 
     def describe(self) -> str:
-        """Return one sentence, without its full stop, that names the address and who asked."""
+        """Return one sentence, without its full stop, that names the address and the calling code."""
         origin = f", asked from {self.where}" if self.where else ""
         return f"a connection to {self.address} was blocked{origin}"
 
@@ -85,9 +85,9 @@ class BlockedConnection:
         while frame is not None:
             stack.append((frame.f_code.co_filename, frame.f_lineno))
             frame = frame.f_back
-        return self.located(stack)
+        return self.with_call_site(stack)
 
-    def located(self, stack: Iterable[tuple[str, int]]) -> BlockedConnection:
+    def with_call_site(self, stack: Iterable[tuple[str, int]]) -> BlockedConnection:
         """Like `asked_from`, for a stack of files and lines with the innermost first."""
         packages: dict[str, None] = {}
         in_library = ""
@@ -196,4 +196,4 @@ class BlockedLog:
         for index, connection in enumerate(own):
             frames = _DUMPED_FRAME.findall(dumps[min(index, len(dumps) - 1)])
             stack = [(unicode_escape_decode(file)[0], int(line)) for file, line in frames]
-            _notify(connection.located(stack))
+            _notify(connection.with_call_site(stack))

@@ -138,7 +138,8 @@ def call_outside(
 class _Closeable(Protocol):
     """An object with a `close` method."""
 
-    def close(self) -> None: ...
+    def close(self) -> None:
+        """Release the object's resources."""
 
 
 Resource = TypeVar("Resource", bound=_Closeable)

@@ -31,7 +31,7 @@ from demi.confinement.blocked import BlockedLog
 from demi.confinement.decisions import Referee
 from demi.confinement.policy import Endpoint, Enforcement, Policy, is_inside
 from demi.confinement.scratch import ScratchFolder
-from demi.confinement.supervisor import Ended, Supervisor
+from demi.confinement.supervisor import ChildExit, Supervisor
 from demi.confinement.syscalls import (
     IS_SUPPORTED,
     PR_SET_CHILD_SUBREAPER,
@@ -92,7 +92,7 @@ def confine(policy: Policy) -> Enforcement:
     return current_enforcement()
 
 
-def exit_like(ended: Ended) -> NoReturn:
+def exit_like(ended: ChildExit) -> NoReturn:
     """End this process as its child ended, without running cleanup that the child has already run."""
     if ended.exit_code < 0:
         with contextlib.suppress(OSError):  # SIGKILL has no handler to reset
@@ -101,7 +101,7 @@ def exit_like(ended: Ended) -> NoReturn:
     os._exit(ended.exit_code if ended.exit_code >= 0 else 128 - ended.exit_code)
 
 
-def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> Ended | None:
+def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> ChildExit | None:
     """Fork. Return None in the confined child, and in the parent how the child ended.
 
     The child's `TMPDIR` is a new folder that is removed afterwards. The child dies with the parent.

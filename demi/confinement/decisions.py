@@ -225,6 +225,7 @@ def _protocol(descriptor: str) -> str:
 
 
 def _is_udp(descriptor: str) -> bool:
+    """Tell whether the socket at a `/proc/PID/fd` path is a UDP socket."""
     return _protocol(descriptor).startswith("UDP")
 
 
@@ -237,7 +238,10 @@ def _addresses(call: Call) -> Iterator[bytes]:
     else:
         count = min(call.signed(2), _MESSAGES_MAX) if call.name == "sendmmsg" else 1
         headers = (call.arguments[1] + index * _MULTIPLE_MESSAGE_SIZE for index in range(count))
-        places = [_MESSAGE_HEADER.unpack(call.read(at, _MESSAGE_HEADER.size))[:2] for at in headers]
+        places = [
+            _MESSAGE_HEADER.unpack(call.read(address, _MESSAGE_HEADER.size))[:2]
+            for address in headers
+        ]
     for address, size in places:
         if address and size:
             yield call.read(address, min(size, _ADDRESS_MAX))

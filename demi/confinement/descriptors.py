@@ -23,7 +23,7 @@ _STANDARD_STREAMS = (0, 1, 2)
 
 def disconnect_sockets(keep: Collection[int]) -> None:
     """Replace each inherited socket that has an address by one whose peer has hung up."""
-    for descriptor, status in _inherited(keep):
+    for descriptor, status in _list_inherited(keep):
         if stat.S_ISSOCK(status.st_mode) and _has_address(descriptor):
             dead, peer = socket.socketpair()
             with dead, peer:
@@ -32,7 +32,7 @@ def disconnect_sockets(keep: Collection[int]) -> None:
 
 def protect_files(keep: Collection[int], writable: Sequence[str]) -> None:
     """Keep inherited descriptors and mappings from changing files outside the writable folders."""
-    for descriptor, status in _inherited(keep):
+    for descriptor, status in _list_inherited(keep):
         path = os.readlink(f"/proc/self/fd/{descriptor}")
         access = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
         stores = stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFBLK, stat.S_IFIFO)
@@ -48,7 +48,7 @@ def protect_files(keep: Collection[int], writable: Sequence[str]) -> None:
     _make_mappings_private(writable)
 
 
-def _inherited(keep: Collection[int]) -> list[tuple[int, os.stat_result]]:
+def _list_inherited(keep: Collection[int]) -> list[tuple[int, os.stat_result]]:
     """List the open descriptors, except those to keep and all that share a file with one of them."""
     found = {}
     for descriptor in map(int, os.listdir("/proc/self/fd")):

@@ -39,7 +39,7 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """The wish to leave the confinement and load the target in another way."""
+    """A confined child's request to leave the confinement and load the target in another way."""
 
     reason: str = ""
     """The loader's own word for what it should do instead."""
@@ -77,7 +77,7 @@ class _Outcome:
 
 @dataclass(frozen=True, slots=True)
 class _Exec:
-    """The wish to replace the supervisor by another program."""
+    """A confined child's request to replace the supervisor process by another program."""
 
     argv: Sequence[str]
     environment: dict[str, str]
@@ -91,7 +91,7 @@ class _Finished(BaseException):
 
 
 class ChildNeeded(BaseException):
-    """Ends the block of `refusing_to_fork`."""
+    """Raised inside `refusing_to_fork` when a target would need a confined child process."""
 
 
 class ChildTraceback(Exception):
@@ -109,7 +109,7 @@ _thread = _State()
 
 @dataclass(slots=True)
 class _Process:
-    """What holds for this whole process and is inherited by its forks."""
+    """The confinement state of this whole process, which its forks inherit."""
 
     is_owned: bool = False
     allowed: set[str] = field(default_factory=set)
@@ -373,6 +373,7 @@ class _CallerStream(io.TextIOBase):
         self._name = name
 
     def write(self, text: str) -> int:
+        """Send text to the parent process, which writes it to its own stream."""
         channel.call_outside(_write_to_stream, self._name, text)
         return len(text)
 
@@ -509,9 +510,11 @@ class _Pickler(pickle.Pickler):
         self._shared = call.shared if call else {}
 
     def persistent_id(self, value: object) -> int | None:
+        """Return the id of an object that the parent already has, or None to pickle it normally."""
         return id(value) if id(value) in self._shared else None
 
     def reducer_override(self, value: Any) -> Any:
+        """Pickle a value with the reducer that is registered for its type, if there is one."""
         reducer = REDUCERS.get(type(value))
         return NotImplemented if reducer is None else reducer(value)
 
@@ -524,4 +527,5 @@ class _Unpickler(pickle.Unpickler):
         self._shared = call.shared if call else {}
 
     def persistent_load(self, key: int) -> object:
+        """Return this process's own object for an id that the child has sent."""
         return self._shared[key]

@@ -29,7 +29,7 @@ _POLL_MILLISECONDS = 50
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ChildExit:
     """How a confined child ended."""
 
     exit_code: int
@@ -60,7 +60,7 @@ class Supervisor:
         signal_echo: int,
         forwarded: Sequence[int],
         unblock: Callable[[], object],
-    ) -> Ended:
+    ) -> ChildExit:
         """Serve the child until it has ended. If this raises, the child is killed.
 
         Args:
@@ -70,7 +70,7 @@ class Supervisor:
             unblock: Lets those signals arrive; it is called once they are handled here.
         """
         try:
-            with self._catching(forwarded):
+            with self._catch_signals(forwarded):
                 unblock()
                 status = self._serve(listener, signal_echo)
         except BaseException:
@@ -79,7 +79,7 @@ class Supervisor:
                 os.waitpid(self._pid, 0)
             raise
         code = os.waitstatus_to_exitcode(status)
-        return Ended(code, self._message)
+        return ChildExit(code, self._message)
 
     def end_child(self, message: bytes) -> None:
         """Keep a last message and kill the child."""
@@ -136,7 +136,7 @@ class Supervisor:
                 self._interrupted_calls.add(thread)
 
     def _report(self, thread: int, connection: BlockedConnection) -> None:
-        """Tell the process that asked; for a subprocess, the fork of demi that started it."""
+        """Report a blocked connection to its process or, for a subprocess, to demi's fork above it."""
         with contextlib.suppress(OSError):  # the caller was killed
             pid = process_of(thread)
             own_command = Path("/proc/self/cmdline").read_bytes()
@@ -148,10 +148,11 @@ class Supervisor:
                 self._log.append(pid, thread, connection)
 
     @contextlib.contextmanager
-    def _catching(self, numbers: Sequence[int]) -> Iterator[None]:
+    def _catch_signals(self, numbers: Sequence[int]) -> Iterator[None]:
         """Record the given signals inside the context, to be forwarded to the child later."""
 
-        def note(number: int, frame: FrameType | None) -> None:
+        def record_signal(number: int, frame: FrameType | None) -> None:
+            """Record when this process first received a signal, to forward it to the child later."""
             self._own_signals.setdefault(number, time.monotonic())
 
         if threading.current_thread() is not threading.main_thread():
@@ -159,7 +160,7 @@ class Supervisor:
         before = {number: signal.getsignal(number) for number in numbers}
         caught = [number for number in numbers if before[number] not in (signal.SIG_IGN, None)]
         for number in caught:
-            signal.signal(number, note)
+            signal.signal(number, record_signal)
         try:
             yield
         finally:

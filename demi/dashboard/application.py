@@ -25,7 +25,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 from starlette.routing import Route
 
 from demi.core.errors import DemiError, StoreError, TraceError, UsageError
-from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
 from demi.engine.references import finding_target_options
 from demi.export import html
 from demi.export.html import write_small
@@ -64,8 +64,8 @@ class Site:
     store: Path
     traces: Path
     hunts: Hunts
-    watched: Watched
-    asker: Asker
+    watched: SearchMonitor
+    asker: WhatIfRunner
     token: str = ""
     closing: Callable[[], bool] = lambda: False
     pages: Environment = field(init=False)
@@ -74,7 +74,9 @@ class Site:
         """Set up the template environment, with automatic escaping."""
         loader = PackageLoader("demi.dashboard", "pages")
         self.pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
-        self.pages.filters["day"] = lambda at: time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))
+        self.pages.filters["day"] = lambda timestamp: time.strftime(
+            "%Y-%m-%d %H:%M", time.gmtime(timestamp)
+        )
 
     @contextmanager
     def findings(self) -> Iterator[Store]:
@@ -91,8 +93,10 @@ class Site:
         """Return the file and the `--target` of a finding's number, `instead-N` or a trace's name."""
         if name.isascii() and name.isdigit():
             with self.findings() as store:
-                one = table.finding(store, int(name[:9]))
-            return one.trace, "".join(finding_target_options(one, self.store.parent, self.root)[1:])
+                stored = table.finding(store, int(name[:9]))
+            return stored.trace, "".join(
+                finding_target_options(stored, self.store.parent, self.root)[1:]
+            )
         other = re.fullmatch(r"instead-(\d{1,6})", name)
         if other and 0 < int(other[1]) <= len(self.asker.runs):
             return self.asker.runs[int(other[1]) - 1][0], ""
@@ -175,7 +179,7 @@ def findings(site: Site, request: Request) -> Response:
     number = query.get("page", "1")
     page = int(number[:6]) if number.isascii() and number.isdigit() else 1
     with site.findings() as store:
-        found = table.selected(store, wanted, PAGE_ROWS, PAGE_ROWS * (max(1, page) - 1))
+        found = table.select_findings(store, wanted, PAGE_ROWS, PAGE_ROWS * (max(1, page) - 1))
         counts = table.counts(store, wanted)
         names = table.targets(store)
 
@@ -203,16 +207,16 @@ def finding(site: Site, request: Request) -> Response:
     """Show one finding with its trace, comments and history."""
     number = request.path_params["number"]
     with site.findings() as store:
-        one = table.finding(store, number)
-        seen = table.sightings(store, one, SEEN_MAX)
+        stored = table.finding(store, number)
+        seen = table.sightings(store, stored, SEEN_MAX)
         notes = table.notes(store, number)
     return site.page(
         "finding",
         title=f"Finding {number}",
-        one=one,
+        one=stored,
         seen=seen,
         notes=notes,
-        link=one.link if one.link.startswith(("https://", "http://")) else "",
+        link=stored.link if stored.link.startswith(("https://", "http://")) else "",
     )
 
 

@@ -56,7 +56,7 @@ class Curve:
         self.points.append((seconds, runs, states))
 
 
-class Watched:
+class SearchMonitor:
     """Follows all running searches of a project through their status files in `folder`."""
 
     def __init__(self, folder: Path) -> None:
@@ -91,7 +91,7 @@ class Watched:
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class StartedSearch:
     """A search that the dashboard has started. `words` are the arguments of `demi fuzz`."""
 
     number: int
@@ -121,10 +121,10 @@ class Hunts:
     def __init__(self, root: Path, names: Sequence[str]) -> None:
         self.root = root
         self.names = names
-        self.started: list[Started] = []
+        self.started: list[StartedSearch] = []
         self._folder = tempfile.TemporaryDirectory(prefix="demi-serve-")
 
-    def start(self, target: str, chosen: Mapping[str, str]) -> Started:
+    def start(self, target: str, chosen: Mapping[str, str]) -> StartedSearch:
         """Start a search with the non-empty `OPTIONS` among `chosen`. Raise UsageError."""
         self._check(target)
         options = [f"--{name}={chosen[name]}" for name in OPTIONS if chosen.get(name)]
@@ -140,7 +140,7 @@ class Hunts:
                 stderr=subprocess.STDOUT,
                 start_new_session=True,  # Ctrl-C in the server's terminal is for the server
             )
-        self.started.append(Started(number, words, process, output))
+        self.started.append(StartedSearch(number, words, process, output))
         return self.started[-1]
 
     def _check(self, target: str) -> None:
@@ -207,8 +207,8 @@ class Answer(msgspec.Struct):
     problem: str = ""
 
 
-class Asker:
-    """Asks what-if questions of the targets in the directory `root`, and keeps the alternative runs."""
+class WhatIfRunner:
+    """Runs what-if queries for the targets in the directory `root`, and keeps the alternative runs."""
 
     def __init__(self, root: Path) -> None:
         self._root = root

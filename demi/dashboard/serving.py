@@ -27,7 +27,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from demi.core.errors import UsageError
 from demi.dashboard.application import Site, create
-from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
 from demi.engine.status import FOLDER
 from demi.store.database import make_folder
 
@@ -59,8 +59,8 @@ def serve(
     token = "" if host in LOOPBACK else secrets.token_urlsafe(16)
     live = make_folder(store) / FOLDER
     live.mkdir(exist_ok=True)
-    hunts, asker = Hunts(root, names), Asker(root)
-    site = Site(root, store, traces, hunts, Watched(store), asker, token)
+    hunts, asker = Hunts(root, names), WhatIfRunner(root)
+    site = Site(root, store, traces, hunts, SearchMonitor(store), asker, token)
     config = uvicorn.Config(
         Guard(create(site), token),
         log_level="critical",

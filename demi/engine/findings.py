@@ -19,7 +19,7 @@ from demi.engine.settings import Settings
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
-from demi.trace.codec import beside, digest, save
+from demi.trace.codec import digest, save, sibling_path
 
 if TYPE_CHECKING:
     from demi.trace.model import Trace
@@ -119,7 +119,7 @@ def _minimize(
 
     settings, in_memory = prepared.settings, prepared.mode.in_memory
     budget = Budget(settings.max_replays, 0.0 if in_memory else settings.max_time)
-    destination = None if in_memory else beside(finding.original_path, "min")
+    destination = None if in_memory else sibling_path(finding.original_path, "min")
     try:
         with with_config(prepared.subject, finding.original.header.config) as subject:
             done = minimize_trace(subject, finding.original, destination, budget, listener)
@@ -191,7 +191,7 @@ def _confirm_with_real_services(subject: Subject, finding: MinimizedViolation) -
                 result = confirm(modeled, finding.trace, real)
             if not result.choices:
                 return Notice(result.text, result.verdict, data={"verdict": result.verdict})
-            path = beside(finding.original_path, "real")
+            path = sibling_path(finding.original_path, "real")
             save(record(real, result.choices, header.seed, strategy="confirmed"), path)
         except DemiError as error:
             return Notice(f"the run with the real services failed: {error.what}", UNDECIDED)

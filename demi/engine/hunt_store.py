@@ -181,7 +181,7 @@ class HuntStore:
         """
         if self._folder is None:
             return None
-        from demi.store.findings import record, recorded
+        from demi.store.findings import find_recorded, record
 
         programs = self._prepared.loaded.target.programs
 
@@ -190,7 +190,9 @@ class HuntStore:
             hunt_id = self._ensure_hunt(store)
             # A resumed search may have stored this run just before it was killed.
             stored = (
-                recorded(store, hunt_id, seed) if self._is_resumed and seed is not None else None
+                find_recorded(store, hunt_id, seed)
+                if self._is_resumed and seed is not None
+                else None
             )
             return FindingMatch(
                 *(stored or record(store, minimized, hunt_id, seed, timestamp(), programs))
@@ -245,7 +247,7 @@ class HuntStore:
 
         from demi.fuzzer.checkpoint import from_data
         from demi.scheduler.sources import code_of, differences, versions_of
-        from demi.store.database import unfinished
+        from demi.store.database import find_unfinished
 
         # The checkpoint of an earlier release lacks the settings that were added since.
         target, given = self._prepared.loaded.target, self._purpose.config
@@ -255,7 +257,9 @@ class HuntStore:
 
         def read(store: Store) -> Unfinished | None:
             """Query the store for an unfinished search, under its current or its earlier description."""
-            return unfinished(store, self._purpose, seed) or unfinished(store, earlier, seed)
+            return find_unfinished(store, self._purpose, seed) or find_unfinished(
+                store, earlier, seed
+            )
 
         found = self._use(read) if self._exists else None
         if found is None:

@@ -25,7 +25,7 @@ from demi.core.invariant import same_bug
 from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
 from demi.engine.loader import ATTRIBUTE, LoadedTarget, is_installed
 from demi.engine.settings import Configuration
-from demi.trace.codec import beside, load, save, stem
+from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
     from demi.minimizer.driver import Report
@@ -104,7 +104,7 @@ class ResultFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._partial = beside(path, "partial")
+        self._partial = sibling_path(path, "partial")
         self._was_absent = not path.exists()
         self.previous = _load_previous(path)
 
@@ -167,7 +167,7 @@ def search_around(around: Around) -> tuple[Sequence[Taken] | None, int]:
     """Run source-DPOR after a prefix. Return the first violating run and the number of runs made."""
     from demi.dpor.bounds import Bounds
     from demi.dpor.explore import explore
-    from demi.minimizer.model import rejects
+    from demi.minimizer.model import is_rejection
 
     try:
         result = explore(
@@ -181,7 +181,7 @@ def search_around(around: Around) -> tuple[Sequence[Taken] | None, int]:
             verify=False,
         )
     except Exception as error:  # a candidate that cannot be searched counts as passing
-        if not isinstance(error, DemiError) and not rejects(error):
+        if not isinstance(error, DemiError) and not is_rejection(error):
             raise
         return None, 0
     runs = [run for _, run in result.violations]
@@ -270,7 +270,7 @@ def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
     """Write the other violations that the minimizer met beside `path`, and return their files."""
     written = {}
     for number, (fingerprint, trace) in enumerate(report.others.items(), 1):
-        written[fingerprint] = beside(path, f"other{number}")
+        written[fingerprint] = sibling_path(path, f"other{number}")
         save(trace, written[fingerprint])
     return written
 
@@ -297,5 +297,5 @@ def minimized_path(path: Path) -> Path:
     """Return `a.min.jsonl` for `a.jsonl`, and `a.min2.jsonl` for that: never the input file."""
     match = re.fullmatch(r"(.*)\.min(\d*)", stem(path))
     if match is None:
-        return beside(path, "min")
+        return sibling_path(path, "min")
     return path.with_name(f"{match[1]}.min{int(match[2] or 1) + 1}.jsonl")

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from demi.export.steps import ExportedStep, Source, lanes, steps, title, violated
+from demi.export.steps import ExportedStep, Source, lanes, steps, title, violation_line
 
 STEP_US = 1000  # one step is one logical millisecond
 
@@ -16,7 +16,7 @@ SLICE_US = 900  # a gap, so that neighbours can be told apart
 def write_chrome(source: Source) -> str:
     """Return a trace as Chrome trace event JSON, with one thread per node and 1 ms per step."""
     names = lanes(source.trace)
-    thread = {name: at + 1 for at, name in enumerate(names)}
+    thread = {name: index + 1 for index, name in enumerate(names)}
     process = f"{title(source)} (logical time: 1 ms is 1 step)"
     events: list[dict[str, Any]] = [_meta("process_name", 0, process)]
     events += [_meta("thread_name", thread[name], name) for name in names]
@@ -39,7 +39,7 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
     args = {"id": step.id, "changes": list(step.changes), "payload": step.payload}
     args.update({key: value for key in ("trouble", "why") if (value := getattr(step, key))})
     if step.violates:
-        args["violation"] = violated(source.trace)
+        args["violation"] = violation_line(source.trace)
     return {
         "name": step.words,
         "cat": "violation" if step.violates else step.kind.name.lower(),

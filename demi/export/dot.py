@@ -6,7 +6,7 @@ from itertools import groupby
 
 from demi.core.events import Kind
 from demi.core.quoting import dot
-from demi.export.steps import Source, lanes, steps, title, violated
+from demi.export.steps import Source, lanes, steps, title, violation_line
 from demi.trace.causality import Causality
 
 _SHAPES = {Kind.DELIVER: "box", Kind.TIMER: "ellipse", Kind.INJECT: "cds"}
@@ -17,14 +17,14 @@ def write_dot(source: Source) -> str:
     trace = source.trace
     order = Causality(trace)
     shown = steps(trace, order)
-    edges = sorted((cause, at) for at, causes in enumerate(order.edges) for cause in causes)
-    head = [part for part in (title(source), violated(trace)) if part]
+    edges = sorted((cause, index) for index, causes in enumerate(order.edges) for cause in causes)
+    head = [part for part in (title(source), violation_line(trace)) if part]
     rows = [
         "digraph happens_before {",
         f"    graph [rankdir=TB, label={dot(*head)}]",
         '    node [shape=octagon, fontname="monospace", fontsize=10]',
     ]
-    place = {name: at for at, name in enumerate(lanes(trace))}
+    place = {name: index for index, name in enumerate(lanes(trace))}
     for node, group in groupby(sorted(shown, key=lambda s: place[s.node]), lambda s: s.node):
         rows += [f"    subgraph cluster_{place[node]} {{", f"        label={dot(node)}"]
         for step in group:
@@ -33,7 +33,7 @@ def write_dot(source: Source) -> str:
             text = dot(f"{step.number}. {step.words}", *step.changes)
             rows.append(f"        e{step.number} [label={text}{shape}{bad}]")
         rows.append("    }")
-    for cause, at in edges:
-        between = "" if shown[cause].node == shown[at].node else " [style=dashed]"
-        rows.append(f"    e{cause + 1} -> e{at + 1}{between}")
+    for cause, effect in edges:
+        between = "" if shown[cause].node == shown[effect].node else " [style=dashed]"
+        rows.append(f"    e{cause + 1} -> e{effect + 1}{between}")
     return "\n".join([*rows, "}"]) + "\n"

@@ -27,7 +27,7 @@ from demi.export.steps import (
     reversals,
     steps,
     title,
-    violated,
+    violation_line,
 )
 from demi.minimizer.certificate import minimality
 from demi.render.cause import explanation_lines
@@ -37,7 +37,7 @@ from demi.trace.model import Trace
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
 CAUSE_WIDTH = 140  # characters of a row in the table of requests
 RACES_MAX = 20  # between two runs; the first ones lead to the others
-MARKUP = {ord(one): f"\\u{ord(one):04x}" for one in "<&"}
+MARKUP = {ord(character): f"\\u{ord(character):04x}" for character in "<&"}
 PAGE = Path(__file__).with_name("page")
 _LEGEND = (
     ("deliver", "●", "message delivered"),
@@ -59,7 +59,7 @@ def write(source: Source) -> str:
             "HEAD": _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
             "LEGEND": _legend(),
-            "MORE": _avoided(trace) + _certificate(source, shown),
+            "MORE": _deciding_races_section(trace) + _certificate(source, shown),
         },
         one_run(trace, shown),
     )
@@ -103,7 +103,7 @@ def _page(parts: Mapping[str, str], data: Data) -> str:
 
 def _head(source: Source) -> str:
     """Return the HTML for a run's verdict, its cause, and what was run."""
-    said = violated(source.trace)
+    said = violation_line(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
     if cause := "\n".join(markup(text) for text, _ in explanation_lines(source.trace, CAUSE_WIDTH)):
         verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
@@ -138,7 +138,7 @@ def _section(head: str, items: list[str]) -> str:
     return f"<section><h2>{head}</h2><ul>{rows}</ul></section>" if items else ""
 
 
-def _avoided(trace: Trace) -> str:
+def _deciding_races_section(trace: Trace) -> str:
     """Return the HTML section that lists the races whose reversal avoids the violation."""
     return _section(
         "What would have avoided it",
@@ -184,8 +184,12 @@ def _script(data: Data) -> str:
     Browsers parse ASCII twice as fast, which matters for long runs.
     """
     text = b"\n".join(lines(data)).decode()
-    escaped = {one for one in set(text) if not (one.isascii() and one.isprintable())} - {"\n"}
-    hidden = {ord(one): json.dumps(one)[1:-1] for one in escaped}
+    escaped = {
+        character
+        for character in set(text)
+        if not (character.isascii() and character.isprintable())
+    } - {"\n"}
+    hidden = {ord(character): json.dumps(character)[1:-1] for character in escaped}
     return text.translate(hidden | MARKUP)
 
 
@@ -199,8 +203,8 @@ LABEL_MAX = 22  # characters beside a mark; the lane is not wider
 
 def diagram(shown: list[ExportedStep], names: tuple[str, ...], trace: Trace) -> str:
     """Return a space-time diagram as an `svg` element, with one row per step."""
-    column = {name: LEFT + at * LANE for at, name in enumerate(names)}
-    row = {step.number: TOP + at * ROW + ROW // 2 for at, step in enumerate(shown)}
+    column = {name: LEFT + index * LANE for index, name in enumerate(names)}
+    row = {step.number: TOP + index * ROW + ROW // 2 for index, step in enumerate(shown)}
     width, height = LEFT + len(names) * LANE, TOP + len(shown) * ROW + ROW
     guilty = trace.violation.detail.nodes if trace.violation else ()
     parts = [
@@ -293,15 +297,17 @@ def write_small(trace: Trace) -> str:
     """Return a 120-pixel-wide SVG thumbnail of a run, without text."""
     shown = steps(trace)[-SMALL_MAX:]
     names = lanes(trace)
-    column = {name: 8 + round(104 * at / max(1, len(names) - 1)) for at, name in enumerate(names)}
+    column = {
+        name: 8 + round(104 * index / max(1, len(names) - 1)) for index, name in enumerate(names)
+    }
     height = 4 * len(shown) + 8
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 120 {height}" width="120" height="{height}">',
         _SMALL,
         *(f'<line class="lane" x1="{x}" y1="0" x2="{x}" y2="{height}"/>' for x in column.values()),
     ]
-    for at, step in enumerate(shown):
-        x, y, bad = column[step.node], 4 * at + 6, ' class="bad"' if step.violates else ""
+    for index, step in enumerate(shown):
+        x, y, bad = column[step.node], 4 * index + 6, ' class="bad"' if step.violates else ""
         if step.sender in column and step.sender != step.node:
             parts.append(f'<line{bad} x1="{column[step.sender]}" y1="{y}" x2="{x}" y2="{y}"/>')
         parts.append(f'<circle{bad} cx="{x}" cy="{y}" r="{3 if bad else 1.7}"/>')

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from demi.core.quoting import markup
-from demi.export.steps import Source, picture, violated
+from demi.export.steps import Source, picture, violation_line
 from demi.render.cause import project_lines
 from demi.render.cells import safe
 
@@ -20,7 +20,7 @@ def write_junit(source: Source) -> str:
         again = f"demi replay {shlex.quote(safe(source.name))}"
         body = (
             f"    <failure type={_xml(trace.violation.fingerprint)} "
-            f"message={_xml(violated(trace))}>"
+            f"message={_xml(violation_line(trace))}>"
             f"{markup(picture(source) + chr(10) + again, lines=True)}</failure>\n"
         )
     elif trace.footer is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from demi.core.events import Kind
 from demi.core.quoting import mermaid
-from demi.export.steps import ExportedStep, Source, lanes, steps, title, violated
+from demi.export.steps import ExportedStep, Source, lanes, steps, title, violation_line
 
 MERMAID_MAX = 150  # renderers refuse or freeze beyond some hundred arrows
 
@@ -17,7 +17,7 @@ def write_mermaid(source: Source) -> str:
     shown = steps(trace)
     hidden = max(0, len(shown) - MERMAID_MAX)
     names = lanes(trace)
-    column = {name: f"p{at}" for at, name in enumerate(names)}
+    column = {name: f"p{index}" for index, name in enumerate(names)}
     rows = [f"%% {_mermaid_text(title(source))}", "sequenceDiagram"]
     rows += [f"    participant {column[name]} as {_mermaid_text(name)}" for name in names]
     across = ",".join(dict.fromkeys((column[names[0]], column[names[-1]]))) if names else ""
@@ -28,12 +28,12 @@ def write_mermaid(source: Source) -> str:
         if not step.violates:
             rows.append(f"    {row}")
             continue
-        guilty = [column[node] for node in _guilty(source, column)] or [column[step.node]]
+        guilty = [column[node] for node in _violating_nodes(source, column)] or [column[step.node]]
         ends = ",".join(dict.fromkeys((guilty[0], guilty[-1])))
         rows += [
             "    rect rgb(255, 214, 214)",
             f"        {row}",
-            f"        Note over {ends}: {_mermaid_text(violated(trace))}",
+            f"        Note over {ends}: {_mermaid_text(violation_line(trace))}",
             "    end",
         ]
     return "\n".join(rows) + "\n"
@@ -51,7 +51,7 @@ def _row(step: ExportedStep, column: dict[str, str]) -> str:
     return f"Note over {here}: {step.number}. {_mermaid_text(said)}"
 
 
-def _guilty(source: Source, column: dict[str, str]) -> list[str]:
+def _violating_nodes(source: Source, column: dict[str, str]) -> list[str]:
     """Return the nodes named in the violation, in the order of their columns."""
     found = source.trace.violation
     named = found.detail.nodes if found else ()

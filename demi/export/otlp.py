@@ -19,7 +19,7 @@ import msgspec
 
 from demi import __version__
 from demi.core.calls import RESPONSE, SENT, SERVER_ERROR, Call, Note
-from demi.export.steps import ExportedStep, Source, lanes, steps, title, violated
+from demi.export.steps import ExportedStep, Source, lanes, steps, title, violation_line
 from demi.render.call_tree import RecordedCalls, call_of
 from demi.render.cells import safe
 from demi.trace.codec import digest
@@ -79,8 +79,8 @@ def _step(
         "demi.changes": "; ".join(step.changes),
         "demi.payload": step.payload,
         "demi.message": json.dumps(entry.msg) if call else "",
-        "demi.undelivered": [safe(one) for one in entry.out if one not in made],
-        "demi.lost": [safe(one) for one in entry.lost],
+        "demi.undelivered": [safe(event_id) for event_id in entry.out if event_id not in made],
+        "demi.lost": [safe(event_id) for event_id in entry.lost],
         "demi.fell": entry.fell,
         "demi.trouble": step.trouble,
         "demi.why": step.why,
@@ -100,7 +100,7 @@ def _step(
         ],
     }
     if step.violates:
-        text = violated(source.trace)
+        text = violation_line(source.trace)
         span["events"] = [{"timeUnixNano": str(start + SLICE_NS), "name": text}]
         span["status"] = {"code": STATUS_ERROR, "message": text}
     return span
@@ -169,7 +169,7 @@ def _attributes(facts: dict[str, Any]) -> list[dict[str, Any]]:
 def _value(value: str | int | list[str]) -> dict[str, Any]:
     """Convert a value to an OTLP AnyValue."""
     if isinstance(value, list):
-        return {"arrayValue": {"values": [_value(one) for one in value]}}
+        return {"arrayValue": {"values": [_value(item) for item in value]}}
     if isinstance(value, bool):
         return {"boolValue": value}
     return {"intValue": str(value)} if isinstance(value, int) else {"stringValue": value}

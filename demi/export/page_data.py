@@ -15,7 +15,7 @@ import msgspec
 from demi.authoring.faults import PROCESSES, SERVICES
 from demi.core.events import Kind
 from demi.core.quoting import decode_length_prefixed
-from demi.export.steps import ExportedStep, lanes, violated
+from demi.export.steps import ExportedStep, lanes, violation_line
 from demi.render.call_tree import CallPicture
 from demi.render.cells import AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
@@ -42,7 +42,7 @@ Data = dict[str, Any]
 def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
     """Return the page data for one run: its nodes, steps, faults, calls and violation."""
     names = lanes(trace)
-    place = {name: at for at, name in enumerate(names)}
+    place = {name: index for index, name in enumerate(names)}
     found = trace.violation
     story = story_of(trace)
     first = {place[node]: _fields(story.state_after(0), node) for node in trace.header.nodes}
@@ -56,10 +56,10 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
             for node in touched
             if node in place and (fields := _fields(fold, node, fold.steps))
         }
-        down.at(step.number - 1, {(place[node],) for node in fold.down if node in place})
-        paused.at(step.number - 1, {(place[node],) for node in fold.paused if node in place})
-        cuts.at(step.number - 1, _links(fold, place))
-        row = _row(step, place, state, len(touched) > 1) | _more(
+        down.record(step.number - 1, {(place[node],) for node in fold.down if node in place})
+        paused.record(step.number - 1, {(place[node],) for node in fold.paused if node in place})
+        cuts.record(step.number - 1, _links(fold, place))
+        row = _row(step, place, state, len(touched) > 1) | _step_details(
             step, decode_length_prefixed(entry.msg)
         )
         if sql := sql_of(entry.msg):
@@ -77,7 +77,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "nodes": names,
         "guilty": [place[node] for node in (found.detail.nodes if found else ()) if node in place],
         "violations": bad,
-        "verdicts": [violated(trace)] * len(bad),
+        "verdicts": [violation_line(trace)] * len(bad),
         "start": first,
         "steps": rows,
         "down": list(down.all(len(shown))),
@@ -110,7 +110,7 @@ def _row(
     }
 
 
-def _more(step: ExportedStep, message: Any) -> Data:
+def _step_details(step: ExportedStep, message: Any) -> Data:
     """Return the details of a step that the page shows only when it is selected."""
     more: Data = {
         name: value
@@ -131,7 +131,7 @@ def lines(data: Data) -> Iterator[bytes]:
     """Yield the page data as JSON lines: first the run with its step columns, then one line per step."""
     steps = data["steps"]
     columns = {name: [step.get(name) for step in steps] for name in PLACED}
-    columns = {name: one for name, one in columns.items() if name in PLACES or any(one)}
+    columns = {name: column for name, column in columns.items() if name in PLACES or any(column)}
     yield msgspec.json.encode(data | {"steps": len(steps), "columns": columns})
     for step in steps:
         told = {name: value for name, value in step.items() if value and name not in PLACED}
@@ -164,9 +164,9 @@ def _value(value: Any) -> Any:
 def _links(fold: Fold, place: Mapping[str, int]) -> set[tuple[int, ...]]:
     """Return the partitioned links as sorted pairs of node indexes."""
     return {
-        tuple(sorted((place[one], place[other])))
-        for one, other in fold.cut
-        if one in place and other in place
+        tuple(sorted((place[node], place[other])))
+        for node, other in fold.cut
+        if node in place and other in place
     }
 
 
@@ -175,15 +175,15 @@ def _calls(trace: Trace) -> list[Data]:
     tree = CallPicture(trace)
     told: list[Data] = [
         {
-            "text": f"{safe(one.label)}  {safe(one.caller)} → {safe(one.server)}",
-            "depth": one.id.count("/") - 1,
-            "asked": (tree.request_steps(one) or [0])[0] - 1,
-            "answered": (tree.response_steps(one) or [0])[0] - 1,
-            "status": tree.status(one)[0],
+            "text": f"{safe(call.label)}  {safe(call.caller)} → {safe(call.server)}",
+            "depth": call.id.count("/") - 1,
+            "asked": (tree.request_steps(call) or [0])[0] - 1,
+            "answered": (tree.response_steps(call) or [0])[0] - 1,
+            "status": tree.status(call)[0],
         }
-        for one in tree.calls
+        for call in tree.calls
     ]
-    return told if any(one["asked"] >= 0 for one in told) else []
+    return told if any(call["asked"] >= 0 for call in told) else []
 
 
 class _Spans:
@@ -194,7 +194,7 @@ class _Spans:
         self._done: list[list[int]] = []
         self._last: set[tuple[int, ...]] = set()
 
-    def at(self, step: int, held: set[tuple[int, ...]]) -> None:
+    def record(self, step: int, held: set[tuple[int, ...]]) -> None:
         """Record the set of conditions that hold at `step`."""
         if held == self._last:
             return
@@ -229,19 +229,25 @@ def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
     places: tuple[list[int], list[int]] = [0] * len(left), [0] * len(right)
     steps: list[Data] = []
     for pair in align(left, right):
-        mark, changed = _compared(pair, traces, raced)
-        here = [(side, at) for side, at in enumerate((pair.left, pair.right)) if at is not None]
-        said = [runs[side]["steps"][at]["said"] for side, at in here]
+        mark, changed = _compare_event(pair, traces, raced)
+        here = [
+            (side, step_index)
+            for side, step_index in enumerate((pair.left, pair.right))
+            if step_index is not None
+        ]
+        said = [runs[side]["steps"][step_index]["said"] for side, step_index in here]
         whole = said[0] if said[0] == said[-1] else f"first: {said[0]}; second: {said[-1]}"
-        for side, at in here:
-            places[side][at] = len(steps)
-            added = {"number": at + 1, "differs": mark, "changed": changed, "said": whole}
+        for side, index in here:
+            places[side][index] = len(steps)
+            added = {"number": index + 1, "differs": mark, "changed": changed, "said": whole}
             second = {"second": True, "said": ""} if side and len(here) > 1 else {}
-            steps.append(runs[side]["steps"][at] | added | second)
-    return _joined(runs, places, steps)
+            steps.append(runs[side]["steps"][index] | added | second)
+    return _join_runs(runs, places, steps)
 
 
-def _compared(pair: Pair, traces: tuple[Trace, Trace], raced: set[str]) -> tuple[str, list[str]]:
+def _compare_event(
+    pair: Pair, traces: tuple[Trace, Trace], raced: set[str]
+) -> tuple[str, list[str]]:
     """Return how an event differs between two runs (a key of `DIFFERS`, or "") and the details."""
     if pair.moved is not None:
         return "race" if pair.id in raced else "moved", []
@@ -257,7 +263,7 @@ def reversed_races(traces: tuple[Trace, Trace]) -> list[Race]:
     return races([(e.id, e.name) for e in left.entries], [e.id for e in right.entries])
 
 
-def _joined(
+def _join_runs(
     runs: tuple[Data, Data], places: tuple[list[int], list[int]], steps: list[Data]
 ) -> Data:
     """Join the page data of two runs, renumbering their steps and nodes."""
@@ -286,28 +292,28 @@ def _joined(
     for side, run in enumerate(runs):
         place, shift = places[side], split * side
 
-        def there(at: int, place: list[int] = place) -> int:
+        def joined_index(index: int, place: list[int] = place) -> int:
             """Translate a step index of one run to its index in the joined data."""
-            return at if at < 0 else place[at] if at < len(place) else count
+            return index if index < 0 else place[index] if index < len(place) else count
 
-        for at in place:
-            step = steps[at]
+        for position in place:
+            step = steps[position]
             state = msgspec.json.decode(step["state"]) if step["state"] and side else {}
-            steps[at] = step | {
+            steps[position] = step | {
                 "node": step["node"] + shift,
                 "from": step["from"] + shift if step["from"] >= 0 else -1,
-                "sent": there(step["sent"]),
-                "causes": [there(cause) for cause in step["causes"]],
+                "sent": joined_index(step["sent"]),
+                "causes": [joined_index(cause) for cause in step["causes"]],
                 "state": {int(k) + shift: v for k, v in state.items()} or step["state"],
             }
         whole["nodes"] += run["nodes"]
         whole["guilty"] += [node + shift for node in run["guilty"]]
         whole["start"] |= {node + shift: fields for node, fields in run["start"].items()}
-        whole["violations"] += [there(at) for at in run["violations"]]
+        whole["violations"] += [joined_index(index) for index in run["violations"]]
         whole["verdicts"] += run["verdicts"]
         for name in ("down", "paused", "cuts"):
             whole[name] += [
-                [*(node + shift for node in what), there(since), there(to)]
+                [*(node + shift for node in what), joined_index(since), joined_index(to)]
                 for *what, since, to in run[name]
             ]
     return whole

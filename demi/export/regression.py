@@ -38,7 +38,7 @@ def regression_test(trace: Trace, where: Import) -> str:
     top, _, rest = where.attribute.partition(".")
     reach = _REACH.format(folder=where.folder) if where.folder else ""
     return _FILE.format(
-        title=_plain(f"{violation.fingerprint} in {header.target}: {violation.detail.text}"),
+        title=_sanitize(f"{violation.fingerprint} in {header.target}: {violation.detail.text}"),
         count=len(trace),
         imports="import sys\nfrom pathlib import Path\n\n" if where.folder else "",
         reach=reach,
@@ -47,12 +47,12 @@ def regression_test(trace: Trace, where: Import) -> str:
         bind=f"TARGET = {top}{'.' + rest if rest else ''}\n" if where.attribute != "TARGET" else "",
         noqa="  # noqa: E402" if where.folder else "",
         config=_dict(header.config),
-        lines="".join(f"    {line!r},\n" for line in bare(trace)),
+        lines="".join(f"    {line!r},\n" for line in minimal_trace_lines(trace)),
         name=name.lower(),
     )
 
 
-def bare(trace: Trace) -> list[str]:
+def minimal_trace_lines(trace: Trace) -> list[str]:
     """Return the lines of a trace file, reduced to what lenient replay needs: ids, payloads and groups."""
     judged = trace.header.judged
     extra = {} if judged is None else {JUDGED: list(judged)}
@@ -68,7 +68,7 @@ def _dict(config: Mapping[str, Any]) -> str:
     return "{\n" + rows + "}" if rows else "{}"
 
 
-def _plain(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Make untrusted text safe and short enough to stand in a docstring."""
     kept = "".join(c if c.isprintable() and c not in '\\"' else "'" for c in text)
     return kept[:300]

@@ -55,8 +55,8 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
         head = f"<b>{markup(found.fingerprint)}</b> in {markup(trace.header.target)}"
         told += [
             f"<details><summary>{head}: {markup(safe(found.detail.text))}, {len(trace)} events</summary>",
-            _fenced(_picture(trace)),
-            _fenced(_commands(source, target), "console"),
+            _code_fence(_picture(trace)),
+            _code_fence(_commands(source, target), "console"),
             "</details>",
         ]
     return visible_lines("\n\n".join(told) + "\n")
@@ -65,7 +65,7 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
 # ---- Markdown: blocks are texts, with one empty line between them
 
 
-def _fenced(text: str, language: str = "text") -> str:
+def _code_fence(text: str, language: str = "text") -> str:
     """Wrap text in a code fence that is longer than any run of backticks in it."""
     fence = "`" * max(3, longest_fence(text) + 1)
     return f"{fence}{language}\n{text}\n{fence}"
@@ -106,23 +106,23 @@ def _part(source: Source, target: str) -> list[str]:
     shown = steps(trace, order)
     return [
         f"# {markdown(trace.header.target)}: {markdown(_result(trace))}",
-        *_wrong(trace),
+        *_violation_paragraphs(trace),
         *_cause(trace),
         _facts(trace),
         "## In one screen",
-        _fenced(_picture(trace)),
+        _code_fence(_picture(trace)),
         *_calls(trace),
-        *_ways(trace, order, shown),
+        *_causal_paths_section(trace, order, shown),
         *_races(trace),
         "## The steps",
         *_steps(shown, outline(trace)),
         *_certificate(trace, shown),
         "## Reproduce it",
-        _fenced(_commands(source, target), "console"),
+        _code_fence(_commands(source, target), "console"),
     ]
 
 
-def _wrong(trace: Trace) -> list[str]:
+def _violation_paragraphs(trace: Trace) -> list[str]:
     """Return the paragraphs that state the violation."""
     found = trace.violation
     if found is None:
@@ -139,7 +139,7 @@ def _wrong(trace: Trace) -> list[str]:
 def _cause(trace: Trace) -> list[str]:
     """Return the explanation of the violation's cause as a code block, if there is one."""
     lines = [text for text, _ in explanation_lines(trace, CELLS)]
-    return [_fenced("\n".join(lines))] if lines else []
+    return [_code_fence("\n".join(lines))] if lines else []
 
 
 def _facts(trace: Trace) -> str:
@@ -170,13 +170,13 @@ def _picture(trace: Trace) -> str:
 def _calls(trace: Trace) -> list[str]:
     """Return the section that shows which request caused which, if the trace has calls."""
     lines = [row.text for row in call_rows(trace, CELLS)]
-    return ["## The calls", _fenced("\n".join(lines))] if lines else []
+    return ["## The calls", _code_fence("\n".join(lines))] if lines else []
 
 
 # ---- how it came to it
 
 
-def _ways(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str]:
+def _causal_paths_section(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str]:
     """Return the section with each involved node's steps that lead to the violation."""
     found = trace.violation
     if found is None or not shown:
@@ -191,9 +191,11 @@ def _ways(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str
         past = {*members(order.past(end.number - 1)), end.number - 1}
         ends.append(end)
         told.append(f"### {markdown(node)}")
-        told.append(_items([_sentence(one, shown) for one in own if one.number - 1 in past]))
+        told.append(
+            _items([_sentence(own_step, shown) for own_step in own if own_step.number - 1 in past])
+        )
     if len(ends) == 2:
-        told.append(_related(order, ends[0], ends[1]))
+        told.append(_describe_relation(order, ends[0], ends[1]))
     return told if len(told) > 1 else []
 
 
@@ -210,9 +212,9 @@ def _changes(step: ExportedStep) -> list[str]:
     return [markdown(text) for text in (*step.changes, step.trouble) if text]
 
 
-def _related(order: Causality, one: ExportedStep, other: ExportedStep) -> str:
+def _describe_relation(order: Causality, subject_step: ExportedStep, other: ExportedStep) -> str:
     """Return a sentence on whether two steps are concurrent or causally ordered."""
-    a, b = sorted((one, other), key=lambda step: step.number)
+    a, b = sorted((subject_step, other), key=lambda step: step.number)
     ends = f"Step {a.number} of {markdown(a.node)} and step {b.number} of {markdown(b.node)}"
     if order.concurrent(a.number - 1, b.number - 1):
         return f"{ends} are concurrent: neither could know of the other."

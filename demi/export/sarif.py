@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from demi.export.steps import ExportedStep, Source, steps, violated
+from demi.export.steps import ExportedStep, Source, steps, violation_line
 from demi.render.cause import describe_pattern, find_cause, project_lines
 from demi.render.cells import safe
 
@@ -50,7 +50,7 @@ def _result(source: Source, rule: str) -> dict[str, Any]:
         "ruleId": rule,
         "ruleIndex": 0,
         "level": "error",
-        "message": {"text": f"{violated(trace)}, after {len(flow)} events{advice}"},
+        "message": {"text": f"{violation_line(trace)}, after {len(flow)} events{advice}"},
         "locations": lines[:1] or [trace_file],
         **({"relatedLocations": related} if related else {}),
         "partialFingerprints": {"invariant/v1": rule},

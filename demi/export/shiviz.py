@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from demi.export.steps import Source, outside, steps, violated
+from demi.export.steps import Source, outside_lane_name, steps, violation_line
 from demi.trace.causality import Causality
 from demi.trace.model import Trace
 
@@ -28,9 +28,9 @@ def write_shiviz(source: Source) -> str:
 def _events(trace: Trace) -> Iterator[str]:
     """Yield two log lines per step: its description, then its node and vector clock."""
     order = Causality(trace)
-    nowhere = outside(trace)
-    for at, step in enumerate(steps(trace, order)):
-        bad = f"  {violated(trace)}" if step.violates else ""
-        clock = {node or nowhere: count for node, count in order.vector_clock(at).items()}
+    nowhere = outside_lane_name(trace)
+    for index, step in enumerate(steps(trace, order)):
+        bad = f"  {violation_line(trace)}" if step.violates else ""
+        clock = {node or nowhere: count for node, count in order.vector_clock(index).items()}
         yield f"{step.id}  {step.text}{bad}"
         yield f"{step.node} {msgspec.json.encode(clock).decode()}"

@@ -108,10 +108,10 @@ class ExportedStep:
 def lanes(trace: Trace) -> tuple[str, ...]:
     """Return the lane names: the nodes, followed by `OUTSIDE` if some event has no node."""
     homeless = any(not entry.name.nodes for entry in trace.entries)
-    return (*trace.header.nodes, *((outside(trace),) if homeless else ()))
+    return (*trace.header.nodes, *((outside_lane_name(trace),) if homeless else ()))
 
 
-def outside(trace: Trace) -> str:
+def outside_lane_name(trace: Trace) -> str:
     """Return the name of the lane for events without a node, made distinct from all node names."""
     name = OUTSIDE
     while name in trace.header.nodes:
@@ -123,36 +123,36 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     """Describe every step of a trace as an `ExportedStep`."""
     order = causality or Causality(trace)
     last = trace.violation.step if trace.violation else -1
-    nowhere = outside(trace)
+    nowhere = outside_lane_name(trace)
     found: list[ExportedStep] = []
-    for at, (entry, name, diff) in enumerate(story_of(trace)):
+    for index, (entry, name, diff) in enumerate(story_of(trace)):
         changes = describe_changes(diff.changes, UNICODE, False)
         label = safe(name.label) + (f"#{name.nth}" if name.label else "")
         shown = entry.msg not in (None, {}, [])
         found.append(
             ExportedStep(
-                number=at + 1,
+                number=index + 1,
                 id=safe(entry.id),
                 kind=name.kind,
                 node=name.node or nowhere,
                 sender=name.peer if name.kind == Kind.DELIVER else "",
                 label=label,
-                words=_words(entry, name, label),
+                words=_describe_event(entry, name, label),
                 payload=brief(decode_length_prefixed(entry.msg), PAYLOAD_MAX) if shown else "",
                 changes=tuple(changes),
                 log=tuple(safe(line) for line in entry.log),
-                trouble=_trouble(entry, name, diff),
-                why=safe(explanation(trace, at), scan=2000),
-                sent=order.sources[at] if order.sources[at] >= 0 else None,
-                causes=order.edges[at],
-                violates=at == last,
+                trouble=_describe_losses_and_error(entry, name, diff),
+                why=safe(explanation(trace, index), scan=2000),
+                sent=order.sources[index] if order.sources[index] >= 0 else None,
+                causes=order.edges[index],
+                violates=index == last,
                 locations=tuple(map(safe, [*describe_locations(entry), *describe_sender(entry)])),
             )
         )
     return found
 
 
-def _words(entry: Entry, name: EventName, label: str) -> str:
+def _describe_event(entry: Entry, name: EventName, label: str) -> str:
     """Describe an event briefly, such as `deliver Vote#2 from n1` or `timer election#1`."""
     if name.kind == Kind.DELIVER:
         return f"deliver {label} from {name.peer}"
@@ -163,7 +163,7 @@ def _words(entry: Entry, name: EventName, label: str) -> str:
     return f"{name.kind.name.lower()} {safe(entry.id.partition('(')[2].partition(')')[0])}".strip()
 
 
-def _trouble(entry: Entry, name: EventName, diff: StepDiff) -> str:
+def _describe_losses_and_error(entry: Entry, name: EventName, diff: StepDiff) -> str:
     """Describe the messages that a step lost and the exception that it raised, or return ""."""
     parts = []
     if entry.fell:
@@ -176,7 +176,7 @@ def _trouble(entry: Entry, name: EventName, diff: StepDiff) -> str:
     return "; ".join(parts)
 
 
-def violated(trace: Trace) -> str:
+def violation_line(trace: Trace) -> str:
     """Return a line such as `VIOLATED ElectionSafety: two leaders`, or "" without a violation."""
     found = trace.violation
     if found is None:

@@ -237,7 +237,7 @@ class Canon:
             head, parts = self._fields(actor, last.kind)
             if head != last.head:
                 last.head, last.parts = head, ()
-        return self.written(last, parts)
+        return self.update_text(last, parts)
 
     def snapshot(self, actor: Any, node: int) -> tuple[Written, tuple[Any, ...] | None]:
         """Return a node's cache entry and its `snapshot()` parts, or None for those if it has no
@@ -252,7 +252,7 @@ class Canon:
         parts = actor.snapshot()
         return last, parts if type(parts) is tuple else (parts,)
 
-    def written(self, last: Written, parts: tuple[Any, ...]) -> Written:
+    def update_text(self, last: Written, parts: tuple[Any, ...]) -> Written:
         """Update a node's cached text for its current parts, and return the cache entry."""
         before = last.parts
         if len(parts) != len(before):
@@ -328,7 +328,7 @@ def canonical(value: Any) -> str:
         RecursionError,
         ValueError,
     ):  # a cycle, or an int too long for repr: rare, so tried second
-        return _Careful().text(value, ())
+        return _CycleSafeSerializer().text(value, ())
 
 
 def _text(value: Any) -> str:
@@ -383,14 +383,14 @@ def renamed(value: Any, names: Mapping[str, str]) -> str:
         if kind is str:
             return repr(names.get(part, part))
         if isinstance(part, dict):
-            pairs = sorted((text(key), text(one)) for key, one in part.items())
-            return "{" + ",".join([f"{key}:{one}" for key, one in pairs]) + "}"
+            pairs = sorted((text(key), text(value)) for key, value in part.items())
+            return "{" + ",".join([f"{key}:{value}" for key, value in pairs]) + "}"
         return _compound(part, kind, text)
 
     return text(value)
 
 
-class _Careful:
+class _CycleSafeSerializer:
     """Computes canonical text for values that may contain reference cycles."""
 
     def __init__(self) -> None:

@@ -62,6 +62,7 @@ class CachingView(View):
         self._fixed: list[Any] = [UNREAD] * len(names)
 
     def state(self, node: int) -> Any:
+        """Return a node's observed state, from the cache if it is unchanged, or None while it is down."""
         try:
             seen = self._cache[node]
         except IndexError:
@@ -113,18 +114,22 @@ class CachingView(View):
         return True
 
     def asks_every_step(self) -> bool:
+        """Return whether invariants must be checked even after steps that change no observed state."""
         return self._always
 
     def ask_every_step(self) -> None:
+        """From now on, check invariants even after steps that change no observed state."""
         if not self._always:
             self._always = True
             self._fixed = [UNREAD] * len(self.names)
 
     def quiescent(self) -> bool:
+        """Return whether no message can arrive and no timer can fire."""
         self.ask_every_step()
         return is_quiescent(self._enabled())
 
     def moment(self, whole: bool = True) -> Moment | None:
+        """Return the world's current state as a `Moment`, for livelock detection."""
         self.ask_every_step()
         return self._moment(whole)
 

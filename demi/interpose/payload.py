@@ -48,14 +48,14 @@ class Freezer:
             bare = self._bare[kind] = issubclass(kind, tuple) and kind.__dictoffset__ == 0
         if bare:
             for part in value:
-                if type(part) not in ATOMS and not self._remembered(part):
+                if type(part) not in ATOMS and not self._is_immutable_cached(part):
                     return False
-        elif not self._remembered(value):
+        elif not self._is_immutable_cached(value):
             return False
         self._last = value
         return True
 
-    def _remembered(self, value: Any) -> bool:
+    def _is_immutable_cached(self, value: Any) -> bool:
         """Return whether a value is deeply immutable, using and updating the cache."""
         verified = self._verified
         key = id(value)
@@ -74,7 +74,7 @@ class Freezer:
         if isinstance(value, (tuple, frozenset)):
             if getattr(value, "__dict__", None):
                 return False
-            return all(type(part) in ATOMS or self._remembered(part) for part in value)
+            return all(type(part) in ATOMS or self._is_immutable_cached(part) for part in value)
         if isinstance(value, (Enum, type, *VALUES)):
             return True
         params = getattr(kind, "__dataclass_params__", None)
@@ -82,7 +82,7 @@ class Freezer:
             parts = [getattr(value, f.name) for f in dataclasses.fields(value)]
             if len(getattr(value, "__dict__", ())) + len(slots_of(kind)) > len(parts):
                 return False  # a subclass that is no dataclass may add fields that change
-            return all(type(part) in ATOMS or self._remembered(part) for part in parts)
+            return all(type(part) in ATOMS or self._is_immutable_cached(part) for part in parts)
         return isinstance(value, (int, str, bytes, float)) and not getattr(value, "__dict__", None)
 
 

@@ -112,6 +112,7 @@ class ServiceModel:
         Calls(())(which)  # refused now
 
         def declare(handler: F) -> F:
+            """Register the function as the handler of the matching requests, and return it unchanged."""
             self._handlers.append((which, handler))
             return handler
 
@@ -132,7 +133,7 @@ class ServiceModel:
         """Return the possible outcomes of a request, or None if no handler matches it."""
         for which, handler in self._handlers:
             if Calls.named(call, which):
-                found = self._checked(handler, state, call)
+                found = self._call_handler(handler, state, call)
                 if found:
                     return found
                 raise TargetError(
@@ -142,13 +143,13 @@ class ServiceModel:
                 )
         return None
 
-    def _checked(self, handler: Handler, state: Any, call: Call) -> list[ModelOutcome]:
+    def _call_handler(self, handler: Handler, state: Any, call: Call) -> list[ModelOutcome]:
         """Call a handler and return its distinct outcomes; raise TargetError if it fails."""
         try:
             made = handler(state, call)
             every = [made] if isinstance(made, tuple) else [*made]
-            found = [ModelOutcome(*one) for one in every]
-            hash(tuple(one.state for one in found))
+            found = [ModelOutcome(*fields) for fields in every]
+            hash(tuple(outcome.state for outcome in found))
         except DemiError:
             raise
         except Exception as error:
@@ -157,7 +158,11 @@ class ServiceModel:
                 where=_place(handler),
                 remedy="the handler must yield (status, body, next state), and states must be immutable",
             ) from error
-        return list({repr(one): one for one in found}.values()) if len(found) > 1 else found
+        return (
+            list({repr(outcome): outcome for outcome in found}.values())
+            if len(found) > 1
+            else found
+        )
 
 
 def _place(handler: Handler) -> str:
@@ -188,6 +193,7 @@ class ModelCovers:
 
     @property
     def doc(self) -> str:
+        """The one-line description of this invariant."""
         return f"the model of {self.service} allows all that {self.service} does"
 
     def premise(self, view: View) -> bool:
@@ -195,9 +201,11 @@ class ModelCovers:
         return len(view.calls(self.service)) > 0
 
     def start(self) -> Memory:
+        """Return the initial memory: no calls seen, the model in its initial state, and no open calls."""
         return 0, frozenset({(self.model.start, frozenset())}), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Follow the service's new calls in the model, and report a response that it does not allow."""
         node = view.names.index(self.service)
         moment, configurations, opened = memory
         if configurations is None or node not in view.touched:  # it has said nothing
@@ -217,7 +225,9 @@ class ModelCovers:
             elif call.id in opened:
                 left = self._after(configurations, opened, call, calls, message)
                 if not left:
-                    return memory, self._too_small(configurations, opened, call, calls)
+                    return memory, self._describe_unmodelled_response(
+                        configurations, opened, call, calls
+                    )
                 configurations = left
                 opened = _without(opened, call.id)
         if len(configurations) > CONFIGURATIONS_MAX:
@@ -236,9 +246,13 @@ class ModelCovers:
         status, body = calls.answer_of(answer)
         left = set()
         for state, done in self._reachable(configurations, opened, calls):
-            for one in done:
-                if one[0] == call.id and one[1] == status and _fits(one[2], _text(body)):
-                    left.add((state, done - {one}))
+            for decided in done:
+                if (
+                    decided[0] == call.id
+                    and decided[1] == status
+                    and _fits(decided[2], _text(body))
+                ):
+                    left.add((state, done - {decided}))
         return frozenset(left)
 
     def _reachable(
@@ -249,31 +263,31 @@ class ModelCovers:
         waiting = list(seen)
         while waiting and len(seen) <= CONFIGURATIONS_MAX:
             state, done = waiting.pop()
-            for one in set(opened) - {decided[0] for decided in done}:
-                call = calls.find(one)
+            for call_id in set(opened) - {decided[0] for decided in done}:
+                call = calls.find(call_id)
                 assert call is not None  # it has arrived
                 for outcome in self.model.allowed(state, call) or ():
-                    decided = (one, outcome.status, _text(outcome.body))
+                    decided = (call_id, outcome.status, _text(outcome.body))
                     following = outcome.state, done | {decided}
                     if following not in seen:
                         seen.add(following)
                         waiting.append(following)
         return seen
 
-    def _too_small(
+    def _describe_unmodelled_response(
         self, configurations: Iterable[Configuration], opened: Open, call: Call, calls: CallTree
     ) -> Detail:
         """Describe a response that the model does not allow, and what it allows instead."""
         allowed = sorted(
             {
-                f"{one[1]} {_shown(one[2])}".strip()
+                f"{decided[1]} {_format_body(decided[2])}".strip()
                 for _, done in self._reachable(configurations, opened, calls)
-                for one in done
-                if one[0] == call.id
+                for decided in done
+                if decided[0] == call.id
             }
         )
         status, body = calls.answer_of(call.reply)
-        said = f"{status} {_shown(_text(body))}".strip()
+        said = f"{status} {_format_body(_text(body))}".strip()
         instead = f"allows {' or '.join(allowed)}" if allowed else "has no answer"
         text = f"{self.service} answered {call.label} with {said}; its model {instead}: {call.way}"
         return Detail((self.service,), text)
@@ -281,8 +295,8 @@ class ModelCovers:
 
 def _without(opened: Open, call: str) -> Open:
     """Remove one occurrence of a call id from `opened`; a duplicated request appears twice."""
-    at = opened.index(call)
-    return (*opened[:at], *opened[at + 1 :])
+    index = opened.index(call)
+    return (*opened[:index], *opened[index + 1 :])
 
 
 ANY = "any value"
@@ -293,7 +307,7 @@ def _text(body: Any) -> str:
     return "" if body is None else msgspec.json.encode(to_json(_plain(body, {ANY: ANY}))).decode()
 
 
-def _shown(body: str) -> str:
+def _format_body(body: str) -> str:
     """Format an encoded body for a report, with wildcards shown as `any value`."""
     return repr(json.loads(body)).replace(repr({ANY: ANY}), ANY) if body else ""
 
@@ -303,17 +317,21 @@ def _fits(allowed: str, real: str) -> bool:
     """Return whether a model's encoded body matches the encoded body of a real response."""
     if allowed in ("", real):
         return True
-    return ANY in allowed and _alike(json.loads(allowed), json.loads(real or "null"))
+    return ANY in allowed and _matches_with_wildcards(
+        json.loads(allowed), json.loads(real or "null")
+    )
 
 
-def _alike(allowed: Any, real: Any) -> bool:
+def _matches_with_wildcards(allowed: Any, real: Any) -> bool:
     """Return whether two JSON values are equal, treating wildcards in `allowed` as matching anything."""
     if allowed == {ANY: ANY}:
         return True
     if isinstance(allowed, dict) and isinstance(real, dict):
-        return allowed.keys() == real.keys() and all(_alike(allowed[k], real[k]) for k in real)
+        return allowed.keys() == real.keys() and all(
+            _matches_with_wildcards(allowed[k], real[k]) for k in real
+        )
     if isinstance(allowed, list) and isinstance(real, list):
-        return len(allowed) == len(real) and all(map(_alike, allowed, real))
+        return len(allowed) == len(real) and all(map(_matches_with_wildcards, allowed, real))
     return bool(allowed == real)
 
 
@@ -321,7 +339,7 @@ MODELED = "modeled"
 """The setting that lists the services to replace with their models, comma-separated, or `all`."""
 
 
-def chosen(models: Mapping[str, ServiceModel], named: str) -> Mapping[str, ServiceModel]:
+def select_models(models: Mapping[str, ServiceModel], named: str) -> Mapping[str, ServiceModel]:
     """Return the models that the `modeled` setting names; raise TargetError for an unknown one."""
     if named == "all":
         return models

@@ -1,4 +1,4 @@
-"""Certify a minimized run, and explain it.
+"""Show that each event of a minimized run is needed, and explain what happens without it.
 
 The certificate says what happens without each event. Each event is removed alone (an external together
 with its atomic group), and the rest is replayed leniently in three ways: matching messages by content,
@@ -71,12 +71,14 @@ def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
 
 def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResult, ...] | None]:
     """Return the certificate of a run, or None if removing an event gave a smaller failing run."""
-    from demi.minimizer.engine import by_cause, exact, newest
+    from demi.minimizer.engine import exact, match_by_cause, match_newest
 
-    def untried(match: Match) -> list[int]:
+    def untried_positions(match: Match) -> list[int]:
         """Return the positions whose removal has not yet been replayed with this way of matching."""
         ends = (*contents.items(), *types.items())
-        return sorted(contents.keys() - {at for at, end in ends if match in end.trial.same})
+        return sorted(
+            contents.keys() - {position for position, end in ends if match in end.trial.same}
+        )
 
     whole = problem.ending(run.plan)
     if whole.trial.run is None:
@@ -84,27 +86,39 @@ def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResu
     contents: dict[int, End] = {}
     types: dict[int, End] = {}
     if (
-        (yield from _some_can_go(problem, exact, range(len(run.plan)), contents))
-        or (yield from _some_can_go(problem, newest, untried(Match.NEWEST), types))
+        (yield from _can_remove_any(problem, exact, range(len(run.plan)), contents))
+        or (
+            yield from _can_remove_any(
+                problem, match_newest, untried_positions(Match.NEWEST), types
+            )
+        )
         or (
             not problem.proven
-            and (yield from _some_can_go(problem, by_cause, untried(Match.CAUSE)))
+            and (
+                yield from _can_remove_any(problem, match_by_cause, untried_positions(Match.CAUSE))
+            )
         )
     ):
         return None
     # what was not judged and another bug are what a reader must know; else the run that came further
     rank, whys = {NOT_JUDGED: 0, ANOTHER: 1}, []
-    for at in range(len(run.plan)):
+    for index in range(len(run.plan)):
         both = [
-            why_of(ends[at].trial, without(run, at), ends is types, whole.states, ends[at].states)
+            summarize_removal(
+                ends[index].trial,
+                positions_without(run, index),
+                ends is types,
+                whole.states,
+                ends[index].states,
+            )
             for ends in (contents, types)
-            if at in ends
+            if index in ends
         ]
         whys.append(min(both, key=lambda why: (rank.get(why.result, 2), len(why.absent))))
     return tuple(whys)
 
 
-def _some_can_go(
+def _can_remove_any(
     problem: Problem, way: Way, positions: Iterable[int], ends: dict[int, End] | None = None
 ) -> Questioning[bool]:
     """Return whether the best run still fails without one of these events.
@@ -113,33 +127,40 @@ def _some_can_go(
     """
     from demi.minimizer.engine import Plans, smaller_than
 
-    def each(run: ShorterRun, positions: Iterable[int]) -> Iterator[tuple[int, Candidate]]:
+    def plans_without_each(
+        run: ShorterRun, positions: Iterable[int]
+    ) -> Iterator[tuple[int, Candidate]]:
         """Yield (position, the plan without that event) for each position."""
-        return ((at, way(tuple([run.plan[i] for i in without(run, at)]))) for at in positions)
+        return (
+            (position, way(tuple([run.plan[i] for i in positions_without(run, position)])))
+            for position in positions
+        )
 
     # a higher oracle level, which is asked where no ends are wanted, may find a longer run
     fits = smaller_than(problem.best) if ends is None else None
-    found = first = yield Plans(each(problem.best, positions), fits=fits, ends=ends)
+    found = first = yield Plans(plans_without_each(problem.best, positions), fits=fits, ends=ends)
     while first is not None:
         run = problem.best
-        first = yield Plans(each(run, range(first.key, len(run.plan))), fits=smaller_than(run))
+        first = yield Plans(
+            plans_without_each(run, range(first.key, len(run.plan))), fits=smaller_than(run)
+        )
     return found is not None
 
 
-def without(run: ShorterRun, at: int) -> tuple[int, ...]:
-    """Return the positions that remain when the event at `at` and its atomic group are removed."""
-    external = run.plan[at].external
+def positions_without(run: ShorterRun, position: int) -> tuple[int, ...]:
+    """Return the positions that remain when the event at `position` and its atomic group are removed."""
+    external = run.plan[position].external
     group = external.group if external is not None else ""
     kept = []
     for i, want in enumerate(run.plan):
         other = want.external
         together = bool(group) and other is not None and other.group == group
-        if i != at and not together:
+        if i != position and not together:
             kept.append(i)
     return tuple(kept)
 
 
-def why_of(
+def summarize_removal(
     trial: Trial, kept: Sequence[int], by_type: bool, end: States, seen: States
 ) -> RemovalResult:
     """Summarize a replay without one event as a `RemovalResult`.
@@ -168,12 +189,12 @@ def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any
         other = seen.get(node, {})
         for name in [*fields, *(name for name in other if name not in fields)]:
             pair = fields.get(name), other.get(name)
-            if pair[0] != pair[1] and all(_short(value) for value in pair):
+            if pair[0] != pair[1] and all(_is_short(value) for value in pair):
                 found.setdefault(node, {})[name] = pair
     return found
 
 
-def _short(value: Any) -> bool:
+def _is_short(value: Any) -> bool:
     """Return whether a value's JSON form is short enough to show."""
     try:
         return len(msgspec.json.encode(value)) <= VALUE_LENGTH_MAX
@@ -184,7 +205,7 @@ def _short(value: Any) -> bool:
 # ---- in the trace
 
 
-def annotated(
+def add_certificate(
     trace: Trace, whys: Sequence[RemovalResult | None], bound: Bound | None = None
 ) -> Trace:
     """Return the trace with its certificate added; an incomplete one is marked `not established`.
@@ -226,7 +247,7 @@ def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, Any]:
     if why.fingerprint:
         data["fingerprint"] = why.fingerprint
     if why.absent:
-        data["absent"] = [entries[at].id for at in why.absent]
+        data["absent"] = [entries[position].id for position in why.absent]
     if why.by_type:
         data["by_type"] = True
     if why.ends:
@@ -260,12 +281,12 @@ def bound_of(trace: Trace) -> str:
     )
 
 
-def explanation(trace: Trace, at: int) -> str:
-    """Describe in one line what happens without the event at `at`, or return "" if it is not recorded.
+def explanation(trace: Trace, position: int) -> str:
+    """Describe in one line what happens without the event at `position`, or return "" if it is not recorded.
 
     The trace may be untrusted, so malformed data is ignored.
     """
-    entry = trace.entries[at]
+    entry = trace.entries[position]
     why = entry.extra.get(WHY)
     if not isinstance(why, dict) or not isinstance(why.get("result"), str):
         return ""
@@ -276,13 +297,13 @@ def explanation(trace: Trace, at: int) -> str:
     elif why["result"] == NOT_ENABLED:
         count = len(absent) if isinstance(absent, list) else 0
         parts = [f"{NO_VIOLATION}, {count} later event{'' if count == 1 else 's'} absent"]
-    ends = _ends(trace, why.get("ends"))
+    ends = _describe_final_states(trace, why.get("ends"))
     if ends:
         parts.append(ends)
     return f"without {entry.id}: " + "; ".join(parts)
 
 
-def _ends(trace: Trace, ends: Any) -> str:
+def _describe_final_states(trace: Trace, ends: Any) -> str:
     """Describe how the final states differ, as in `n2 ends with role candidate (not leader)`."""
     if not isinstance(ends, dict):
         return ""
@@ -295,12 +316,14 @@ def _ends(trace: Trace, ends: Any) -> str:
         known = [(n, p) for n, p in pairs if isinstance(p, list) and len(p) == 2][:left]
         left -= len(known)
         if known:
-            words = ", ".join(f"{n} {_said(p[1])} (not {_said(p[0])})" for n, p in known)
+            words = ", ".join(
+                f"{n} {_format_value(p[1])} (not {_format_value(p[0])})" for n, p in known
+            )
             texts.append(f"{node} ends with {words}")
     return "; ".join(texts)
 
 
-def _said(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """Format a value for a sentence: non-empty strings as they are, anything else as JSON."""
     return value if isinstance(value, str) and value else msgspec.json.encode(value).decode()
 
@@ -312,22 +335,25 @@ def chains(run: ShorterRun, homes: Sequence[str]) -> list[tuple[str, tuple[int, 
     """Return, for each node of the violation, the positions in the causal chain of its last event."""
     found = []
     for node in run.violation.detail.nodes:
-        at = max((i for i, home in enumerate(homes) if home == node), default=-1)
+        position = max((i for i, home in enumerate(homes) if home == node), default=-1)
         chain = []
-        while at >= 0:
-            chain.append(at)
-            at = run.causes[at]
+        while position >= 0:
+            chain.append(position)
+            position = run.causes[position]
         if chain:
             found.append((node, tuple(reversed(chain))))
     return found
 
 
-def explained(
+def build_explanation(
     run: ShorterRun, homes: Sequence[str], found: Sequence[DecidingRace], entries: Sequence[Entry]
 ) -> dict[str, Any]:
     """Build the `explanation` key of a trace's footer from causal chains and deciding races."""
     ids = [entry.id for entry in entries]
-    lines = [chain_line(node, [entries[at] for at in chain]) for node, chain in chains(run, homes)]
+    lines = [
+        chain_line(node, [entries[position] for position in chain])
+        for node, chain in chains(run, homes)
+    ]
     lines += race_lines([(ids[r.second], ids[r.first], r.node, r.result, r.absent) for r in found])
     return {
         "races": [
@@ -341,7 +367,7 @@ def explained(
             for race in found
         ],
         "chains": [
-            {"node": node, "events": [ids[at] for at in chain]}
+            {"node": node, "events": [ids[position] for position in chain]}
             for node, chain in chains(run, homes)
         ],
         "text": lines,
@@ -364,7 +390,7 @@ VALUE_MAX = 16  # characters of a value
 
 def chain_line(node: str, chain: Sequence[Entry]) -> str:
     """Format a causal chain, as in `n2: n2!election#2 [role candidate] -> n2>n3:RequestVote#1`."""
-    texts = [_event(entry) for entry in chain]
+    texts = [_format_event(entry) for entry in chain]
     if len(texts) > CHAIN_MAX:
         tail = CHAIN_MAX - HEAD - 1
         middle = f"({len(texts) - HEAD - tail} more)"
@@ -372,24 +398,24 @@ def chain_line(node: str, chain: Sequence[Entry]) -> str:
     return f"{node}: " + " -> ".join(texts)
 
 
-def _event(entry: Entry) -> str:
+def _format_event(entry: Entry) -> str:
     """Format an event's id with a summary of what it changed."""
-    changed = changes(entry)
+    changed = summarize_changes(entry)
     return f"{entry.id} [{', '.join(changed)}]" if changed else entry.id
 
 
-def changes(entry: Entry) -> list[str]:
+def summarize_changes(entry: Entry) -> list[str]:
     """Summarize the state changes of an event in a few words each, such as `role leader` or `log +1`."""
     texts = []
     for name, value in entry.delta.items():
         if isinstance(value, dict) and isinstance(value.get("+"), list) and len(value) == 1:
             texts.append(f"{name} +{len(value['+'])}")
         elif isinstance(value, str | int | float) and len(str(value)) <= VALUE_MAX:
-            texts.append(f"{name} {_in_a_word(value)}")
+            texts.append(f"{name} {_format_short_value(value)}")
     return texts[:FIELDS_MAX]
 
 
-def _in_a_word(value: Any) -> str:
+def _format_short_value(value: Any) -> str:
     """Format a short value, with booleans in lower case and an empty string as `""`."""
     return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value) or '""'
 

@@ -9,7 +9,12 @@ from dataclasses import dataclass, field, replace
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
-from demi.minimizer.certificate import EXPLANATION, RemovalResult, annotated, explained
+from demi.minimizer.certificate import (
+    EXPLANATION,
+    RemovalResult,
+    add_certificate,
+    build_explanation,
+)
 from demi.minimizer.engine import Engine, Pass
 from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
@@ -103,13 +108,13 @@ def minimize(
     problem.prove = prove
     problem.levels = levels
     recorder = RecordedRun(problem, trace, keep)
-    problem.keep = recorder.better if keep is not None else None
+    problem.keep = recorder.record_improvement if keep is not None else None
     engine = Engine(problem, workers)
     stages: list[Stage] = []
     interrupted = exhausted = False
     whys: Sequence[RemovalResult | None] = ()
     try:
-        whys = _shrunk(engine, chosen, stages)
+        whys = _shrink_and_certify(engine, chosen, stages)
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
@@ -119,9 +124,11 @@ def minimize(
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     verified = 1 if interrupted else VERIFICATIONS  # who presses Ctrl-C waits for this
-    minimal = _verified(problem, recorder.best(), whys, verified)
+    minimal = _verify(problem, recorder.best(), whys, verified)
     problem.subject = problem.home
-    others = {name: _recorded(problem, run, trace) for name, run in sorted(problem.others.items())}
+    others = {
+        name: _record_result(problem, run, trace) for name, run in sorted(problem.others.items())
+    }
     return Report(
         minimal,
         tuple(stages),
@@ -134,11 +141,11 @@ def minimize(
         others,
         (problem.refusals, problem.refusal),
         problem.accepted,
-        _earlier(trace, first),
+        _count_events_early(trace, first),
     )
 
 
-def _earlier(trace: Trace, first: ShorterRun) -> int:
+def _count_events_early(trace: Trace, first: ShorterRun) -> int:
     """Return how many events earlier than recorded the original's violation occurs."""
     assert trace.violation is not None  # `minimize` refused others
     return max(0, trace.violation.step - first.violation.step)
@@ -151,12 +158,12 @@ class RecordedRun:
         self._problem, self._original, self._keep = problem, original, keep
         self._last: tuple[Subject, ShorterRun, Trace] | None = None
 
-    def better(self, run: ShorterRun) -> None:
+    def record_improvement(self, run: ShorterRun) -> None:
         """Record a better run as a trace and pass it to `keep`."""
-        trace = _recorded(self._problem, run, self._original)
+        trace = _record_result(self._problem, run, self._original)
         self._last = self._problem.subject, run, trace
         assert self._keep is not None  # else nobody calls this
-        self._keep(annotated(trace, ()))
+        self._keep(add_certificate(trace, ()))
 
     def best(self) -> Trace:
         """Return the trace of the best run."""
@@ -165,22 +172,22 @@ class RecordedRun:
             subject, run, trace = self._last
             if subject is problem.subject and run is problem.best:
                 return trace
-        return _recorded(problem, problem.best, self._original)
+        return _record_result(problem, problem.best, self._original)
 
 
-def _shrunk(
+def _shrink_and_certify(
     engine: Engine, pipeline: Pipeline, stages: list[Stage]
 ) -> Sequence[RemovalResult | None]:
     """Run the pipeline and the certificate, and repeat both while the certificate finds a smaller run."""
     whys: list[RemovalResult | None] = []
     problem, certify = engine.problem, pipeline.certificate
     for name, work in pipeline.once.items():
-        timed(engine, name, work, stages)
+        run_timed_pass(engine, name, work, stages)
     while True:
-        _rounds(engine, pipeline, stages)
+        _run_rounds(engine, pipeline, stages)
         before = problem.best.size
         for name, work in pipeline.last.items():
-            timed(engine, name, work, stages)
+            run_timed_pass(engine, name, work, stages)
         if certify is not None:
 
             def attempt(
@@ -190,25 +197,25 @@ def _shrunk(
                 whys[:] = engine.result(certify(problem))
                 return problem.best
 
-            timed(engine, "certify", attempt, stages)
+            run_timed_pass(engine, "certify", attempt, stages)
         if problem.best.size == before:
             return tuple(whys)
 
 
-def _rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None:
+def _run_rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None:
     """Repeat the pipeline's passes in rounds until a round removes nothing."""
     problem = engine.problem
     for _ in range(ROUNDS_MAX if pipeline.rounds else 0):
         before = problem.best.size
         for name, work in by_yield(pipeline.rounds, pipeline.free, stages):
-            timed(engine, name, work, stages)
+            run_timed_pass(engine, name, work, stages)
             if problem.proven:
                 return
         if problem.best.size == before:
             return
 
 
-def timed(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
+def run_timed_pass(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
     """Run one pass, and append its statistics to `stages`."""
     problem = engine.problem
     before, replays, started = len(problem.best.plan), problem.replays, problem.elapsed()
@@ -255,14 +262,14 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
     return ShorterRun(tuple(planner.plan), violation, tuple(planner.causes))
 
 
-def _verified(
+def _verify(
     problem: Problem, recorded: Trace, whys: Sequence[RemovalResult | None], times: int
 ) -> Trace:
     """Add the certificate to the best run's trace, and replay it strictly `times` times."""
-    minimal = annotated(recorded, whys, problem.bound)
+    minimal = add_certificate(recorded, whys, problem.bound)
     if whys and minimal.footer is not None:
         homes = homes_of(problem.subject.world.names, problem.best.plan)
-        text = explained(problem.best, homes, problem.races, minimal.entries)
+        text = build_explanation(problem.best, homes, problem.races, minimal.entries)
         footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
         minimal = replace(minimal, footer=footer)
     for attempt in range(times):
@@ -275,18 +282,18 @@ def _verified(
     return minimal
 
 
-def _recorded(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
+def _record_result(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
     """Execute a minimized run once more and return its trace, linked to the original."""
     choices = [want.choice for want in run.plan]
     trace = record(problem.subject, choices, problem.seed, strategy="minimized")
     if run.chosen is not None and trace.footer is not None:
-        chosen = [trace.entries[at].id for at in run.chosen]
+        chosen = [trace.entries[position].id for position in run.chosen]
         footer = replace(trace.footer, extra={**trace.footer.extra, CHOSEN: chosen})
         trace = replace(trace, footer=footer)
-    return descended(trace, original)
+    return link_to_original(trace, original)
 
 
-def descended(trace: Trace, original: Trace) -> Trace:
+def link_to_original(trace: Trace, original: Trace) -> Trace:
     """Return the trace with the digest and the violation text of its original in the header."""
     found = original.violation
     said = original.header.original or (found.detail.text if found else "")

@@ -65,7 +65,7 @@ Way = Callable[[Candidate], Candidate]
 FADING = 0.9  # of the weight of the past per trial: about the last ten count
 
 
-def matching(plan: Candidate, match: Match) -> Candidate:
+def with_matching(plan: Candidate, match: Match) -> Candidate:
     """Return the plan with every delivery matched in the given mode."""
     return tuple(
         want if want.external is not None or want.match is match else replace(want, match=match)
@@ -73,19 +73,19 @@ def matching(plan: Candidate, match: Match) -> Candidate:
     )
 
 
-def newest(plan: Candidate) -> Candidate:
+def match_newest(plan: Candidate) -> Candidate:
     """Match every delivery to the newest message of its type on its link."""
-    return matching(plan, Match.NEWEST)
+    return with_matching(plan, Match.NEWEST)
 
 
-def by_cause(plan: Candidate) -> Candidate:
-    """Match every delivery to the message that the same event sent, or else as `newest` does."""
-    return matching(plan, Match.CAUSE)
+def match_by_cause(plan: Candidate) -> Candidate:
+    """Match every delivery to the message that the same event sent, or else as `match_newest` does."""
+    return with_matching(plan, Match.CAUSE)
 
 
-def behind(plan: Candidate) -> Candidate:
-    """Match as `by_cause` does, and also deliver unrequested messages that block a requested one."""
-    return matching(plan, Match.BEHIND)
+def match_and_unblock(plan: Candidate) -> Candidate:
+    """Match as `match_by_cause` does, and also deliver unrequested messages that block a requested one."""
+    return with_matching(plan, Match.BEHIND)
 
 
 def exact(plan: Candidate) -> Candidate:
@@ -93,7 +93,7 @@ def exact(plan: Candidate) -> Candidate:
     return plan
 
 
-WAYS: tuple[Way, ...] = (by_cause, exact, newest)
+WAYS: tuple[Way, ...] = (match_by_cause, exact, match_newest)
 
 
 def smaller_than(run: ShorterRun) -> Callable[[Any, ShorterRun], bool]:
@@ -102,7 +102,7 @@ def smaller_than(run: ShorterRun) -> Callable[[Any, ShorterRun], bool]:
 
 
 @dataclass(slots=True)
-class Yield:
+class RemovalRate:
     """A moving average of the events that a matching mode removes per replay."""
 
     events: float = 1.0
@@ -132,7 +132,7 @@ class Engine:
 
     def __init__(self, problem: Problem, workers: int = 1) -> None:
         self.problem = problem
-        self._yields = [Yield() for _ in WAYS]
+        self._yields = [RemovalRate() for _ in WAYS]
         self._replayers: Replayers | None = None
         if workers > 1:
             from demi.minimizer import replayers  # few want its processes
@@ -168,10 +168,10 @@ class Engine:
         if self._replayers is not None:
             questions, coming = itertools.tee(questions)
             follow = plans.follow or problem.unanswered
-            self._replayers.expect(filter(None, (follow(one.plan) for one in coming)))
+            self._replayers.expect(filter(None, (follow(question.plan) for question in coming)))
         size = problem.best.size
         for key, way, plan in questions:
-            run = self._failing(plans, key, plan)
+            run = self._replay_candidate(plans, key, plan)
             if way >= 0:
                 gone = 0 if run is None else size[1] - len(run.plan)
                 self._yields[way].note(max(0, gone))
@@ -181,7 +181,7 @@ class Engine:
                 return FailedPlan(key, run)
         return None
 
-    def _failing(self, plans: Plans, key: Any, plan: Any) -> ShorterRun | None:
+    def _replay_candidate(self, plans: Plans, key: Any, plan: Any) -> ShorterRun | None:
         """Replay one candidate plan and return its run if it shows the violation, else None."""
         problem = self.problem
         trial = None if plans.follow is None else problem.attempt(plans.follow(plan))
@@ -192,7 +192,7 @@ class Engine:
 
     def _questions(self, plans: Plans) -> Iterator[Question]:
         """Yield the replays in the order in which they are needed if none of them fails."""
-        yields = [replace(one) for one in self._yields]
+        yields = [replace(rate) for rate in self._yields]
         for key, plan in plans.plans:
             if not plans.ways:
                 yield Question(key, -1, plan)
@@ -211,7 +211,7 @@ returns the smallest that did.
 """
 
 
-def halves(atoms: Sequence[Atom]) -> Parts[Atom]:
+def propose_halves(atoms: Sequence[Atom]) -> Parts[Atom]:
     """Propose sublists as ddmin does (Zeller and Hildebrandt, TSE 2002). The result is 1-minimal.
 
     Large parts and complements come before small ones, and each success restarts with what is left.
@@ -236,32 +236,32 @@ def halves(atoms: Sequence[Atom]) -> Parts[Atom]:
     return kept
 
 
-def singles(atoms: Sequence[Atom]) -> Parts[Atom]:
+def propose_single_removals(atoms: Sequence[Atom]) -> Parts[Atom]:
     """Remove single elements until none can go. This beats halving when most of a short list is needed."""
-    kept, at = list(atoms), 0
-    while at < len(kept):
-        found = yield [kept[:i] + kept[i + 1 :] for i in range(at, len(kept))]
+    kept, index = list(atoms), 0
+    while index < len(kept):
+        found = yield [kept[:i] + kept[i + 1 :] for i in range(index, len(kept))]
         if found is None:
             break
-        del kept[at + found]
-        at = 0
+        del kept[index + found]
+        index = 0
     return kept
 
 
 def smallest(parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
-    """Drive `halves` or `singles` with a predicate, and return the smallest failing list."""
+    """Test the sublists that a proposer yields with a predicate, and return the smallest failing one."""
     answer: int | None = None
     while True:
         try:
             tried = parts.send(answer)
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
-        answer = next((at for at, part in enumerate(tried) if fails(part)), None)
+        answer = next((index for index, part in enumerate(tried) if fails(part)), None)
 
 
 def ddmin(atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
     """Return a 1-minimal sublist for which `fails` holds, assuming that it holds for the whole list."""
-    return smallest(halves(atoms), fails)
+    return smallest(propose_halves(atoms), fails)
 
 
 def fewest(
@@ -270,14 +270,16 @@ def fewest(
     plan_of: Callable[[Sequence[Atom]], Any],
     follow: Callable[[Any], Lenient] | None = None,
 ) -> Asking:
-    """Drive `halves` or `singles` with replays, and return the smallest failing run, or `run`."""
+    """Replay the sublists that a proposer yields, and return the smallest failing run, or `run`."""
     answer: int | None = None
     while True:
         try:
             tried = parts.send(answer)
         except StopIteration:
             return run
-        first = yield Plans(((at, plan_of(part)) for at, part in enumerate(tried)), follow=follow)
+        first = yield Plans(
+            ((index, plan_of(part)) for index, part in enumerate(tried)), follow=follow
+        )
         answer = None if first is None else first.key
         if first is not None and first.run.size < run.size:
             run = first.run

@@ -62,13 +62,15 @@ class ShorterRun:
         if self.chosen is not None:
             return len(self.chosen), len(self.plan)
         outside = [want.external for want in self.plan if want.external is not None]
-        return sum(1 for one in outside if one.label != TIME_PASSES), len(self.plan)
+        return sum(1 for choice in outside if choice.label != TIME_PASSES), len(self.plan)
 
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """The result of an exhaustive search: no failing run that begins with the first `anchor` events of
-    the best run has fewer than `events` events.
+    """The result of an exhaustive search for shorter failing runs.
+
+    No failing run that begins with the first `anchor` events of the best run has fewer than `events`
+    events.
 
     Attributes:
         states: How many states the search visited.
@@ -165,7 +167,8 @@ class OracleLevel(Protocol[Problem_contra]):
     """A more expensive test of a candidate, tried when lenient replay finds no violation."""
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The name by which options and reports refer to this level."""
 
     def ask(self, problem: Problem_contra, plan: Candidate) -> ShorterRun | None:
         """Return a failing run of the plan, or None. Raises BudgetSpent."""
@@ -211,12 +214,12 @@ class Spending:
         if self._budget.seconds and self.elapsed() >= self._budget.seconds:
             raise BudgetSpent
 
-    def clock(self) -> Clock | None:
+    def clock(self) -> TimeLimitObserver | None:
         """Return an observer that aborts a replay when time is up, or None without a time limit."""
-        return Clock(self) if self._budget.seconds else None
+        return TimeLimitObserver(self) if self._budget.seconds else None
 
 
-class Clock:
+class TimeLimitObserver:
     """An observer that checks the time budget during a replay, since one candidate may never end."""
 
     def __init__(self, spending: Spending) -> None:
@@ -224,9 +227,11 @@ class Clock:
         self._steps = 0
 
     def began(self, boot: Step) -> None:
+        """Reset the step counter at the start of a replay."""
         self._steps = 0
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Check the time budget every `CLOCK_STRIDE` steps. Raise BudgetSpent if it is used up."""
         self._steps += 1
         if not self._steps % CLOCK_STRIDE:
             self._spending.check_time()
@@ -253,26 +258,30 @@ class CandidateKey:
         self._causes = _sources(plan)
         self.key = self._key([w.match for w in plan] if len(ways) > 1 else ways)
 
-    def matched(self, way: Match) -> Key:
+    def with_matching(self, way: Match) -> Key:
         """Return the key of the same plan under another matching mode."""
         return self._key((way,))
 
     def _key(self, ways: Iterable[Match]) -> Key:
         """Build a key. When messages are matched by cause, it includes which event sent each."""
         matches = tuple(ways)
-        return (self._what, matches, self._causes if any(one.by_cause for one in matches) else ())
+        return (
+            self._what,
+            matches,
+            self._causes if any(match.by_cause for match in matches) else (),
+        )
 
 
 def _sources(plan: Sequence[RequestedEvent]) -> Key:
     """For each event, return the position of its sender (-1: the start) and its index among the sends."""
-    index = {want.place: at for at, want in enumerate(plan)}
+    index = {want.place: index for index, want in enumerate(plan)}
     index[-1] = -1
     return tuple([(index.get(w.source[0]), *w.source[1:]) if w.source else () for w in plan])
 
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """The result of a replay, with a JSON copy of each node's final state."""
+    """How a replay ended, with a JSON copy of each node's final state."""
 
     trial: Trial
     states: States
@@ -302,14 +311,14 @@ class CandidateCache:
         self._between = SandwichCache()
         self._ends: dict[Key, End] = {}
 
-    def know(self, asked: CandidateKey, lenient_only: bool) -> bool:
+    def is_known(self, asked: CandidateKey, lenient_only: bool) -> bool:
         """Tell whether the result of a plan is known.
 
         With `lenient_only`, the result may also be inferred from the replay of a larger plan.
         """
         if asked.key in self._runs:
             return True
-        if lenient_only and asked.way and self._between.answers(asked.plan, asked.way):
+        if lenient_only and asked.way and self._between.implies_pass(asked.plan, asked.way):
             self._runs[asked.key] = None
             return True
         return False
@@ -324,18 +333,18 @@ class CandidateCache:
         if asked.way is None:
             return
         for way in trial.same:
-            self._runs[asked.matched(way)] = run
+            self._runs[asked.with_matching(way)] = run
         if trial.same and trial.run is None and not trial.refusal:
             self._between.add(asked.plan, trial.used, trial.same)
 
-    def ended(self, asked: CandidateKey, end: End) -> None:
+    def store_ending(self, asked: CandidateKey, end: End) -> None:
         """Store how the replay of a plan ended, unless the target could not run it."""
         if end.trial.refusal or len(self._ends) >= ENDS_MAX:
             return
         self._ends[asked.key] = end
         if asked.way is not None:
             for way in end.trial.same:
-                self._ends[asked.matched(way)] = end
+                self._ends[asked.with_matching(way)] = end
 
     def end(self, asked: CandidateKey) -> End | None:
         """Return how the replay of exactly this plan ended, if that is known."""
@@ -364,9 +373,9 @@ class SandwichCache:
         """Record a replay without the violation, the positions that it used and its matching modes."""
         asked = self._bits_of(plan)
         if asked and len(used) < len(plan):
-            self._failed.append((asked, self._bits_of([plan[at] for at in used]), ways))
+            self._failed.append((asked, self._bits_of([plan[position] for position in used]), ways))
 
-    def answers(self, plan: Sequence[RequestedEvent], way: Match) -> bool:
+    def implies_pass(self, plan: Sequence[RequestedEvent], way: Match) -> bool:
         """Tell whether a replay of the plan under this matching mode is known to show no violation."""
         if not self._failed:
             return False
@@ -388,7 +397,7 @@ class SandwichCache:
         return bits
 
 
-def rejects(error: Exception) -> bool:
+def is_rejection(error: Exception) -> bool:
     """Tell whether an exception means that the target cannot run a candidate.
 
     Inputs and invariants are written for runs that can really happen. An exception that they raise in a

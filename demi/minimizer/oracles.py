@@ -21,7 +21,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import Event, External, Program
 from demi.core.invariant import same_bug
 from demi.core.world import Step
-from demi.minimizer.driver import Keep, Report, descended, timed
+from demi.minimizer.driver import Keep, Report, link_to_original, run_timed_pass
 from demi.minimizer.engine import Engine
 from demi.minimizer.model import Budget, BudgetSpent, Candidate, ShorterRun, Stage, Trial
 from demi.minimizer.passes.forward_search import rerun
@@ -41,13 +41,14 @@ EXECUTIONS = 20  # of a search around one candidate
 # ---- unexpected deliveries
 
 
-class Peeking(Lenient):
+class PeekingReplay(Lenient):
     """A lenient replay that delivers up to `PEEK` other messages if that makes a missing one appear."""
 
     _queue: Sequence[Event] = ()
     _awaited = -1  # place of the event for which others are let through
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the next of the extra deliveries that a peek has queued, or else follow the plan."""
         if not self._queue:
             event = super().choose(enabled, last)
             if self._queue:
@@ -60,6 +61,7 @@ class Peeking(Lenient):
         return event
 
     def _match(self, want: RequestedEvent, enabled: Sequence[Event]) -> Event | None:
+        """Find the enabled event for a requested one. If a message is missing, try peeking for it."""
         event = super()._match(want, enabled)
         if event is not None or want.external is not None or want.is_timer:
             return event
@@ -98,10 +100,14 @@ class Unexpected:
     name: str = "unexpected"
 
     def ask(self, problem: Problem, plan: Candidate) -> ShorterRun | None:
+        """Replay the plan with peeking, and return the run if it fails.
+
+        Return None if the world cannot take exact checkpoints.
+        """
         able = problem.subject.world.capabilities
         if not (able.exact and able.checkpoint):
             return None
-        return problem.attempt(Peeking(plan, problem.subject.target.mask)).run
+        return problem.attempt(PeekingReplay(plan, problem.subject.target.mask)).run
 
 
 # ---- a search around the candidate
@@ -140,11 +146,15 @@ class SearchedAround:
     name: str = "search"
 
     def ask(self, problem: Problem, plan: Candidate) -> ShorterRun | None:
+        """Replay the plan up to its first absent event, then search the schedules from there.
+
+        Return a failing run that is shorter than the best one, or None.
+        """
         strategy = Lenient(plan, problem.subject.target.mask)
         choices = Choices(problem.subject.world)
         execute(problem.subject, strategy, problem.seed, observer=choices)
         first = strategy.absent[0] if strategy.absent else len(plan)
-        prefix = choices.taken[: sum(1 for at in strategy.used if at < first)]
+        prefix = choices.taken[: sum(1 for position in strategy.used if position < first)]
         known = {choice.id for choice in prefix if isinstance(choice, External)}
         rest = [want.external for want in plan if want.external is not None]
         program = Program(tuple(external for external in rest if external.id not in known))
@@ -196,6 +206,7 @@ class Repeated(Problem):
     repeats = REPEATS
 
     def _replay(self, strategy: Lenient) -> Trial:
+        """Replay a candidate until most of `repeats` runs have failed, or that has become impossible."""
         hits, kept, last = 0, None, None
         for number in range(1, self.repeats + 1):
             if number > 1:
@@ -232,7 +243,7 @@ def minimize_repeated(
     if trace.violation is None:
         raise UsageError("the trace shows no violation, so there is nothing to minimize")
     fingerprint = trace.violation.fingerprint
-    first, unread = _first(subject, trace, repeats, fingerprint)
+    first, unread = _first_failing_run(subject, trace, repeats, fingerprint)
     pipeline = find_pipeline(subject.target.pipeline_of(subject.config))
     problem = Repeated(subject, trace, first, budget or Budget(), progress, pipeline.oracle)
     problem.repeats = repeats
@@ -245,14 +256,14 @@ def minimize_repeated(
         for _ in range(ROUNDS_MAX):
             before = problem.best.size
             for name, work in pipeline.repeated.items():
-                timed(engine, name, work, stages)
+                run_timed_pass(engine, name, work, stages)
             if problem.best.size == before:
                 break
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
         interrupted = True
-    small, rate = _recorded(problem, trace)
+    small, rate = _record_and_measure(problem, trace)
     report = Report(
         small,
         tuple(stages),
@@ -262,14 +273,14 @@ def minimize_repeated(
         interrupted,
         exhausted,
         problem.reached,
-        _others(problem, trace),
+        _record_other_violations(problem, trace),
         (problem.refusals, problem.refusal),
         unread=unread,
     )
     return report, rate
 
 
-def _first(
+def _first_failing_run(
     subject: Subject, trace: Trace, repeats: int, fingerprint: str
 ) -> tuple[ShorterRun, int]:
     """Return a failing run of the original trace, and how many events earlier than recorded it fails.
@@ -320,16 +331,20 @@ def _hand_over(problem: Repeated, original: Trace, keep: Keep) -> None:
     """Try up to `repeats` times to record a failing trace of the best run, and pass it to `keep`."""
     stage = problem.stage  # oracles read it
     for _ in range(problem.repeats):
-        trace = _once(problem, original)
+        trace = _record_best_once(problem, original)
         if trace is not None:
             keep(trace)
             break
     problem.stage = stage
 
 
-def _recorded(problem: Problem, original: Trace) -> tuple[Trace, Rate]:
+def _record_and_measure(problem: Problem, original: Trace) -> tuple[Trace, Rate]:
     """Run the best candidate `MEASURED` times; return the first failing trace and the failure rate."""
-    traces = [trace for _ in range(MEASURED) if (trace := _once(problem, original)) is not None]
+    traces = [
+        trace
+        for _ in range(MEASURED)
+        if (trace := _record_best_once(problem, original)) is not None
+    ]
     if traces:
         return traces[0], Rate(len(traces), MEASURED)
     raise DivergenceError(
@@ -338,7 +353,7 @@ def _recorded(problem: Problem, original: Trace) -> tuple[Trace, Rate]:
     )
 
 
-def _others(problem: Repeated, original: Trace) -> dict[str, Trace]:
+def _record_other_violations(problem: Repeated, original: Trace) -> dict[str, Trace]:
     """Return a trace for each other violation that was met and can be reproduced, by fingerprint."""
     found = {}
     for fingerprint, run in sorted(problem.others.items()):
@@ -350,7 +365,7 @@ def _others(problem: Repeated, original: Trace) -> dict[str, Trace]:
     return found
 
 
-def _once(problem: Problem, original: Trace) -> Trace | None:
+def _record_best_once(problem: Problem, original: Trace) -> Trace | None:
     """Run the best candidate once more, and return its trace if it fails."""
     return _record(problem, original, problem.again(), problem.fingerprint)
 
@@ -362,4 +377,4 @@ def _record(problem: Problem, original: Trace, strategy: Lenient, fingerprint: s
     found = outcome.violation
     if found is None or found.fingerprint != fingerprint:
         return None
-    return descended(recording.trace(outcome, problem.seed, "repeated"), original)
+    return link_to_original(recording.trace(outcome, problem.seed, "repeated"), original)

@@ -19,7 +19,6 @@ from demi.minimizer.model import (
     Candidate,
     CandidateCache,
     CandidateKey,
-    Clock,
     DecidingRace,
     End,
     KnownRun,
@@ -28,9 +27,10 @@ from demi.minimizer.model import (
     ShorterRun,
     Spending,
     States,
+    TimeLimitObserver,
     Trial,
+    is_rejection,
     reason,
-    rejects,
 )
 from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Scripted, Subject, execute
@@ -58,7 +58,7 @@ class ReplayPool(Protocol):
     def answer(self, strategy: Lenient) -> ReplayAnswer | None:
         """Return the result for a strategy that has not started, or None if the caller must replay it."""
 
-    def took(self, seconds: float) -> None:
+    def record_duration(self, seconds: float) -> None:
         """Record how long a replay in the main process took."""
 
 
@@ -142,12 +142,12 @@ class Problem:
         if len(plan) > CACHED_MAX:
             return self.trial(plan).run
         asked = CandidateKey(plan)
-        if self._answers.know(asked, lenient_only=not self.levels):
+        if self._answers.is_known(asked, lenient_only=not self.levels):
             return self._answers.answer(asked)
-        trial = self._asked(asked)
-        run = trial.run or self._upper(trial, tuple(plan))
+        trial = self._replay_plan(asked)
+        run = trial.run or self._ask_higher_oracles(trial, tuple(plan))
         if trial.run is not None:
-            self._accepted(LENIENT)
+            self._count_accepted(LENIENT)
         self._answers.learn(asked, trial, run)
         return run
 
@@ -159,7 +159,7 @@ class Problem:
             return known
         return self.ended(self.trial(plan))
 
-    def _asked(self, asked: CandidateKey) -> Trial:
+    def _replay_plan(self, asked: CandidateKey) -> Trial:
         """Replay a plan, and keep its final state if the certificate is likely to need it.
 
         The certificate asks about the best run with one event left out.
@@ -167,21 +167,23 @@ class Problem:
         trial = self.trial(asked.plan)
         beside = len(self.best.plan) - 1 <= len(asked.plan) <= WATCHED_MAX
         if trial.run is None and beside and self._oracle is lenient:
-            self._answers.ended(asked, self.ended(trial))
+            self._answers.store_ending(asked, self.ended(trial))
         return trial
 
     def ended(self, trial: Trial) -> End:
         """Combine the last replay's result with the current state of each node."""
-        return End(trial, shown_by(self.subject.world) if self._states is None else self._states)
+        return End(
+            trial, observed_states(self.subject.world) if self._states is None else self._states
+        )
 
-    def _upper(self, trial: Trial, plan: Candidate) -> ShorterRun | None:
+    def _ask_higher_oracles(self, trial: Trial, plan: Candidate) -> ShorterRun | None:
         """Ask the higher oracle levels about a plan in which lenient replay found no violation."""
         if trial.refusal or len(plan) > RUNGS_MAX:
             return None
         for level in self.levels:
             run = level.ask(self, plan)
             if run is not None:
-                self._accepted(level.name)
+                self._count_accepted(level.name)
                 return run
         return None
 
@@ -203,14 +205,14 @@ class Problem:
         return trial
 
     def better(self, run: ShorterRun) -> None:
-        """Make a run the best one."""
+        """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
         self._answers.forget_ends()
         if self.keep is not None:
             self.keep(run)
 
     def moved(self, run: ShorterRun) -> None:
-        """Make a run of a smaller system the best one, and drop what was known about the old system."""
+        """Adopt a failing run of a smaller system as the best one, and drop the old system's caches."""
         if run is not self.best:
             self.better(run)
         self.bound = None
@@ -218,7 +220,9 @@ class Problem:
 
     def unanswered(self, plan: Candidate) -> Lenient | None:
         """Return the strategy with which `test` would replay a plan, or None if the result is cached."""
-        known = len(plan) <= CACHED_MAX and self._answers.know(CandidateKey(plan), not self.levels)
+        known = len(plan) <= CACHED_MAX and self._answers.is_known(
+            CandidateKey(plan), not self.levels
+        )
         return None if known else self._oracle(self, tuple(plan))
 
     def again(self) -> Lenient:
@@ -226,7 +230,7 @@ class Problem:
         self.stage = "again"
         return self._oracle(self, self.best.plan)
 
-    def _accepted(self, level: str) -> None:
+    def _count_accepted(self, level: str) -> None:
         """Count one candidate as accepted by an oracle level."""
         self.accepted[level] = self.accepted.get(level, 0) + 1
 
@@ -260,11 +264,11 @@ class Problem:
                     self.subject, strategy, self.seed, self._prefixes, self._spending.clock()
                 )
             except Exception as error:
-                if not rejects(error):
+                if not is_rejection(error):
                     raise
                 return self._refuse(reason(error))
             if self.elsewhere is not None:
-                self.elsewhere.took(clock() - began)
+                self.elsewhere.record_duration(clock() - began)
         self._refused = 0
         found = None if run is None else run.violation
         if run is not None and run.violation.fingerprint != self.fingerprint:
@@ -280,18 +284,18 @@ class Problem:
         self.refusals += 1
         self._refused += 1
         self.refusal = refusal
-        if not self._refused % REFUSALS_MAX and not self._runs():
+        if not self._refused % REFUSALS_MAX and not self._can_run_best():
             raise BudgetSpent
         return Trial(None, None, (), self.refusal)
 
-    def _runs(self) -> bool:
+    def _can_run_best(self) -> bool:
         """Tell whether the target can still execute the best run, after it has refused many candidates."""
         choices = [want.choice for want in self.best.plan]
         self._spending.replay()
         try:
             execute(self.subject, Scripted(choices), self.seed, observer=self._spending.clock())
         except Exception as error:
-            if not rejects(error):
+            if not is_rejection(error):
                 raise
             return False
         return True
@@ -304,7 +308,11 @@ class Problem:
 
 
 def failing_run(
-    subject: Subject, strategy: Lenient, seed: int, prefixes: Prefixes, clock: Clock | None
+    subject: Subject,
+    strategy: Lenient,
+    seed: int,
+    prefixes: Prefixes,
+    clock: TimeLimitObserver | None,
 ) -> ShorterRun | None:
     """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
@@ -315,13 +323,13 @@ def failing_run(
     return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken))
 
 
-def shown_by(world: World) -> States:
+def observed_states(world: World) -> States:
     """Return the observed state of each node as JSON."""
     view = world.observe()
     return {name: changes(None, view.state(node)) for node, name in enumerate(world.names)}
 
 
-def whole(problem: Problem, plan: Sequence[RequestedEvent]) -> bool:
+def has_whole_groups(problem: Problem, plan: Sequence[RequestedEvent]) -> bool:
     """Tell whether the plan contains every atomic group of external events either whole or not at all."""
     groups = [w.external.group for w in plan if w.external is not None and w.external.group]
     first = [w.external.group for w in problem.first.plan if w.external is not None]

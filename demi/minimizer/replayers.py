@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 
 from demi.core.branching import shared_start_of
 from demi.core.errors import DemiError
-from demi.minimizer.model import ReplayAnswer, reason, rejects
-from demi.minimizer.problem import Problem, failing_run, shown_by
+from demi.minimizer.model import ReplayAnswer, is_rejection, reason
+from demi.minimizer.problem import Problem, failing_run, observed_states
 from demi.scheduler.execute import Subject
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.prefix_cache import Prefixes
@@ -61,7 +61,7 @@ class Replayers:
         self._answers: dict[int, ReplayAnswer | Killed] = {}
         self._number = 0
 
-    def took(self, seconds: float) -> None:
+    def record_duration(self, seconds: float) -> None:
         """Record how long a replay took in the main process, which decides whether workers are used."""
         self._slow = seconds >= SLOW_SECONDS
 
@@ -142,9 +142,9 @@ class Replayers:
             vars(strategy).update(fields, **{MASK: subject.target.mask if masked else None})
             try:
                 run = failing_run(subject, strategy, self._problem.seed, prefixes, None)
-                states = shown_by(subject.world)
+                states = observed_states(subject.world)
             except Exception as error:
-                if not rejects(error):
+                if not is_rejection(error):
                     raise
                 return ReplayAnswer(None, {}, reason(error), {})
             results = {name: vars(strategy)[name] for name in strategy.results}

@@ -257,13 +257,13 @@ def _canonical_json(values: Mapping[str, Any]) -> str:
     return msgspec.json.encode(dict(values), order="deterministic").decode()
 
 
-def begin(store: Store, purpose: Purpose, seed: int, at: int) -> int:
+def begin(store: Store, purpose: Purpose, seed: int, timestamp: int) -> int:
     """Store a new search, and return its id."""
     with store.change() as change:
         row_id = change.execute(
             "INSERT INTO campaigns (command, target, config, plan, seed, spec, code, place, at)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            (*purpose.key, seed, purpose.spec, purpose.code, purpose.place, at),
+            (*purpose.key, seed, purpose.spec, purpose.code, purpose.place, timestamp),
         ).lastrowid
     assert row_id is not None  # SQLite gives each row a number
     return row_id
@@ -292,7 +292,7 @@ class Unfinished:
     rest: str
 
 
-def unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinished | None:
+def find_unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinished | None:
     """Return the latest unfinished search with this purpose and, if it is given, this seed."""
     rows = store.rows(
         "SELECT id, seed, runs, code, rest FROM campaigns WHERE rest != ''"

@@ -186,13 +186,13 @@ def record(
     minimized: Trace,
     campaign: int,
     seed: int | None,
-    at: int,
+    timestamp: int,
     choosing: Sequence[str] = (),
 ) -> tuple[Finding, Finding | None]:
     """Add a sighting, and return its finding together with its earlier state, or None if it is new.
 
     seed: the seed that repeats the run, or None if none does.
-    at: the time, in seconds since 1970.
+    timestamp: the time, in seconds since 1970.
     choosing: the names of the settings that select which program runs.
     """
     violation = minimized.violation
@@ -227,15 +227,17 @@ def record(
                 _delete_unused(change, before.trace)
         change.execute(
             "INSERT INTO sightings (finding, campaign, seed, at) VALUES (?, ?, ?, ?)",
-            (row_id, campaign, seed, at),
+            (row_id, campaign, seed, timestamp),
         )
         if before is not None and before.verdict == GONE:
-            _insert_verdict(change, before.id, STILL, "it was found again", before.checked, at)
+            _insert_verdict(
+                change, before.id, STILL, "it was found again", before.checked, timestamp
+            )
         assert row_id is not None  # SQLite gives each row a number
         return finding(store, before.id if before else row_id), before
 
 
-def recorded(store: Store, campaign: int, seed: int) -> tuple[Finding, Finding | None] | None:
+def find_recorded(store: Store, campaign: int, seed: int) -> tuple[Finding, Finding | None] | None:
     """Return what `record` returned for this run before its search was killed, or None."""
     rows = store.rows(
         "SELECT COALESCE(same_as, findings.id) AS whole, sightings.id,"
@@ -274,10 +276,12 @@ class FindingFilter:
 
 def findings(store: Store, target: str = "") -> list[Finding]:
     """Return all findings, or those of one target, in the order in which they were found."""
-    return selected(store, FindingFilter(target))[::-1]
+    return select_findings(store, FindingFilter(target))[::-1]
 
 
-def selected(store: Store, wanted: FindingFilter, most: int = -1, skip: int = 0) -> list[Finding]:
+def select_findings(
+    store: Store, wanted: FindingFilter, most: int = -1, skip: int = 0
+) -> list[Finding]:
     """Return up to `most` matching findings (all if it is -1), newest first, after `skip` of them."""
     condition, values = wanted.condition
     rows = store.rows(
@@ -442,11 +446,13 @@ def notes(store: Store, number: int) -> list[FindingNote]:
     return [FindingNote(*row) for row in rows]
 
 
-def add_note(store: Store, number: int, text: str, at: int) -> None:
+def add_note(store: Store, number: int, text: str, timestamp: int) -> None:
     """Add a comment to a finding."""
     finding(store, number)
     with store.change() as change:
-        change.execute("INSERT INTO notes (finding, text, at) VALUES (?, ?, ?)", (number, text, at))
+        change.execute(
+            "INSERT INTO notes (finding, text, at) VALUES (?, ?, ?)", (number, text, timestamp)
+        )
 
 
 def mark(store: Store, number: int, known: bool, link: str) -> Finding:
@@ -506,17 +512,19 @@ def _delete_unused(change: sqlite3.Connection, trace: Path) -> None:
         remove(trace)
 
 
-def judge(store: Store, number: int, verdict: str, reason: str, place: str, at: int) -> None:
+def store_recheck_result(
+    store: Store, number: int, verdict: str, reason: str, place: str, timestamp: int
+) -> None:
     """Store the result of checking a finding on a commit: GONE, STILL or UNCLEAR."""
     with store.change() as change:
-        _insert_verdict(change, number, verdict, reason, place, at)
+        _insert_verdict(change, number, verdict, reason, place, timestamp)
 
 
 def _insert_verdict(
-    change: sqlite3.Connection, number: int, verdict: str, reason: str, place: str, at: int
+    change: sqlite3.Connection, number: int, verdict: str, reason: str, place: str, timestamp: int
 ) -> None:
     """Insert the result of rechecking a finding, within an open transaction."""
     change.execute(
         "INSERT INTO verdicts (finding, verdict, reason, place, at) VALUES (?, ?, ?, ?, ?)",
-        (number, verdict, reason, place, at),
+        (number, verdict, reason, place, timestamp),
     )

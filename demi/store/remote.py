@@ -17,7 +17,7 @@ from demi.confinement.channel import OutsideObject
 
 @dataclass(frozen=True, slots=True)
 class _Row:
-    """Like `sqlite3.Row`, which cannot be pickled."""
+    """A picklable substitute for `sqlite3.Row`, which holds one row of a query's result."""
 
     names: tuple[str, ...]
     values: tuple[Any, ...]
@@ -35,7 +35,7 @@ class _Row:
 
 @dataclass(frozen=True, slots=True)
 class _Result:
-    """Like a cursor whose rows have all been read."""
+    """A picklable substitute for a SQLite cursor, which holds all rows of a query."""
 
     rows: list[_Row]
     lastrowid: int | None
@@ -45,9 +45,11 @@ class _Result:
         return iter(self.rows)
 
     def fetchall(self) -> list[_Row]:
+        """Return all rows of the query."""
         return self.rows
 
     def fetchone(self) -> _Row | None:
+        """Return the first row of the query, or None if there is none."""
         return self.rows[0] if self.rows else None
 
 
@@ -59,6 +61,7 @@ def _execute(connection: sqlite3.Connection, sql: str, values: Sequence[object])
 
 
 def _is_in_transaction(connection: sqlite3.Connection) -> bool:
+    """In the supervisor, tell whether the real connection has an open transaction."""
     return connection.in_transaction
 
 

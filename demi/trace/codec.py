@@ -38,11 +38,11 @@ from demi.trace.model import (
     Footer,
     RunHeader,
     Trace,
+    quote_value,
     read_entry,
     read_footer,
     read_header,
     read_object,
-    said,
 )
 from demi.trace.oversize import LINE_BYTES_MAX, shorten_entry
 
@@ -215,7 +215,7 @@ class TraceWriter:
         line = entry_line(entry)
         if len(line) > LINE_BYTES_MAX:
             raise TraceError(
-                f"event {said(entry.id)} takes {len(line)} bytes, but a trace line may have "
+                f"event {quote_value(entry.id)} takes {len(line)} bytes, but a trace line may have "
                 f"at most {LINE_BYTES_MAX}",
                 where=str(self._part),
                 remedy="send less, or log less, in one step",
@@ -275,7 +275,7 @@ def stem(path: Path) -> str:
     return path.name.removesuffix(".gz").removesuffix(".jsonl")
 
 
-def beside(path: Path, mark: str) -> Path:
+def sibling_path(path: Path, mark: str) -> Path:
     """Return the path `a.MARK.jsonl` for the trace `a.jsonl`."""
     return path.with_name(f"{stem(path)}.{mark}.jsonl")
 
@@ -302,15 +302,17 @@ def load(path: Path) -> Trace:
         with path.open("rb") as raw:
             return _read(raw, os.fstat(raw.fileno()).st_size, str(path))
     except (OSError, zlib.error) as error:
-        raise unreadable(path, error) from error
+        raise unreadable_trace_error(path, error) from error
 
 
-def unreadable(path: Path, error: Exception) -> TraceError:
+def unreadable_trace_error(path: Path, error: Exception) -> TraceError:
     """Return the error for a trace that cannot be read, suggesting a similar name if there is one."""
     import difflib  # slow to import and rarely needed
 
     reason = getattr(error, "strerror", None) or str(error)
-    beside = sorted(str(one) for one in path.parent.glob("*.jsonl*") if one != path)
+    beside = sorted(
+        str(candidate) for candidate in path.parent.glob("*.jsonl*") if candidate != path
+    )
     close = difflib.get_close_matches(str(path), beside, n=1)
     remedy = (
         f"did you mean {close[0]}?"
@@ -353,13 +355,13 @@ def _complete_lines(
         if len(line) > LINE_BYTES_MAX or total > total_max:
             raise TraceError("the file is too large to be a trace", where=f"{name}:{number}")
         if not line.endswith(b"\n"):
-            if line and (number == 1 or _whole(line)):
+            if line and (number == 1 or _is_complete_json(line)):
                 yield line
             return
         yield line
 
 
-def _whole(line: bytes) -> bool:
+def _is_complete_json(line: bytes) -> bool:
     """Return whether a last line without a newline is complete JSON, as some editors leave it."""
     try:
         msgspec.json.decode(line)
@@ -408,7 +410,7 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
         else:
             entry = read_entry(data, known, where)
             if entry.id in seen:
-                raise TraceError(f"event {said(entry.id)} happens twice", where=where)
+                raise TraceError(f"event {quote_value(entry.id)} happens twice", where=where)
             seen.add(entry.id)
             entries.append(entry)
     if header is None:

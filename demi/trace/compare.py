@@ -50,7 +50,7 @@ def first_difference(want: Entry, got: Entry) -> Difference | None:
             (part == "st" and not expected)
             or (part == "fail" and _is_same_exception(expected, seen))
         ):
-            return part, short(expected), short(seen)
+            return part, format_short(expected), format_short(seen)
     return None
 
 
@@ -62,7 +62,7 @@ class ExactComparison:
     def __init__(self, header: RunHeader) -> None:
         self._boot = header.boot
 
-    def today(self, event_id: str) -> str:
+    def current_id(self, event_id: str) -> str:
         """Return a recorded event's id unchanged, since the same code made the trace."""
         return event_id
 
@@ -70,7 +70,7 @@ class ExactComparison:
         """Return the first difference in the initial state, or None."""
         for part, got in boot.items():
             if self._boot.get(part, got) != got:
-                return part, short(self._boot[part]), short(got)
+                return part, format_short(self._boot[part]), format_short(got)
         return None
 
     def entry(self, want: Entry, got: Entry) -> Difference | None:
@@ -98,7 +98,7 @@ class Comparison:
         """Descriptions of what the current code has added since the trace was recorded."""
         return tuple(self._new)
 
-    def today(self, event_id: str) -> str:
+    def current_id(self, event_id: str) -> str:
         """Return the current id of a recorded event."""
         return self._current_ids.get(event_id, event_id)
 
@@ -116,7 +116,7 @@ class Comparison:
         for part, got in boot.items():
             want = self._boot.get(part, got)
             if not (want == got or self._initial_part_matches(part, want, got)):
-                return part, short(want), short(got)
+                return part, format_short(want), format_short(got)
         return None
 
     def _initial_part_matches(self, part: str, want: Any, got: Any) -> bool:
@@ -132,7 +132,7 @@ class Comparison:
         """Return the first difference between a recorded and a replayed entry, or None."""
         if want == got:
             return None
-        if self.today(want.id) != got.id:
+        if self.current_id(want.id) != got.id:
             return "the event", want.id, got.id
         for node, delta in _deltas(got):
             self._note_fields(node, delta)
@@ -141,7 +141,7 @@ class Comparison:
         for part in PARTS:
             expected, seen = getattr(want, part), getattr(got, part)
             if expected != seen and not self._part_matches(part, want, got):
-                return part, short(expected), short(seen)
+                return part, format_short(expected), format_short(seen)
         return None
 
     def _part_matches(self, part: str, want: Entry, got: Entry) -> bool:
@@ -233,7 +233,7 @@ def _is_same_exception(want: object, got: object) -> bool:
     return place == now and {**want, "where": ""} == {**got, "where": ""}
 
 
-def short(value: object) -> str:
+def format_short(value: object) -> str:
     """Format a value for a one-line message."""
     text = ", ".join(map(str, value)) if isinstance(value, tuple) else repr(value)
     return text[:300] or "nothing"

@@ -92,12 +92,14 @@ class SourceFiles:
         return encoded
 
     def _without_plumbing(self, suspension: Suspension) -> Suspension:
+        """Remove the frames of web frameworks and client libraries from the stack that sent a message."""
         if suspension.kind != SENT:
             return suspension
         stack = (point for point in suspension.stack if not self._is_plumbing(point))
         return suspension._replace(stack=tuple(stack))
 
     def _is_plumbing(self, point: CodePoint) -> bool:
+        """Tell whether a frame belongs to a well-known web framework or client library."""
         name, external = self._name(point.path)
         # The name of a Go function begins with the path of its module.
         return external and bool(_PLUMBING.match(point.function if name.endswith(".go") else name))
@@ -152,11 +154,14 @@ class SourceFiles:
         if text is None:
             return MISSING
         # Earlier traces hold only the first line of a statement.
-        is_same = text == frame.text or (_is_open(frame.text) and text.startswith(frame.text))
+        is_same = text == frame.text or (
+            _has_open_bracket(frame.text) and text.startswith(frame.text)
+        )
         return "" if is_same else CHANGED
 
 
-def _is_open(text: str) -> bool:
+def _has_open_bracket(text: str) -> bool:
+    """Tell whether a text opens more parentheses and square brackets than it closes."""
     return text.count("(") + text.count("[") > text.count(")") + text.count("]")
 
 
@@ -166,7 +171,7 @@ def _join_continued(lines: Sequence[str]) -> str:
     for line in map(str.strip, lines):
         is_tight = not text or text.endswith(("(", "[")) or line.startswith((")", "]", "."))
         text += line if is_tight else f" {line}"
-        if not _is_open(text) or text.endswith("{"):  # A brace opens a block in Go.
+        if not _has_open_bracket(text) or text.endswith("{"):  # A brace opens a block in Go.
             break
     return text[:TEXT_MAX]
 

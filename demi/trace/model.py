@@ -86,7 +86,7 @@ class RunHeader:
         """The relative probability that each kind of event had in this run."""
         found = self.extra.get(WEIGHTS)
         known = found.items() if isinstance(found, dict) else ()
-        return {name: float(one) for name, one in known if isinstance(one, int | float)}
+        return {name: float(weight) for name, weight in known if isinstance(weight, int | float)}
 
     @property
     def machine(self) -> int:
@@ -356,18 +356,19 @@ def _depth_exceeds(value: Any, limit: int) -> bool:
     for _ in range(limit + 1):
         level = [
             part
-            for one in level
-            if isinstance(one, (dict, list))
-            for part in (one.values() if isinstance(one, dict) else one)
+            for container in level
+            if isinstance(container, (dict, list))
+            for part in (container.values() if isinstance(container, dict) else container)
         ]
     return bool(level)
 
 
 def _is_string_list(value: Any) -> bool:
+    """Tell whether a value is a list that contains only strings."""
     return isinstance(value, list) and all(isinstance(part, str) for part in value)
 
 
-def said(value: Any) -> str:
+def quote_value(value: Any) -> str:
     """Quote a value from a file so that it is short and safe to show in a message."""
     return ascii(value)[:MAX_QUOTED_LENGTH]
 
@@ -379,9 +380,9 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
     version = data.get("version")
     if type(version) is not int or version != VERSION:
         raise TraceError(
-            f"the trace has format version {said(version)}, but this demi reads version {VERSION}",
+            f"the trace has format version {quote_value(version)}, but this demi reads version {VERSION}",
             where=where,
-            remedy=f"install the demi that wrote it (tool {said(data.get('tool'))}) or a newer one:"
+            remedy=f"install the demi that wrote it (tool {quote_value(data.get('tool'))}) or a newer one:"
             " pip install --upgrade demi-debugger",
         )
     for key in ("target", "config", "nodes"):
@@ -389,7 +390,9 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
             raise TraceError(f"the header has no {key!r}", where=where, remedy=_CORRUPT_REMEDY)
     bad = [name for name in data["nodes"] if not valid_recorded_name(name)]
     if bad:
-        raise TraceError(f"not a node name: {said(bad[0])}", where=where, remedy=_CORRUPT_REMEDY)
+        raise TraceError(
+            f"not a node name: {quote_value(bad[0])}", where=where, remedy=_CORRUPT_REMEDY
+        )
     if len(set(data["nodes"])) != len(data["nodes"]):
         raise TraceError("the trace header lists a node twice", where=where, remedy=_CORRUPT_REMEDY)
     if len(data["nodes"]) > NODES_MAX:
@@ -424,7 +427,8 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
     unknown = [node for node in (*name.nodes, name.peer) if node and node not in nodes]
     if unknown:
         raise TraceError(
-            f"event {said(data['id'])} names node {said(unknown[0])}, which the header does not list",
+            f"event {quote_value(data['id'])} names node {quote_value(unknown[0])}, "
+            "which the header does not list",
             where=where,
             remedy=_CORRUPT_REMEDY,
         )
@@ -446,7 +450,7 @@ def _check_also(also: Any, nodes: frozenset[str], where: str) -> None:
     for node in also:
         if node not in nodes:
             raise TraceError(
-                f"an event changes node {said(node)}, which the header does not list",
+                f"an event changes node {quote_value(node)}, which the header does not list",
                 where=where,
                 remedy=_CORRUPT_REMEDY,
             )
@@ -476,7 +480,7 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
     try:
         verdict = Verdict(data["verdict"])
     except ValueError as error:
-        raise TraceError(f"no such verdict: {said(data['verdict'])}", where=where) from error
+        raise TraceError(f"no such verdict: {quote_value(data['verdict'])}", where=where) from error
     counted = data.get("steps", steps)
     if counted != steps:
         raise TraceError(
@@ -504,7 +508,7 @@ def _read_violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
     assert type(step) is int
     if not 0 <= step < max(1, steps):
         raise TraceError(
-            f"the violation refers to step {said(step)}, but the trace has {steps} events",
+            f"the violation refers to step {quote_value(step)}, but the trace has {steps} events",
             where=where,
             remedy=_CORRUPT_REMEDY,
         )

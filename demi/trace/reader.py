@@ -23,7 +23,7 @@ from demi.trace.codec import (
     GZIP_MAGIC,
     GZIP_RATIO_MAX,
     first_line,
-    unreadable,
+    unreadable_trace_error,
 )
 from demi.trace.foreign import HEAD_BYTES
 from demi.trace.masking import mask_entry, mask_footer, mask_header, masker_for
@@ -50,7 +50,7 @@ class TraceFile:
             self._file = _open_uncompressed(path)
             self._scan()
         except (OSError, zlib.error, EOFError) as error:
-            raise unreadable(path, error) from error
+            raise unreadable_trace_error(path, error) from error
         self._file.seek(0)
         head = self._file.read(HEAD_BYTES)
         if not head:
@@ -62,7 +62,7 @@ class TraceFile:
 
     def mask_secrets(self) -> None:
         """From now on return the header, the events and the footer without their secrets."""
-        first = [self.unmasked_entry(at) for at in range(min(len(self), SCANNED_FOR_SECRETS))]
+        first = [self.unmasked_entry(index) for index in range(min(len(self), SCANNED_FOR_SECRETS))]
         self._masker = masker_for(self.header, first)
         self.header = mask_header(self._masker, self.header)
         self.footer = mask_footer(self._masker, self.footer)
@@ -76,25 +76,25 @@ class TraceFile:
         """Release the file."""
         self._file.close()
 
-    def entry(self, at: int) -> Entry:
+    def entry(self, index: int) -> Entry:
         """Return the event with this index, or a placeholder named `unreadable` if its line is broken."""
-        found = self._cache.get(at)
+        found = self._cache.get(index)
         if found is not None:
-            self._cache.move_to_end(at)
+            self._cache.move_to_end(index)
             return found
-        entry = self.unmasked_entry(at)
+        entry = self.unmasked_entry(index)
         if self._masker is not None:
             entry = mask_entry(self._masker, entry)
-        self._add_to_cache(at, entry)
+        self._add_to_cache(index, entry)
         return entry
 
-    def unmasked_entry(self, at: int) -> Entry:
+    def unmasked_entry(self, index: int) -> Entry:
         """Decode the event at an index as it was recorded, which is how a replay needs it."""
-        where = f"{self.path}:{at + 2}"
+        where = f"{self.path}:{index + 2}"
         try:
-            return read_entry(read_object(self._line(at + 1), where), self._nodes, where)
+            return read_entry(read_object(self._line(index + 1), where), self._nodes, where)
         except TraceError as error:
-            return Entry(f"ext:unreadable()#{at + 1}", log=(error.what,))
+            return Entry(f"ext:unreadable()#{index + 1}", log=(error.what,))
 
     def refresh(self) -> bool:
         """Read any new lines, and return whether there were some. Raises TraceError if the file shrank."""
@@ -113,10 +113,10 @@ class TraceFile:
         starts, base = self._starts, self._starts[-1]
         self._file.seek(base)
         while chunk := self._file.read(CHUNK):
-            at = chunk.find(b"\n")
-            while at >= 0:
-                starts.append(base + at + 1)
-                at = chunk.find(b"\n", at + 1)
+            offset = chunk.find(b"\n")
+            while offset >= 0:
+                starts.append(base + offset + 1)
+                offset = chunk.find(b"\n", offset + 1)
             base += len(chunk)
 
     def _find_footer(self) -> None:
@@ -145,10 +145,10 @@ class TraceFile:
         self._file.seek(first)
         return self._file.read(end - first)
 
-    def _add_to_cache(self, at: int, entry: Entry) -> None:
+    def _add_to_cache(self, index: int, entry: Entry) -> None:
         """Cache a decoded event, evicting the oldest ones when the cache is full."""
-        self._cache[at] = entry
-        self._cached += self._starts[at + 2] - self._starts[at + 1]
+        self._cache[index] = entry
+        self._cached += self._starts[index + 2] - self._starts[index + 1]
         while self._cached > CACHE_BYTES and len(self._cache) > 1:
             evicted, _ = self._cache.popitem(last=False)
             self._cached -= self._starts[evicted + 2] - self._starts[evicted + 1]

@@ -18,7 +18,7 @@ from demi.core.events import EventName
 from demi.export.steps import Reversal, original_of, reversals
 from demi.render.differences import Pair, Race, align_ids, differences, races
 from demi.render.timeline import Story
-from demi.trace.codec import beside
+from demi.trace.codec import sibling_path
 from demi.trace.model import RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
@@ -191,8 +191,8 @@ def find_deciding_race(facts: Story[TraceFile], event: str) -> Reversal | None:
 def suggest_branch_path(path: Path, step: int) -> Path:
     """Return an unused file name beside a trace, for a run that branches off at `step`."""
     names = [f"step-{step}", *(f"step-{step}-{number}" for number in range(2, 1000))]
-    free = (made for name in names if not (made := beside(path, name)).exists())
-    return next(free, beside(path, f"step-{step}-more"))
+    free = (made for name in names if not (made := sibling_path(path, name)).exists())
+    return next(free, sibling_path(path, f"step-{step}-more"))
 
 
 def keep(made: Path, path: Path) -> None:

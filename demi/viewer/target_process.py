@@ -119,7 +119,7 @@ class ReplayServer:
         while len(driver.entries) < step - 1:
             position = len(driver.entries)
             want = source.entry(position)
-            got = driver.repeat(want, comparison.today(want.id))
+            got = driver.repeat(want, comparison.current_id(want.id))
             difference = (
                 ("the event", "enabled", "not") if got is None else comparison.entry(want, got)
             )

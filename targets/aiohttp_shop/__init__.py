@@ -15,7 +15,13 @@ from demi.core.events import External, Kind
 from demi.core.invariant import Detail, Invariant, StateInvariant, View
 from demi.core.target import Bug, Choice, Config, Profile, Target
 from demi.core.world import World
-from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, chosen, without_models
+from demi.interpose.service_model import (
+    MODELED,
+    ModelCovers,
+    ServiceModel,
+    select_models,
+    without_models,
+)
 
 if TYPE_CHECKING:
     from demi.interpose.asyncio.host import Host
@@ -105,7 +111,7 @@ def make(config: Config) -> World:
             "payment": Service(
                 payment,
                 lambda made: SeenPayment(tuple(made.charged)),
-                chosen({"payment": PAYMENTS}, config[MODELED]).get("payment"),
+                select_models({"payment": PAYMENTS}, config[MODELED]).get("payment"),
             ),
         },
         inputs={"buy": buy},

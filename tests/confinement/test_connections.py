@@ -248,8 +248,8 @@ def test_every_command_that_runs_the_application_is_confined(site):
 
 ASK = """
 import pathlib, sys
-from demi.dashboard.hunts import Asker
-answer = Asker(pathlib.Path.cwd()).ask(pathlib.Path(sys.argv[1]), 3, "app:app", "")
+from demi.dashboard.hunts import WhatIfRunner
+answer = WhatIfRunner(pathlib.Path.cwd()).ask(pathlib.Path(sys.argv[1]), 3, "app:app", "")
 assert answer.events and not answer.problem, answer
 """
 

@@ -16,7 +16,7 @@ from export.test_formats import enemy
 
 from demi.engine.status import FOLDER, ProgressStats, StatusFile, list_running_searches
 from demi.store.database import Purpose, begin, open_store
-from demi.store.findings import add_note, judge, mark, record
+from demi.store.findings import add_note, mark, record, store_recheck_result
 from demi.trace.codec import load, save
 
 pytest.importorskip("starlette", reason="pip install 'demi-debugger[web]'")
@@ -27,7 +27,7 @@ with (
     from starlette.testclient import TestClient
 
 from demi.dashboard.application import Site, create
-from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
 from demi.dashboard.serving import Guard
 
 ROOT = Path(__file__).parent.parent.parent
@@ -46,15 +46,15 @@ def site(tmp_path: Path) -> Iterator[Site]:
             )
             record(store, trace, begin(store, purpose, number, number), 7, number)
         mark(store, 2, True, "https://example.org/17")
-        judge(store, 3, "gone", "it does not fail", "c0ffee", 9)
+        store_recheck_result(store, 3, "gone", "it does not fail", "c0ffee", 9)
     (tmp_path / "traces").mkdir()
     made = Site(
         tmp_path,
         tmp_path / ".demi",
         tmp_path / "traces",
         Hunts(tmp_path, ["raft"]),
-        Watched(tmp_path / ".demi"),
-        Asker(tmp_path),
+        SearchMonitor(tmp_path / ".demi"),
+        WhatIfRunner(tmp_path),
     )
     yield made
     made.hunts.close()
@@ -221,7 +221,7 @@ def test_a_hunt_tells_only_while_somebody_watches(tmp_path: Path) -> None:
     reporter.update(ProgressStats(2.0, {"runs": 9, "states": 3}))
     (told,) = list_running_searches(tmp_path)
     assert (told.title, told.figures.counts["runs"]) == ("fuzz x", 9)
-    (shown,) = Watched(tmp_path).now()
+    (shown,) = SearchMonitor(tmp_path).now()
     assert shown["points"] == [(2.0, 9, 3)]
     reporter.remove()
     assert [*list_running_searches(tmp_path)] == []

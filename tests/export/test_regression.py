@@ -12,7 +12,7 @@ import pytest
 import demi
 from demi.core.invariant import same_bug
 from demi.core.target import configure
-from demi.export.regression import Import, bare, regression_test
+from demi.export.regression import Import, minimal_trace_lines, regression_test
 from demi.targets.raft import TARGET as RAFT
 from demi.trace.codec import load
 
@@ -25,11 +25,14 @@ BUGS = sorted(RAFT.bugs)
 def test_the_bare_events_still_fail_and_the_fixed_node_passes(bug: str) -> None:
     trace = load(TRACES / f"{bug}.min.jsonl")
     assert trace.violation is not None
-    broken = demi.replay(bare(trace), RAFT, lenient=True)
+    broken = demi.replay(minimal_trace_lines(trace), RAFT, lenient=True)
     assert broken.violation is not None
     assert same_bug(trace.violation.fingerprint, broken.violation.fingerprint)
     settings = configure(RAFT, "none", {"network": trace.header.config["network"]})
-    assert demi.replay(bare(trace), RAFT, settings=settings, lenient=True).violation is None
+    assert (
+        demi.replay(minimal_trace_lines(trace), RAFT, settings=settings, lenient=True).violation
+        is None
+    )
 
 
 def pytest_of(file: Path) -> subprocess.CompletedProcess[str]:
@@ -61,7 +64,10 @@ def test_the_emitted_file_fails_before_the_fix_and_passes_after(tmp_path: Path) 
 
 def test_a_replay_that_finds_nothing_of_the_run_warns() -> None:
     trace = load(TRACES / "raft-45.min.jsonl")
-    lines = [line.replace("election", "gone").replace("Vote", "Gone") for line in bare(trace)]
+    lines = [
+        line.replace("election", "gone").replace("Vote", "Gone")
+        for line in minimal_trace_lines(trace)
+    ]
     with pytest.warns(UserWarning, match=r"of 22 events could happen on raft"):
         assert demi.replay(lines, RAFT, lenient=True).violation is None
 

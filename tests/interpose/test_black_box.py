@@ -140,7 +140,9 @@ def test_a_suspended_program_is_at_rest() -> None:
     child = subprocess.Popen([sys.executable, "-S", "-c", "while True: pass"])
     child.send_signal(signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)
-    assert process_tree.look(child.pid) == process_tree.look(child.pid) is not None
+    assert (
+        process_tree.sample_cpu_use(child.pid) == process_tree.sample_cpu_use(child.pid) is not None
+    )
     child.kill()
     child.wait()
 
@@ -148,9 +150,9 @@ def test_a_suspended_program_is_at_rest() -> None:
 def test_time_without_a_processor_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, a controller that starts was taken for one that never listens."""
     held_up = iter([0.0, 60.0, 60.0])
-    monkeypatch.setattr(process_tree, "_held_up", lambda leaders: next(held_up))
+    monkeypatch.setattr(process_tree, "_longest_cpu_wait", lambda leaders: next(held_up))
     patience = process_tree.Patience(0.0, 1)
-    assert not patience.over()
-    assert not patience.over()  # a minute is left
+    assert not patience.has_expired()
+    assert not patience.has_expired()  # a minute is left
     monkeypatch.undo()
-    assert process_tree.Patience(0.0, os.getpid()).over()
+    assert process_tree.Patience(0.0, os.getpid()).has_expired()

@@ -18,7 +18,12 @@ import pytest
 
 from demi.interpose.notices import Notices
 from demi.interpose.python.call_sites import EscapeError, MissingError
-from demi.interpose.python.patching import StubModule, real_names, refused, too_early
+from demi.interpose.python.patching import (
+    StubModule,
+    early_import_error,
+    make_refused_module,
+    real_names,
+)
 from demi.interpose.python.sandbox import EscapeGuard, _connector, guarded, unguarded
 
 HERE = "test_real_doors_are_shut"
@@ -72,7 +77,7 @@ def test_a_stand_in_is_loud_about_what_it_lacks() -> None:
             getattr(stand_in, name)
         assert not isinstance(plain.value, EscapeError)
     with pytest.raises(MissingError, match="refused: it encrypts"):
-        refused("ssl", "it encrypts", "use plain sockets").wrap_socket()
+        make_refused_module("ssl", "it encrypts", "use plain sockets").wrap_socket()
 
 
 def test_a_program_imported_too_early_is_named() -> None:
@@ -81,7 +86,7 @@ def test_a_program_imported_too_early_is_named() -> None:
     modules = {"program.part": program, "programme": program}
     found = real_names(modules, [time, time.monotonic], ["program"])
     assert found == [("program.part", "clock")]
-    assert "program.part.clock are the real ones" in str(too_early("program", found))
+    assert "program.part.clock are the real ones" in str(early_import_error("program", found))
 
 
 class Leaves:

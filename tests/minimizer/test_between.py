@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.engine import matching
+from demi.minimizer.engine import with_matching
 from demi.minimizer.model import Budget, SandwichCache
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match, RequestedEvent
@@ -27,12 +27,12 @@ def test_only_what_lies_between_is_answered() -> None:
     plan = [wanted(place) for place in range(5)]
     known = SandwichCache()
     known.add(plan, (0, 3), (Match.EXACT,))
-    assert known.answers([plan[0], plan[2], plan[3]], Match.EXACT)
-    assert known.answers([plan[0], plan[3]], Match.EXACT)
-    assert not known.answers([plan[0], plan[2]], Match.EXACT), "3 was used"
-    assert not known.answers([plan[0], plan[3], wanted(7)], Match.EXACT), "7 was not asked for"
-    assert not known.answers([plan[0], plan[3]], Match.NEWEST)
-    assert not known.answers([plan[3], plan[0]], Match.EXACT), "another order"
+    assert known.implies_pass([plan[0], plan[2], plan[3]], Match.EXACT)
+    assert known.implies_pass([plan[0], plan[3]], Match.EXACT)
+    assert not known.implies_pass([plan[0], plan[2]], Match.EXACT), "3 was used"
+    assert not known.implies_pass([plan[0], plan[3], wanted(7)], Match.EXACT), "7 was not asked for"
+    assert not known.implies_pass([plan[0], plan[3]], Match.NEWEST)
+    assert not known.implies_pass([plan[3], plan[0]], Match.EXACT), "another order"
 
 
 @pytest.mark.slow
@@ -48,10 +48,10 @@ def test_its_answers_are_those_of_a_replay() -> None:
     for _ in range(400):
         match = draw.choice((Match.CAUSE, Match.EXACT, Match.NEWEST))
         share = draw.choice((0.7, 0.95, 0.98))
-        asked = matching(tuple([want for want in run.plan if draw.random() < share]), match)
+        asked = with_matching(tuple([want for want in run.plan if draw.random() < share]), match)
         trial = problem.trial(asked)
         failing += trial.run is not None
-        if known.answers(asked, match):
+        if known.implies_pass(asked, match):
             answered += 1
             assert trial.run is None
         elif trial.run is None:

@@ -22,10 +22,10 @@ from demi.minimizer.certificate import (
     certify,
     explanation,
     minimality,
-    without,
+    positions_without,
 )
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.engine import Asking, Engine, newest
+from demi.minimizer.engine import Asking, Engine, match_newest
 from demi.minimizer.model import Budget, ShorterRun
 from demi.minimizer.passes.internals import sweep
 from demi.minimizer.problem import Problem
@@ -74,8 +74,8 @@ def test_every_event_has_its_reason_and_it_is_true(bug: str) -> None:
     for at, entry in enumerate(small):
         why = entry.extra["why"]
         assert explanation(small, at).startswith(f"without {entry.id}: ")
-        plan = tuple(run.plan[i] for i in without(run, at))
-        trials = [problem.trial(plan), problem.trial(newest(plan))]
+        plan = tuple(run.plan[i] for i in positions_without(run, at))
+        trials = [problem.trial(plan), problem.trial(match_newest(plan))]
         assert all(trial.run is None for trial in trials)
         told = trials[why.get("by_type", False)]
         later = [i for i in range(len(run.plan)) if i != at]

@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from demi.minimizer.certificate import CHAIN_MAX, chain_line, changes, explanation_lines, race_lines
+from demi.minimizer.certificate import (
+    CHAIN_MAX,
+    chain_line,
+    explanation_lines,
+    race_lines,
+    summarize_changes,
+)
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.targets.raft import TARGET as RAFT
@@ -43,7 +49,7 @@ def test_a_raft_run_is_told_from_its_first_cause_to_the_leader_that_should_not_b
     ],
 )
 def test_changes_are_said_where_a_word_is_enough(delta: dict[str, object], said: list[str]) -> None:
-    assert changes(Entry("a!t#1", delta=delta)) == said
+    assert summarize_changes(Entry("a!t#1", delta=delta)) == said
 
 
 @pytest.mark.parametrize("length", [1, CHAIN_MAX, CHAIN_MAX + 1, 40])

@@ -14,7 +14,7 @@ from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget, BudgetSpent
-from demi.minimizer.oracles import PEEK, Peeking, SearchedAround, Unexpected
+from demi.minimizer.oracles import PEEK, PeekingReplay, SearchedAround, Unexpected
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
@@ -82,7 +82,7 @@ def test_what_was_looked_at_in_vain_leaves_no_mark() -> None:
     problem = ready()
     (two,) = named(problem, "two")
     plan = (two, *named(problem, "go"))
-    strategy = Peeking(plan)
+    strategy = PeekingReplay(plan)
     trial = problem.attempt(strategy)
     assert trial.run is None and trial.absent == (0,)
     assert problem.subject.world.in_flight(1, 0), "`one` is still on its way"

@@ -17,7 +17,7 @@ from demi.core.invariant import View
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.engine import WAYS, Engine, behind, by_cause
+from demi.minimizer.engine import WAYS, Engine, match_and_unblock, match_by_cause
 from demi.minimizer.model import Bound, Budget, ShorterRun, Stage
 from demi.minimizer.passes.clusters import (
     clocks_of,
@@ -51,7 +51,7 @@ def raft(bug: str) -> tuple[Trace, Problem]:
 def test_a_run_repeats_when_it_is_matched_by_cause() -> None:
     trace, problem = raft("raft-45")
     run = problem.best
-    assert problem.test(by_cause(run.plan)) is not None
+    assert problem.test(match_by_cause(run.plan)) is not None
     places = [want.place for want in run.plan]
     assert places == list(range(len(trace)))
     assert all(
@@ -290,7 +290,7 @@ def test_a_message_that_nobody_asks_for_arrives_where_it_is_in_the_way() -> None
     ending = problem.best.plan[-3:]
     assert [problem.test(way(ending)) for way in WAYS] == [None] * 3
     assert len(Engine(problem).run(remove_stretches, problem.best).plan) <= 30
-    found = problem.test(behind(ending))
+    found = problem.test(match_and_unblock(ending))
     assert found is not None
     assert [want.label for want in found.plan] == ["tick", "hello", "line", "end"]
 

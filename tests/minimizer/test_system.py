@@ -9,7 +9,7 @@ import pytest
 from demi.core.errors import TargetError
 from demi.core.target import configure
 from demi.minimizer.driver import minimize
-from demi.minimizer.engine import singles, smallest
+from demi.minimizer.engine import propose_single_removals, smallest
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.targets.raft import TARGET as RAFT
@@ -58,4 +58,6 @@ def test_a_node_that_is_not_there_cannot_be_left_out() -> None:
 
 @pytest.mark.parametrize("needed", ["", "a", "bd", "abcd"])
 def test_single_parts_leave_until_none_can(needed: str) -> None:
-    assert smallest(singles("abcd"), lambda kept: set(needed) <= set(kept)) == list(needed)
+    assert smallest(propose_single_removals("abcd"), lambda kept: set(needed) <= set(kept)) == list(
+        needed
+    )

@@ -13,7 +13,7 @@ from demi.core.invariant import Detail, StateInvariant, View
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.world import ThreadsWorld
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.engine import by_cause
+from demi.minimizer.engine import match_by_cause
 from demi.minimizer.model import Budget
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
@@ -59,7 +59,7 @@ def test_a_job_leaves_though_the_threads_behind_it_are_renumbered() -> None:
     jobs = [at for at, want in enumerate(whole) if want.external is not None]
     alone = {at: (*whole[:at], *whole[at + 1 :]) for at in jobs}
     by_name = [at for at in jobs if problem.test(alone[at]) is not None]
-    caused = [at for at in jobs if problem.test(by_cause(alone[at])) is not None]
+    caused = [at for at in jobs if problem.test(match_by_cause(alone[at])) is not None]
     assert by_name == [], "the threads behind it have other names"
     assert caused == jobs[:5]
     subject.world.close()

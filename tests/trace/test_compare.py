@@ -94,7 +94,7 @@ def test_another_machine_counts_and_digests_in_its_own_way() -> None:
 def test_a_timer_is_found_by_who_armed_it() -> None:
     comparison = Comparison(HEADER, [entry()])
     assert comparison.start({**BOOT, "armed": ["n!Client.f.sleep#1"]}) is None
-    assert comparison.today("n!f.sleep#1") == "n!Client.f.sleep#1"
+    assert comparison.current_id("n!f.sleep#1") == "n!Client.f.sleep#1"
     assert comparison.new == ("the timer n!f.sleep is n!Client.f.sleep",)
     assert comparison.entry(Entry("n!f.sleep#1"), Entry("n!Client.f.sleep#1")) is None
     assert comparison.entry(Entry("n!f.sleep#1"), Entry("n!g.sleep#1")) is not None

@@ -57,7 +57,9 @@ def again(
         for finding in chosen or table.findings(store):
             result = _check(session, finding, root, seconds)
             try:
-                table.judge(store, finding.id, result.verdict, result.reason, commit, timestamp())
+                table.store_recheck_result(
+                    store, finding.id, result.verdict, result.reason, commit, timestamp()
+                )
             except StoreError as error:
                 store_error = error
             results.append((finding, result))

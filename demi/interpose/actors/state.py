@@ -135,7 +135,7 @@ class ActorState:
     _outside: ActorFaults
 
     def enabled(self) -> Sequence[Event]:
-        """See `World.enabled`."""
+        """Return the events that may happen now, sorted."""
         raise NotImplementedError
 
     # ---- time
@@ -217,11 +217,11 @@ class ActorState:
         return event, self.delivered, sent, None, self.node_digest(node) if node >= 0 else ""
 
     def facts(self, noted: Sequence[Noted]) -> list[Facts]:
-        """See `SupportsDeferredRecording.facts`."""
+        """Evaluate several records from `noted`, and return what the trace needs of each step."""
         found: list[Facts] = []
         canon, shown = self._canon, self._shown
         for event, packet, sent, written, state in noted:
-            digest = state if written is None else _digest(canon.written(written, state))
+            digest = state if written is None else _digest(canon.update_text(written, state))
             if event[0] != DELIVER:
                 payload = self.payload(event)
             else:

@@ -29,10 +29,10 @@ class Steps(Protocol):
     """The two operations by which a search moves a world."""
 
     def take(self, event: Event) -> Step:
-        """See `World.take`."""
+        """Execute an enabled event, and return its effects."""
 
     def restore(self, saved: Any) -> None:
-        """See `World.restore`."""
+        """Return the world to a checkpoint."""
 
 
 @contextmanager
@@ -52,7 +52,7 @@ def known_steps(world: World) -> Iterator[Steps]:
 
 
 class Effect(NamedTuple):
-    """The result of a step.
+    """The cached result of one actor step, from which the step can be repeated without running it.
 
     Attributes:
         kept: The saved state of the node after the step.

@@ -28,7 +28,7 @@ from demi.core.errors import TargetError, line_of
 from demi.interpose.asyncio.host import HOST, LINE_MAX, Host
 from demi.interpose.notices import Notices
 from demi.interpose.python import filesystem as files
-from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.call_sites import EscapeError, is_under
 from demi.interpose.python.output import NodeBytes, NodeStream, register_streams
 from demi.interpose.python.sandbox import EscapeGuard, reading
 
@@ -97,7 +97,7 @@ class Finder:
             return None
         known = self._loaders.get(name)
         if known is None:
-            if not under(name, self._roots):
+            if not is_under(name, self._roots):
                 return None
             found = PathFinder.find_spec(name, path, target)
             if found is None or type(found.loader) is not SourceFileLoader:
@@ -147,7 +147,7 @@ class Modules:
         return {
             name: module
             for name, module in sys.modules.copy().items()
-            if name.startswith(tops) and under(name, self.roots)  # there are thousands of others
+            if name.startswith(tops) and is_under(name, self.roots)  # there are thousands of others
         }
 
     def fresh(self, host: Host) -> None:

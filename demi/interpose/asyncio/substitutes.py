@@ -30,7 +30,7 @@ from demi.interpose.asyncio.isolation import KeptModule
 from demi.interpose.asyncio.thread_loop import ThreadLoop
 from demi.interpose.python import filesystem as files
 from demi.interpose.python import tls
-from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.call_sites import EscapeError, is_under
 from demi.interpose.python.clock import time_functions
 from demi.interpose.python.patching import PatchTable, bound_early, install, register_clock, remove
 from demi.interpose.python.process_setup import CPUS
@@ -308,7 +308,7 @@ def bound_deeper(roots: Iterable[str]) -> None:
     found = [
         (name, where)
         for name, module in sorted(sys.modules.copy().items())
-        if under(name, tops)
+        if is_under(name, tops)
         for where in _deep_bindings(module, real)
     ]
     if found:

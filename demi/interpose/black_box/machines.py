@@ -26,8 +26,8 @@ from demi.interpose.black_box.process_tree import (
     LOOK_SECONDS,
     Patience,
     end_tree,
-    look,
     pause,
+    sample_cpu_use,
     tree_of,
 )
 from demi.interpose.network.nodes import NodeSocket
@@ -61,7 +61,7 @@ class RealTime(ProcessClock):
         if not value:  # a run begins
             self._begun = time.monotonic_ns()
 
-    def reach(self, at: int) -> None:
+    def reach(self, moment: int) -> None:
         """Do nothing: real time passes by itself."""
 
 
@@ -296,11 +296,11 @@ class BoxMachines:
         host.written = 0
         programs: list[Any] = host.processes
         patience, before, seconds = self._patience(REST_SECONDS, host), None, LOOK_SECONDS
-        while not patience.over():
+        while not patience.has_expired():
             if self._exchange(seconds):
                 before = None
                 continue
-            looks = [look(program.child.pid) for program in programs]
+            looks = [sample_cpu_use(program.child.pid) for program in programs]
             now = None if None in looks else looks
             if now is not None and now == before:
                 break
@@ -320,7 +320,7 @@ class BoxMachines:
     def wait(self, seconds: float, enough: Callable[[], bool]) -> bool:
         """Let real time pass until `enough()` is true or `seconds` are over, and return `enough()`."""
         patience = self._patience(seconds, *self.hosts)
-        while not enough() and not patience.over():
+        while not enough() and not patience.has_expired():
             self._exchange(seconds / 10)
             self._reap()
         return enough()
@@ -339,23 +339,26 @@ class BoxMachines:
         """Start proxies for the ports on which a node has begun to listen."""
         own = self._address(host.index, host.index)
         programs: list[Any] = host.processes
-        for process in [one for program in programs for one in tree_of(program.child.pid)]:
+        for process in [process for program in programs for process in tree_of(program.child.pid)]:
             try:
                 found = process.net_connections(kind="tcp")
             except psutil.Error:
                 continue
-            for one in found:
-                if one.status != psutil.CONN_LISTEN or one.laddr.port in host.machine.listening:
+            for listener in found:
+                if (
+                    listener.status != psutil.CONN_LISTEN
+                    or listener.laddr.port in host.machine.listening
+                ):
                     continue
-                if one.laddr.ip in _EVERYWHERE:
+                if listener.laddr.ip in _EVERYWHERE:
                     raise TargetError(
                         f"{host.name} listens on all addresses, so demi cannot put a proxy in "
                         "front of it",
-                        where=f"port {one.laddr.port}",
+                        where=f"port {listener.laddr.port}",
                         remedy=f"let it listen at {{{host.name}}}, which is its own address",
                     )
-                if one.laddr.ip == own:
-                    self._start_proxies(host, one.laddr.port)
+                if listener.laddr.ip == own:
+                    self._start_proxies(host, listener.laddr.port)
 
     def _start_proxies(self, host: Computer, port: int) -> None:
         """Create a simulated listener for a node's port, and a real proxy for each other node."""

@@ -26,7 +26,7 @@ GONE_SECONDS = 1.0  # to wait for what was killed
 _PROC = Path("/proc")
 
 
-def look(pid: int) -> Any:
+def sample_cpu_use(pid: int) -> Any:
     """Return a snapshot of the CPU use of all threads in a process tree, or None while one is running."""
     if not _PROC.is_dir():
         time.sleep(QUIET_SECONDS)
@@ -60,19 +60,19 @@ class Patience:
         self._late = self._end - 0.9 * seconds  # until then nothing is read: most waiting is short
         self._held: float | None = None
 
-    def over(self) -> bool:
+    def has_expired(self) -> bool:
         """Return whether the timeout has expired. Call this repeatedly."""
         now = time.monotonic()
         if now >= self._late and self._held is None:
-            self._held = _held_up(self._leaders)
+            self._held = _longest_cpu_wait(self._leaders)
         if now < self._end or self._held is None:
             return False
-        before, self._held = self._held, max(self._held, _held_up(self._leaders))
+        before, self._held = self._held, max(self._held, _longest_cpu_wait(self._leaders))
         self._end += self._held - before
         return time.monotonic() >= self._end
 
 
-def _held_up(leaders: Sequence[int]) -> float:
+def _longest_cpu_wait(leaders: Sequence[int]) -> float:
     """Return the longest time that any thread of these process trees has waited for a CPU."""
     longest, pids = 0, [f"{pid}" for pid in leaders]
     for process in pids:

@@ -141,7 +141,7 @@ def failure_of(node: str, error: BaseException) -> Failure:
     Raises MissingError if the program is right and one of demi's replacements is incomplete.
     """
     where = place_of(error.__traceback__)
-    lacking = _lacking(error)
+    lacking = _missing_stdlib_attribute(error)
     if lacking:
         remedy = "demi does not simulate this yet; please report what you need it for"
         raise MissingError(f"{lacking} is not supported", where=where, remedy=remedy) from error
@@ -150,7 +150,7 @@ def failure_of(node: str, error: BaseException) -> Failure:
     return Failure(node, type(error).__name__, where, text, function, line_mark(error))
 
 
-def _lacking(error: BaseException) -> str:
+def _missing_stdlib_attribute(error: BaseException) -> str:
     """Return the name of a missing attribute that the real standard library has, or ""."""
     if not isinstance(error, AttributeError) or isinstance(error, MissingError) or not error.name:
         return ""
@@ -194,6 +194,6 @@ def _text_of(error: BaseException) -> str:
         return f"(its text raised {type(second).__name__})"
 
 
-def under(name: str, roots: Iterable[str]) -> bool:
+def is_under(name: str, roots: Iterable[str]) -> bool:
     """Return whether a dotted module name is one of `roots` or inside one of them."""
     return any(name == root or name.startswith(root + ".") for root in roots)

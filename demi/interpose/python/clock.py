@@ -30,12 +30,15 @@ def time_functions(
     """
 
     def clock_gettime(clock: int) -> float:
+        """Return the node's wall-clock time for CLOCK_REALTIME, and otherwise its monotonic time."""
         return wall() if clock == time.CLOCK_REALTIME else monotonic()
 
     def gmtime(seconds: float | None = None) -> time.struct_time:
+        """Convert seconds, by default the node's current time, to a `struct_time` in UTC."""
         return _gmtime(wall() if seconds is None else seconds)
 
     def in_nanoseconds(clock: Callable[..., float]) -> Callable[..., int]:
+        """Turn a clock function that returns seconds into one that returns whole nanoseconds."""
         return lambda *args: to_int(clock(*args) * 1e9)
 
     clocks: dict[str, Callable[..., float]] = {"time": wall, "clock_gettime": clock_gettime}

@@ -21,7 +21,7 @@ _VERSION_OFFSET = dict.__basicsize__ - 3 * ctypes.sizeof(
 _number_at = ctypes.c_uint64.from_address
 
 
-def versioned(mapping: dict[Any, Any]) -> bool:
+def has_dict_versions(mapping: dict[Any, Any]) -> bool:
     """Return whether every change of a dictionary changes its version. Reordering does not."""
     return _HAS_VERSIONS and type(mapping) in (dict, defaultdict)
 
@@ -31,7 +31,7 @@ def version_of(mapping: dict[Any, Any]) -> Any:
     return _number_at(id(mapping) + _VERSION_OFFSET)
 
 
-def remembered(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, Any]], T]:
+def cache_by_version(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, Any]], T]:
     """Wrap a function so that it runs again only when its argument has changed.
 
     Callers must not modify the result.
@@ -41,6 +41,7 @@ def remembered(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, An
     known: dict[int, tuple[int, T]] = {}  # by address, which is safe because versions are unique
 
     def cached(mapping: dict[str, Any]) -> T:
+        """Return the function's cached result for a dictionary, unless the dictionary has changed since."""
         if type(mapping) is not dict:
             return compute(mapping)
         address = id(mapping)

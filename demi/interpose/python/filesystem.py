@@ -43,9 +43,12 @@ class FileHost(Protocol):
     """A node that has a disk and a random stream."""
 
     @property
-    def disk(self) -> Any: ...
+    def disk(self) -> Any:
+        """The node's disk in memory."""
+
     @property
-    def random(self) -> Any: ...
+    def random(self) -> Any:
+        """The node's seeded random number generator."""
 
 
 _finders: list[Callable[[], FileHost | None]] = []
@@ -137,7 +140,7 @@ def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
 
 
 def stat(host: FileHost, path: Any, **options: Any) -> Any:
-    """Implement `os.stat`, `os.lstat` and `os.fstat`."""
+    """Implement `os.stat`, `os.lstat` and `os.fstat` on a node's simulated disk."""
     if isinstance(path, int):
         disk, opened_file = behind(path)
         if disk is None:
@@ -165,7 +168,7 @@ def _stat_result(disk: Disk, file: File | None) -> os.stat_result:
 
 
 def remove(host: FileHost, path: Any, **options: Any) -> None:
-    """Implement `os.remove` and `os.unlink`."""
+    """Implement `os.remove` and `os.unlink` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
         raise failed(errno.EISDIR, name)
@@ -173,7 +176,7 @@ def remove(host: FileHost, path: Any, **options: Any) -> None:
 
 
 def rename(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
-    """Implement `os.rename` and `os.replace`."""
+    """Implement `os.rename` and `os.replace` on a node's simulated disk."""
     disk, name = on_disk(host, src)
     to = _path(dst)
     disk.check_folder(name)
@@ -218,7 +221,7 @@ def fsync(host: FileHost, fd: Any) -> None:
 
 
 def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options: Any) -> int:
-    """Implement `os.open`."""
+    """Implement `os.open` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
     new = flags & os.O_CREAT
@@ -240,7 +243,7 @@ def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options
 
 
 def close(host: FileHost, fd: int) -> None:
-    """Implement `os.close`."""
+    """Implement `os.close` on a node's simulated disk."""
     disk, opened_file = behind(fd)
     if disk is None:
         REAL["close"](fd)
@@ -268,18 +271,18 @@ def _to_read(fd: int) -> Any:
 
 
 def write(host: FileHost, fd: int, data: Any) -> int:
-    """Implement `os.write`."""
+    """Implement `os.write` on a node's simulated disk."""
     raw = _to_write(fd) or _no_file(fd)
     return int(REAL["write"](fd, data) if raw is None else raw.write(data))
 
 
 def write_many(host: FileHost, fd: int, buffers: Any) -> int:
-    """Implement `os.writev`."""
+    """Implement `os.writev` on a node's simulated disk."""
     return write(host, fd, b"".join(buffers))
 
 
 def read(host: FileHost, fd: int, size: int) -> bytes:
-    """Implement `os.read`."""
+    """Implement `os.read` on a node's simulated disk."""
     raw = _to_read(fd)
     return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
 
@@ -295,7 +298,7 @@ def _at_offset(raw: Any, offset: int, operation: Callable[[Any], Any], what: Any
 
 
 def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
-    """Implement `os.pread`."""
+    """Implement `os.pread` on a node's simulated disk."""
     # The kernel rejects a negative offset before it looks at the descriptor.
     raw = _to_read(fd) if offset >= 0 else None
     found = (
@@ -305,7 +308,7 @@ def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
 
 
 def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
-    """Implement `os.pwrite`."""
+    """Implement `os.pwrite` on a node's simulated disk."""
     raw = _to_write(fd) if offset >= 0 else None
     return int(
         REAL["pwrite"](fd, data, offset)
@@ -354,7 +357,7 @@ def no_lock(host: FileHost, fd: Any, *args: Any) -> Any:
 
 
 def truncate(host: FileHost, path: Any, size: int) -> None:
-    """Implement `os.truncate` and `os.ftruncate`."""
+    """Implement `os.truncate` and `os.ftruncate` on a node's simulated disk."""
     if size < 0:
         raise failed(errno.EINVAL)
     if isinstance(path, int):
@@ -372,7 +375,7 @@ def truncate(host: FileHost, path: Any, size: int) -> None:
 
 
 def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
-    """Implement `os.lseek`."""
+    """Implement `os.lseek` on a node's simulated disk."""
     _, raw = behind(fd)
     if isinstance(raw, str):
         return offset
@@ -380,7 +383,7 @@ def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
 
 
 def access(host: FileHost, path: Any, mode: int, **options: Any) -> bool:
-    """Implement `os.access`."""
+    """Implement `os.access` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     own = name in disk.files or name in disk.dirs
     return own or (disk.is_real(name) and REAL["access"](path, mode, **options))
@@ -399,7 +402,7 @@ def list_attributes(host: FileHost, path: Any = ".", **options: Any) -> list[str
 
 
 def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
-    """Implement `os.link`."""
+    """Implement `os.link` on a node's simulated disk."""
     disk, name = on_disk(host, src)
     kind, to = disk.find(name), _path(dst)
     disk.check_folder(to)
@@ -443,7 +446,7 @@ HELD = {
 
 
 def listdir(host: FileHost, path: Any = ".") -> Any:
-    """Implement `os.listdir`."""
+    """Implement `os.listdir` on a node's simulated disk."""
     if isinstance(path, int):
         if path not in OPEN_FILES:
             return REAL["listdir"](path)
@@ -455,7 +458,7 @@ def listdir(host: FileHost, path: Any = ".") -> Any:
 
 
 class FoundFile:
-    """An entry that `os.scandir` yields."""
+    """An entry of a node's simulated disk, as `os.scandir` yields it."""
 
     def __init__(self, host: FileHost, folder: str, name: str) -> None:
         self.name = name
@@ -463,16 +466,20 @@ class FoundFile:
         self._host = host
 
     def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
+        """Return the entry's status from the node's disk."""
         status: os.stat_result = stat(self._host, self.path)
         return status
 
     def is_dir(self, *, follow_symlinks: bool = True) -> bool:
+        """Return whether the entry is a directory."""
         return modes.S_ISDIR(self.stat().st_mode)
 
     def is_file(self, *, follow_symlinks: bool = True) -> bool:
+        """Return whether the entry is a file, which everything but a directory is."""
         return not self.is_dir()
 
     def is_symlink(self) -> bool:
+        """Return False, since a node's disk has no symbolic links."""
         return False
 
     def __fspath__(self) -> str:
@@ -501,12 +508,12 @@ class Scan:
 
 
 def scandir(host: FileHost, path: Any = ".") -> Any:
-    """Implement `os.scandir`."""
+    """Implement `os.scandir` on a node's simulated disk."""
     return Scan([FoundFile(host, os.fsdecode(path), name) for name in listdir(host, path)])
 
 
 def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
-    """Implement `os.mkdir`."""
+    """Implement `os.mkdir` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     disk.check_folder(name)
     if disk.kind(name):
@@ -515,7 +522,7 @@ def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
 
 
 def rmdir(host: FileHost, path: Any, **options: Any) -> None:
-    """Implement `os.rmdir`."""
+    """Implement `os.rmdir` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
         raise failed(errno.ENOTDIR, name)
@@ -531,7 +538,7 @@ REAL = {name: getattr(os, name) for name in (*HELD, *HELD_FOLDERS)}
 def remove_tree(
     host: FileHost, path: Any, ignore_errors: bool = False, *args: Any, **options: Any
 ) -> None:
-    """Implement `shutil.rmtree`."""
+    """Implement `shutil.rmtree` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     try:
         if disk.find(name) == FILE:
@@ -561,6 +568,7 @@ def _dispatch(
     """Return a function that calls `simulated(host, ...)` while a node runs, and `real` otherwise."""
 
     def substitute(*args: Any, **kwargs: Any) -> Any:
+        """Call the simulated function while a node runs, and the real one otherwise."""
         host = running()
         return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
 
@@ -574,6 +582,7 @@ def _for_node_files(
     """Return a function that calls `simulated(host, ...)` for a node's files, and `real` for others."""
 
     def substitute(fd: Any, *args: Any) -> Any:
+        """Call the simulated function for a descriptor of a node's file, and the real one otherwise."""
         host, number = running(), fd if isinstance(fd, int) else fd.fileno()
         own = host is not None and number in OPEN_FILES
         return simulated(host, fd, *args) if own else real(fd, *args)

@@ -84,18 +84,23 @@ class WithoutTasks:
     __slots__ = ()
 
     def resting(self, node: int) -> Sequence[Resting]:
+        """Return no threads or tasks, since these nodes are never suspended."""
         return ()
 
     def files(self) -> list[str]:
+        """Return the source files of all modules that this process has imported."""
         return files_of(sys.modules)
 
     def packages(self) -> Sequence[str]:
+        """Return no packages, since these nodes share all modules."""
         return ()
 
     def running(self) -> bool:
+        """Return True: by default, all code that runs during a step counts as a node's own."""
         return True
 
     def looking(self, node: int) -> AbstractContextManager[None]:
+        """Return an empty context, since these nodes have no clock or files to switch to."""
         return nullcontext()
 
 
@@ -106,6 +111,7 @@ class ObservedNodes(WithoutTasks):
         self._world = world
 
     def inside(self, node: int) -> Any:
+        """Return the node's observed state, or None if it is down."""
         return self._world.observe().state(node)
 
 
@@ -148,6 +154,7 @@ class RequestSites:
         return [sender] if sender else []
 
     def _note_sender(self) -> None:
+        """Record the current stack as the origin of the request that has just been sent."""
         frames = stack_from(sys._getframe())
         # What lies beyond the world's `take` has started demi, and is not the node's code.
         starts = [index for index, frame in enumerate(frames) if _is_step(frame)]
@@ -157,6 +164,7 @@ class RequestSites:
 
 
 def _is_step(frame: FrameType) -> bool:
+    """Tell whether a frame is a world's `take` method, below which one step runs."""
     return frame.f_code.co_name == "take" and not is_user_file(frame.f_code.co_filename)
 
 

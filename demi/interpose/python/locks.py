@@ -46,6 +46,7 @@ class BaseLock:
         raise NotImplementedError
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        """Acquire the lock, blocking the simulated thread if necessary. Return whether it was acquired."""
         if timeout != -1:
             check_timeout(blocking, timeout)
         if self._held and not (blocking and self._wait_until_free(timeout)):
@@ -54,6 +55,7 @@ class BaseLock:
         return True
 
     def release(self) -> None:
+        """Release the lock and wake its waiters. Raise RuntimeError if it is not held."""
         if not self._held:
             if self._run_is_over():
                 return
@@ -63,6 +65,7 @@ class BaseLock:
             self._wake_waiting()
 
     def locked(self) -> bool:
+        """Return whether the lock is held."""
         return self._held
 
     def __enter__(self) -> bool:
@@ -72,6 +75,7 @@ class BaseLock:
         self.release()
 
     def _at_fork_reinit(self) -> None:
+        """Reset the lock to its unlocked state, as the standard library does after a fork."""
         self._held = False
         self._waiting.clear()
 
@@ -91,6 +95,7 @@ class BaseRLock:
         raise NotImplementedError
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        """Acquire the lock, or one more level if this thread owns it. Return whether that succeeded."""
         if timeout != -1:
             check_timeout(blocking, timeout)
         current = self._current_thread()
@@ -116,27 +121,33 @@ class BaseRLock:
     __enter__, __exit__ = acquire, release
 
     def locked(self) -> bool:
+        """Return whether any thread holds the lock."""
         return self._lock.locked()
 
     def _at_fork_reinit(self) -> None:
+        """Reset the lock to its unowned state, as the standard library does after a fork."""
         self._lock._at_fork_reinit()
         self._owner, self._count = None, 0
 
     # ---- what `threading.Condition` calls
 
     def _is_owned(self) -> bool:
+        """Return whether the running thread owns the lock; `threading.Condition` calls this."""
         return self._owner == self._current_thread()
 
     def _recursion_count(self) -> int:
+        """Return how often the running thread has acquired the lock, or 0 if it is not the owner."""
         return self._count if self._is_owned() else 0
 
     def _release_save(self) -> tuple[int, int | None]:
+        """Release all levels for `Condition.wait`, and return the state that `_acquire_restore` takes."""
         saved = self._count, self._owner
         self._count, self._owner = 0, None
         self._lock.release()
         return saved
 
     def _acquire_restore(self, saved: tuple[int, int | None]) -> None:
+        """Acquire the lock again after `Condition.wait`, with its saved owner and level."""
         self._lock.acquire()
         self._count, self._owner = saved
 

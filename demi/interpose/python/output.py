@@ -40,19 +40,23 @@ class NodeStream(io.TextIOBase):
         """Stay open, since later runs use the same stream."""
 
     def fileno(self) -> int:
+        """Return the usual file descriptor: 1 for standard output, and 2 for standard error."""
         return 1 if self.name == "<stdout>" else 2
 
     @property
     def buffer(self) -> Any:
+        """A binary stream that writes to this one."""
         return NodeBytes(self)
 
     def write(self, text: str) -> int:
+        """Pass text to the node's output, and return its length."""
         if not isinstance(text, str):
             raise TypeError(f"write() argument must be str, not {type(text).__name__}")
         self._receive(text)
         return len(text)
 
     def writable(self) -> bool:
+        """Return True, since this is an output stream."""
         return True
 
 
@@ -63,10 +67,12 @@ class NodeBytes(io.RawIOBase):
         self._stream = stream
 
     def write(self, data: Any) -> int:
+        """Decode bytes as UTF-8, write them to the text stream, and return their number."""
         self._stream.write(bytes(data).decode("utf-8", "backslashreplace"))
         return len(data)
 
     def writable(self) -> bool:
+        """Return True, since this is an output stream."""
         return True
 
 
@@ -86,6 +92,7 @@ class _RoutedStream:
         return self._original
 
     def write(self, text: str) -> Any:
+        """Write text to the running node's stream, or to the original one if no node is running."""
         return self._target().write(text)
 
     def __getattr__(self, name: str) -> Any:

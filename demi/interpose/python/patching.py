@@ -24,7 +24,7 @@ from itertools import compress
 from types import BuiltinMethodType
 from typing import Any
 
-from demi.interpose.python.call_sites import EscapeError, MissingError, call_site, under
+from demi.interpose.python.call_sites import EscapeError, MissingError, call_site, is_under
 
 
 class StubModule(types.ModuleType):
@@ -73,6 +73,7 @@ class StubModule(types.ModuleType):
             raise self._refusal(name)
 
         def refuse(*args: Any, **kwargs: Any) -> Any:
+            """Raise the error that names the unsupported function."""
             raise self._refusal(name)
 
         refuse.__name__ = refuse.__qualname__ = name
@@ -101,7 +102,9 @@ def _is_inert(key: str, value: Any) -> bool:
     return isinstance(value, (int, float, str, bytes, tuple, frozenset, type(None)))
 
 
-def refused(name: str, why: str, remedy: str, real: types.ModuleType | None = None) -> StubModule:
+def make_refused_module(
+    name: str, why: str, remedy: str, real: types.ModuleType | None = None
+) -> StubModule:
     """Return a module that can be imported but not used."""
     return StubModule(name, {}, real, remedy=remedy, why=why)
 
@@ -260,11 +263,14 @@ _FINDERS: dict[tuple[int, ...], Callable[[dict[str, Any]], bool]] = {}
 
 def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, Any]], bool]:
     """Return a cached function that tells whether a namespace holds an object with one of these ids."""
-    from demi.interpose.python.dict_cache import remembered  # imported late to keep start-up fast
+    from demi.interpose.python.dict_cache import (
+        cache_by_version,  # imported late to keep start-up fast
+    )
 
     known = frozenset(wanted)
     return _FINDERS.setdefault(
-        wanted, remembered(lambda namespace: not known.isdisjoint(map(id, namespace.values())))
+        wanted,
+        cache_by_version(lambda namespace: not known.isdisjoint(map(id, namespace.values()))),
     )
 
 
@@ -309,13 +315,13 @@ def real_names(
     return [
         (name, key)
         for name, module in sorted(modules.items())
-        if under(name, tops)
+        if is_under(name, tops)
         for key, value in sorted(vars(module).items())
         if id(value) in known
     ]
 
 
-def too_early(program: str, found: list[tuple[str, str]]) -> EscapeError:
+def early_import_error(program: str, found: list[tuple[str, str]]) -> EscapeError:
     """Return the error for a program that was imported before the patches were installed."""
     shown = ", ".join(f"{module}.{name}" for module, name in found[:5])
     more = f" and {len(found) - 5} more" if len(found) > 5 else ""

@@ -31,8 +31,8 @@ from demi.interpose.python.call_sites import (
     REMEDIES,
     EscapeError,
     call_site,
+    is_under,
     place_in_program,
-    under,
 )
 from demi.interpose.python.patching import node_runs
 
@@ -135,7 +135,7 @@ def watch() -> None:
     """Install the audit hook, once per process. Python offers no way to remove it again."""
     if not _installed:
         _installed.append(None)
-        gc.callbacks.append(_collects)
+        gc.callbacks.append(_track_collection)
         sys.addaudithook(_hook)
         for name, real in _STARTERS.items():  # not audited on every release
             vars(threading)[name] = _starter(real)
@@ -155,7 +155,7 @@ def hold_connectors() -> None:
         loader.exec_module = _loading(loader.exec_module)
 
 
-def escaped(error: EscapeError) -> EscapeError:
+def record_escape(error: EscapeError) -> EscapeError:
     """Record an escape that no audit event reports, and return it for the caller to raise."""
     if _guards:
         _guards[-1].note(error)
@@ -192,6 +192,7 @@ def _finder(real: Callable[[str], str | None]) -> Callable[[str], str | None]:
     """Wrap `ctypes.util.find_library`, which needs real child processes to search the machine."""
 
     def find_library(name: str) -> str | None:
+        """Search the real machine for a shared library, outside the sandbox and the simulated disks."""
         from demi.interpose.python import filesystem as files
 
         with unguarded(), files.without_nodes():
@@ -211,6 +212,7 @@ def _starter(real: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function that starts real threads, so that it is refused while a program runs."""
 
     def start(function: Any, *args: Any, **kwargs: Any) -> Any:
+        """Start a real thread, unless a program under test is asking and may not."""
         if _guards and not _in_unguarded_thread():
             _guards[-1].refuse("thread", getattr(function, "__qualname__", "a thread"))
         return real(function, *args, **kwargs)
@@ -234,6 +236,7 @@ def _loading(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `ExtensionFileLoader.exec_module` to inspect and patch each compiled module as it is loaded."""
 
     def exec_module(loader: Any, module: Any) -> None:
+        """Load a compiled module, and guard the functions by which it could open connections."""
         # The module and the libraries that it links are mapped by now, but none of its code has run.
         if scope.runs_in_caller() and _has_network_code():
             _repeat_confined(module.__name__)
@@ -256,6 +259,7 @@ def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
         begin = getattr(real, "__init__")  # noqa: B009 - as an attribute it would be that of any class
 
         def init(self: Any, *args: Any, **kwargs: Any) -> None:
+            """Initialize a compiled client object, unless a program under test is asking and may not."""
             if _guards:
                 _guards[-1].refuse("socket", f"{name}, a client with connections made in C", IN_C)
             begin(self, *args, **kwargs)
@@ -263,6 +267,7 @@ def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
         return type(real.__name__, (real,), {"__init__": init, "__module__": real.__module__})
 
     def connect(*args: Any, **kwargs: Any) -> Any:
+        """Open a connection in compiled code, unless that would let a program escape from its run."""
         if _guards and not scope.is_application_confined():
             _guards[-1].refuse("socket", f"{name}, a connection made in C", IN_C)
         return real(*args, **kwargs)
@@ -321,7 +326,7 @@ collecting: list[None] = []
 """This list is not empty while the garbage collector runs."""
 
 
-def _collects(phase: str, info: Mapping[str, int]) -> None:
+def _track_collection(phase: str, info: Mapping[str, int]) -> None:
     """Track garbage collections: the files that finalizers open or remove may not belong to the program."""
     collecting[:] = [None] if phase == "start" else []
 
@@ -334,7 +339,7 @@ def must_end(frame: FrameType | None) -> bool:
     """
     if collecting or _reaching:
         return True
-    return frame is not None and frame.f_code is _collects.__code__
+    return frame is not None and frame.f_code is _track_collection.__code__
 
 
 def _hook(event: str, args: tuple[Any, ...]) -> None:
@@ -346,7 +351,7 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
     guard = _guards[-1]
     if event == "open":
         path, mode = args[0], args[1] or _mode(args[2])
-        if isinstance(path, (str, bytes)) and not _harmless(guard, os.fsdecode(path), mode):
+        if isinstance(path, (str, bytes)) and not _may_open(guard, os.fsdecode(path), mode):
             guard.refuse("file", f"open({os.fsdecode(path)!r}, {mode!r})")
     elif event in _SOCKETS:
         guard.refuse("socket", event.partition(".")[2] if event != "socket.__new__" else "socket()")
@@ -369,7 +374,7 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
         )
     elif event.startswith("ctypes."):
         _check_foreign_call(event, str(args[-1]))
-    elif event in _CHANGES and not _harmless(guard, str(args[0]), "w"):
+    elif event in _CHANGES and not _may_open(guard, str(args[0]), "w"):
         guard.refuse("file", f"{event}({args[0]!r})")
 
 
@@ -380,7 +385,7 @@ def _in_memory(fd: int) -> bool:
     return fd in OPEN_FILES
 
 
-def _harmless(guard: EscapeGuard, path: str, mode: str) -> bool:
+def _may_open(guard: EscapeGuard, path: str, mode: str) -> bool:
     """Return whether a run may open a file. Python itself writes bytecode to `__pycache__`."""
     return "__pycache__" in path or guard.files(path, mode)
 
@@ -437,7 +442,7 @@ def refuse_unprotected_clients(loading: str = "") -> None:
             remedy="run demi on Linux, for example in a container; or, if the application is"
             " configured for a server whose data may be destroyed, pass --allow-escape socket",
         )
-        raise escaped(error)
+        raise record_escape(error)
 
 
 def _check_foreign_call(event: str, name: str) -> None:
@@ -461,7 +466,7 @@ def _repeat_confined(what: str) -> None:
     """End a run in the caller's process before compiled code can connect; a child will repeat it."""
     if scope.runs_in_caller():
         scope.repeat_call_confined()
-        raise escaped(EscapeError(f"{what} can make connections that demi does not see"))
+        raise record_escape(EscapeError(f"{what} can make connections that demi does not see"))
 
 
 # ---- compiled libraries
@@ -474,6 +479,7 @@ def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function of grpcio so that it is refused while a node runs."""
 
     def checked(*args: Any, **options: Any) -> Any:
+        """Call the grpcio function, or raise EscapeError if a node is running."""
         if not node_runs():
             return real(*args, **options)
         error = EscapeError(
@@ -482,7 +488,7 @@ def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
             where=_user(),
             remedy="use grpclib, or run the program as real processes (`demi init process`)",
         )
-        raise escaped(error)
+        raise record_escape(error)
 
     return checked
 
@@ -490,12 +496,12 @@ def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
 def _user() -> str:
     """Return the line outside grpcio that has called it."""
     frame: FrameType | None = sys._getframe(2)
-    while frame is not None and under(str(frame.f_globals.get("__name__")), ("grpc",)):
+    while frame is not None and is_under(str(frame.f_globals.get("__name__")), ("grpc",)):
         frame = frame.f_back
     return place_in_program(frame)
 
 
-def _hold(module: ModuleType) -> None:
+def _guard_grpc(module: ModuleType) -> None:
     """Replace the entry points of grpcio's compiled module with ones that nodes may not call."""
     for name in _FUNCTIONS:
         setattr(module, name, _refusing(getattr(module, name)))
@@ -505,14 +511,16 @@ class _Loader(ExtensionFileLoader):
     """A loader that guards the entry points of grpcio's compiled module after loading it."""
 
     def exec_module(self, module: ModuleType) -> None:
+        """Load grpcio's compiled module, and replace its entry points with guarded ones."""
         super().exec_module(module)
-        _hold(module)
+        _guard_grpc(module)
 
 
 class _Finder:
     """Finds the compiled module of grpcio, and nothing else."""
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> Any:
+        """Return a spec with the guarding loader for grpcio's compiled module, and None for all others."""
         if name != _GRPC:
             return None
         spec = PathFinder.find_spec(name, path, target)
@@ -529,4 +537,4 @@ def refuse_compiled() -> None:
     if _FINDER not in sys.meta_path:
         sys.meta_path.insert(0, _FINDER)
         if _GRPC in sys.modules:
-            _hold(sys.modules[_GRPC])
+            _guard_grpc(sys.modules[_GRPC])

@@ -59,16 +59,20 @@ class TlsEnd:
     """The result of the handshake. None while the context of the other end is unknown."""
 
     def getpeercert(self, binary_form: bool = False) -> Any:
+        """Return the peer's certificate, or None if no real handshake was made."""
         return None if self.negotiated is None else self.negotiated.getpeercert(binary_form)
 
     def selected_alpn_protocol(self) -> str | None:
+        """Return the protocol that ALPN has selected, or None if no real handshake was made."""
         return None if self.negotiated is None else self.negotiated.selected_alpn_protocol()
 
     def cipher(self) -> Any:
+        """Return the negotiated cipher, or a usual one of TLS 1.3 if no real handshake was made."""
         default = "TLS_AES_256_GCM_SHA384", "TLSv1.3", 256
         return default if self.negotiated is None else self.negotiated.cipher()
 
     def version(self) -> str | None:
+        """Return the negotiated TLS version, or TLS 1.3 if no real handshake was made."""
         return "TLSv1.3" if self.negotiated is None else self.negotiated.version()
 
     def _absent(self, *args: Any, **options: Any) -> None:
@@ -156,11 +160,13 @@ class PlainTlsObject:
         return getattr(self._end, name)
 
     def do_handshake(self) -> None:
+        """Begin simulated TLS on the socket that this object belongs to. Later calls do nothing."""
         sock, self._socket = self._socket, None
         if sock is not None and not sock.gone:
             sock.wires.tls.start(sock, self._end)
 
     def read(self, size: int = 1024, buffer: Any = None) -> Any:
+        """Read incoming bytes as they are. Raise SSLWantReadError if none have arrived."""
         data = self._incoming.read(size)
         if not data and not self._incoming.eof:
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "The operation did not complete")
@@ -170,9 +176,11 @@ class PlainTlsObject:
         return len(data)
 
     def write(self, data: Any) -> int:
+        """Pass bytes to the outgoing buffer without encrypting them, and return their number."""
         return self._outgoing.write(data)
 
     def pending(self) -> int:
+        """Return the number of incoming bytes that have not been read."""
         return self._incoming.pending
 
     def unwrap(self) -> None:
@@ -201,15 +209,18 @@ class _TlsSocketMethods:
         return getattr(self.end.wires.tls.ends[self.end], name)
 
     def connect(self, address: Any) -> None:
+        """Connect the socket, and begin simulated TLS on the connection."""
         super().connect(address)  # type: ignore[misc]
         connections = self.end.wires.tls
         connections.start(self.end, connections.ends[self.end])
 
     def listen(self, *backlog: int) -> None:
+        """Listen on the socket, and record that its connections use this TLS context."""
         super().listen(*backlog)  # type: ignore[misc]
         self.end.wires.tls.listen(self.end, self.context)
 
     def accept(self) -> Any:
+        """Accept a connection, and return it wrapped as the server's end of TLS, with the peer's address."""
         sock, address = super().accept()  # type: ignore[misc]
         return _wrap_socket(self.context, sock, server_side=True), address
 
@@ -217,15 +228,19 @@ class _TlsSocketMethods:
         """Do nothing: the handshake takes no messages, so it has happened already."""
 
     def read(self, size: int = 1024, buffer: Any = None) -> Any:
+        """Receive up to `size` bytes, into `buffer` if one is given."""
         return self.recv(size) if buffer is None else self.recv_into(buffer, size)
 
     def write(self, data: Any) -> Any:
+        """Send bytes without encrypting them, and return how many were sent."""
         return self.send(data)
 
     def pending(self) -> int:
+        """Return 0, since no decrypted bytes are ever buffered."""
         return 0
 
     def unwrap(self) -> Any:
+        """Return this same socket, since there is no encryption to remove."""
         return self
 
 
@@ -338,6 +353,7 @@ def _in_nodes(name: str, replacement: Callable[..., Any]) -> tuple[Any, str, Any
     """Return the patch for an `SSLContext` method that uses `replacement` only while a node runs."""
 
     def method(*args: Any, **options: Any) -> Any:
+        """Call the replacement while a node runs, and the real `SSLContext` method otherwise."""
         return (_REAL[name] if _running_node() is None else replacement)(*args, **options)
 
     method.__name__ = name

@@ -22,8 +22,8 @@ from itertools import repeat
 from pathlib import Path
 from typing import Any
 
-from demi.interpose.python.call_sites import under
-from demi.interpose.python.dict_cache import remembered
+from demi.interpose.python.call_sites import is_under
+from demi.interpose.python.dict_cache import cache_by_version
 from demi.interpose.python.output import route_streams
 from demi.interpose.python.patching import StubModule
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
@@ -268,7 +268,7 @@ class ModuleSwitch:
         tops = packages.union(root.partition(".")[0] for root in again)
         for name, module in before.items():
             top = name.partition(".")[0]
-            if top in tops and (top in packages or under(name, again)):
+            if top in tops and (top in packages or is_under(name, again)):
                 self._real[name] = module
                 del sys.modules[name]
         for name in (*self.modules, *ABSENT):
@@ -310,14 +310,14 @@ class ModuleSwitch:
         left = {name.partition(".")[0] for name, module in new.items() if _compiled(module)} & tops
         while left:
             top = left.pop()
-            inside = [module for name, module in new.items() if under(name, (top,))]
+            inside = [module for name, module in new.items() if is_under(name, (top,))]
             if top not in _SHARED and not any(_connects(module) for module in inside):
                 _SHARED.add(top)
                 left |= _used_by(inside) & tops
 
     def _take(self, name: str, module: Any) -> None:
         """Add a module to the node's own, unless all nodes share it."""
-        if name.partition(".")[0] in _SHARED and not under(name, self.roots):
+        if name.partition(".")[0] in _SHARED and not is_under(name, self.roots):
             return
         if name not in self.modules and module is not None and not _loads_only_once(module):
             self.modules[name] = module
@@ -339,7 +339,7 @@ def _used_by(modules: Iterable[Any]) -> set[str]:
     return set().union(*(_uses(vars(module)) for module in modules))
 
 
-@remembered
+@cache_by_version
 def _uses(space: Mapping[str, Any]) -> frozenset[str]:
     """Return the top-level packages that the values in a module's namespace come from."""
     names = [
@@ -362,7 +362,7 @@ def _connects(module: Any) -> bool:
     return _has_sockets(getattr(module, "__dict__", {}))
 
 
-@remembered
+@cache_by_version
 def _has_sockets(space: Mapping[str, Any]) -> bool:
     """Return whether a namespace holds a networking module such as `socket` or `asyncio`."""
     return any(  # `isinstance` would wake lazy proxies, such as Django's settings
@@ -377,7 +377,7 @@ def _will_connect(package: Any, loaded: Iterable[Any]) -> bool:
     return later and any(map(_imports_network, getattr(package, "__path__", ())))
 
 
-@remembered
+@cache_by_version
 def _loads_later(space: Mapping[str, Any]) -> bool:
     """Return whether a namespace holds `importlib.import_module`, which suggests lazy imports."""
     return any(value is _REAL[1] or value is _import_module for value in space.values())

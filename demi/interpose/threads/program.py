@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any
 
 from demi.core.errors import MISSING, DemiError, TargetError
-from demi.interpose.python.call_sites import under
-from demi.interpose.python.patching import real_names, too_early
+from demi.interpose.python.call_sites import is_under
+from demi.interpose.python.patching import early_import_error, real_names
 from demi.interpose.python.process_setup import ImportLimit, import_late
 from demi.interpose.python.sandbox import EscapeGuard, watch
 from demi.interpose.threads.host import CURRENT, ThreadHost
@@ -187,7 +187,7 @@ class Image:
                 name: module
                 for name, module in modules.items()
                 if getattr(module, "__file__", None)
-                and (not self._state or under(name, self._state))
+                and (not self._state or is_under(name, self._state))
             }
         )
 
@@ -229,7 +229,7 @@ class Image:
 
     def source_bytes(self, package: str) -> int:
         """Return the size of the source files that this node has imported from a package."""
-        modules = (module for name, module in self.modules.items() if under(name, (package,)))
+        modules = (module for name, module in self.modules.items() if is_under(name, (package,)))
         files = {getattr(module, "__file__", None) or "" for module in modules}
         return sum(Path(file).stat().st_size for file in files if Path(file).is_file())
 
@@ -330,4 +330,4 @@ def early(func: Callable[..., Any]) -> None:
     ]
     found = real_names(sys.modules, things, [name]) if name else []
     if found:
-        raise too_early(name, found)
+        raise early_import_error(name, found)

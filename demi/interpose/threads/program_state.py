@@ -30,7 +30,7 @@ from operator import attrgetter, ne
 from types import FunctionType
 from typing import Any
 
-from demi.interpose.python.dict_cache import version_of, versioned
+from demi.interpose.python.dict_cache import has_dict_versions, version_of
 from demi.interpose.python.locks import Local, storage_of
 from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import CURRENT
@@ -185,10 +185,10 @@ class _Quiet:
 
     def __init__(self, kept: Sequence[_Dict | _Class]) -> None:
         self.all = kept
-        self._counted = [one for one in kept if versioned(one.found)]
+        self._counted = [one for one in kept if has_dict_versions(one.found)]
         self._cells = [version_of(one.found) for one in self._counted]
         self._seen = list(map(_version, self._cells))
-        self._others = [one for one in kept if not versioned(one.found)]
+        self._others = [one for one in kept if not has_dict_versions(one.found)]
         self._shown = _Shown([view for one in self._others for view in one.live])
 
     def suspects(self) -> list[_Dict | _Class]:

@@ -22,7 +22,7 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import TypeVar
 
-from demi.interpose.python.call_sites import under
+from demi.interpose.python.call_sites import is_under
 from demi.interpose.python.shared_names import accessed_names, module_variables
 from demi.interpose.threads.host import CURRENT
 from demi.interpose.threads.places import STATEMENT_HOOK, Place, place_name
@@ -149,7 +149,7 @@ class _Loader(importlib.machinery.SourceFileLoader):
 def instrument(spec: _Spec) -> _Spec:
     """Give a module's spec the instrumenting loader if the running node has it in `switches`."""
     host = CURRENT.host
-    if spec is None or host is None or not under(spec.name, host.switches):
+    if spec is None or host is None or not is_under(spec.name, host.switches):
         return spec
     if isinstance(spec.loader, importlib.machinery.SourceFileLoader):
         spec.loader = loader = _Loader(spec.loader.name, spec.loader.path)
@@ -163,7 +163,7 @@ class _Finder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if CURRENT.host is None or not under(name, CURRENT.host.switches):
+        if CURRENT.host is None or not is_under(name, CURRENT.host.switches):
             return None
         return instrument(importlib.machinery.PathFinder.find_spec(name, path, target))
 

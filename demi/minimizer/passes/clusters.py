@@ -1,4 +1,4 @@
-"""Removing what belongs together: trees of sends, clock values, parts of the system.
+"""Remove events that belong together: causal trees, ranges of logical clocks, and parts of the system.
 
 *Trees*: an election that leads nowhere is a timer and its tree of messages; no part of the tree can go alone
 without another being missed, and all of it can go at once.  Of a tree that is needed, what comes after the
@@ -17,7 +17,8 @@ fails, single events are left out again.
 *Parts of the system*: a run of inputs means the same in a smaller system as long as what its inputs name is
 there, so hosts, links and switches (`Target.parts`) leave by ddmin, and the trace is recorded anew.  A hunt
 may let everything happen before it judges; `Target.sooner` says how the run is judged from its beginning on,
-so that what comes after the first failure leaves."""
+so that what comes after the first failure leaves.
+"""
 
 from __future__ import annotations
 
@@ -35,14 +36,14 @@ from demi.minimizer.engine import (
     Plans,
     Way,
     exact,
-    halves,
-    newest,
-    singles,
+    match_newest,
+    propose_halves,
+    propose_single_removals,
     smallest,
 )
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
-from demi.minimizer.passes.internals import starts, sweep
-from demi.minimizer.problem import Problem, whole
+from demi.minimizer.passes.internals import is_causal_root, sweep
+from demi.minimizer.problem import Problem, has_whole_groups
 from demi.scheduler.candidate import Match, RequestedEvent
 from demi.scheduler.execute import Subject, invariants_of
 
@@ -62,8 +63,8 @@ def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
         (number, size, whole_tree), run = first
         count = 2  # rounds of a periodic timer come in rows: twice as many each time
         while size == whole_tree and count <= number:
-            gone = [at for tree in trees(run)[number - count : number] for at in tree]
-            if not (first := (yield Plans([(None, _less(run, gone))], 1))):
+            gone = [position for tree in trees(run)[number - count : number] for position in tree]
+            if not (first := (yield Plans([(None, _plan_without(run, gone))], 1))):
                 break
             number, count, run = number - count, 2 * count, first.run
         more = size < whole_tree and number < len(trees(run))
@@ -76,17 +77,19 @@ def _tails(
     """Yield the plans without a tail of tree `number`, then without (tails of) the earlier trees."""
     found = trees(run)
     left = [(number, size, len(found[number]) + 1) for size in sizes]
-    for at in reversed(range(min(number, len(found)))):
-        length = len(found[at])
-        left += [(at, size, length) for size in (_halves(length) if length >= LONG else [length])]
+    for index in reversed(range(min(number, len(found)))):
+        length = len(found[index])
+        left += [
+            (index, size, length) for size in (_halves(length) if length >= LONG else [length])
+        ]
     for key in left:
-        yield key, _less(run, found[key[0]][-key[1] :])
+        yield key, _plan_without(run, found[key[0]][-key[1] :])
 
 
-def _less(run: ShorterRun, positions: Iterable[int]) -> Candidate:
+def _plan_without(run: ShorterRun, positions: Iterable[int]) -> Candidate:
     """Return the run's plan without the events at these positions."""
     gone = frozenset(positions)
-    return tuple([want for at, want in enumerate(run.plan) if at not in gone])
+    return tuple([want for index, want in enumerate(run.plan) if index not in gone])
 
 
 def _halves(size: int) -> list[int]:
@@ -98,12 +101,12 @@ def trees(run: ShorterRun) -> list[list[int]]:
     """Group the positions of a run's internal events into causal trees, ordered by their roots."""
     found: dict[int, list[int]] = {}
     beginning: list[int] = []
-    for at, want in enumerate(run.plan):
-        cause = run.causes[at]
-        mine = at if starts(run, at) else beginning[cause]
+    for index, want in enumerate(run.plan):
+        cause = run.causes[index]
+        mine = index if is_causal_root(run, index) else beginning[cause]
         beginning.append(mine)
         if want.external is None:
-            found.setdefault(mine, []).append(at)
+            found.setdefault(mine, []).append(index)
     return list(found.values())
 
 
@@ -120,7 +123,7 @@ def exchange_nodes(problem: Problem, run: ShorterRun) -> Asking:
     """Try swapping two similar nodes in the rest of the run, and keep it if more events can then go."""
     tried = 0
     while len(run.plan) <= EXCHANGED_MAX:
-        first = yield Plans(itertools.islice(_exchanged(run), tried, None))
+        first = yield Plans(itertools.islice(_exchange_plans(run), tried, None))
         if first is None:
             break
         tried, other = first.key + 1, first.run
@@ -131,7 +134,7 @@ def exchange_nodes(problem: Problem, run: ShorterRun) -> Asking:
     return run
 
 
-def _exchanged(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
+def _exchange_plans(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
     """Yield numbered plans in which two similar nodes swap roles from some event on, latest first."""
     plan, does = run.plan, defaultdict[int, set[str]](set)
     for want in plan:
@@ -141,15 +144,17 @@ def _exchanged(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
         pair for pair in itertools.combinations(sorted(does), 2) if does[pair[0]] & does[pair[1]]
     ]
     number = 0
-    for at in reversed(range(len(plan))):
-        for pair in pairs if starts(run, at) else ():
-            rest = [_at_the_other(want, pair) for want in plan[at:]]
-            if any(one is not want for one, want in zip(rest, plan[at:], strict=True)):
-                yield number, (*plan[:at], *rest)
+    for position in reversed(range(len(plan))):
+        for pair in pairs if is_causal_root(run, position) else ():
+            rest = [_swap_nodes(want, pair) for want in plan[position:]]
+            if any(
+                swapped is not want for swapped, want in zip(rest, plan[position:], strict=True)
+            ):
+                yield number, (*plan[:position], *rest)
                 number += 1
 
 
-def _at_the_other(want: RequestedEvent, pair: tuple[int, int]) -> RequestedEvent:
+def _swap_nodes(want: RequestedEvent, pair: tuple[int, int]) -> RequestedEvent:
     """Return the event with the two nodes of `pair` swapped; externals are left unchanged."""
     if isinstance(want.choice, External):
         return want
@@ -165,7 +170,7 @@ def remove_clocks(problem: Problem, run: ShorterRun) -> Asking:
     """Remove the events of whole ranges of logical clock values, such as Raft terms."""
     for _ in range(ROUNDS_MAX):
         before = run.size
-        run = yield from _halving(problem, run)
+        run = yield from _remove_clock_ranges(problem, run)
         if run.size == before:
             break
     while len(values_of(problem, run)) <= DENSE:  # every range, the longest first
@@ -176,7 +181,7 @@ def remove_clocks(problem: Problem, run: ShorterRun) -> Asking:
     return run
 
 
-def _halving(problem: Problem, run: ShorterRun) -> Asking:
+def _remove_clock_ranges(problem: Problem, run: ShorterRun) -> Asking:
     """Make one round of removing clock value ranges, halving the range size each time."""
     size = max(1, len(values_of(problem, run)) // 2)
     while True:
@@ -184,7 +189,7 @@ def _halving(problem: Problem, run: ShorterRun) -> Asking:
         while end > 0:
             values = values_of(problem, run)
             ends = range(min(end, len(values)), 0, -size)
-            ranges = ((values[max(0, at - size)], values[at - 1]) for at in ends)
+            ranges = ((values[max(0, end - size)], values[end - 1]) for end in ends)
             first = yield Plans(_without_ranges(problem, run, ranges), 1)
             if first is None:
                 break
@@ -217,7 +222,7 @@ def _without_ranges(
                 or not low <= clock <= high
                 or (want.external is not None and inside)
             )
-            if len(plan) < len(run.plan) and plan not in plans and whole(problem, plan):
+            if len(plan) < len(run.plan) and plan not in plans and has_whole_groups(problem, plan):
                 plans.insert(0, plan)
         for plan in plans:
             yield low, plan
@@ -235,20 +240,20 @@ def clocks_of(problem: Problem, run: ShorterRun) -> Clocks:
         return [None] * len(run.plan)
     own = [None if w.content is None else read(w.label, w.content) for w in run.plan]
     clocks = list(own)
-    for at in reversed(range(len(clocks))):  # what it caused first
-        cause = run.causes[at]
-        if cause >= 0 and clocks[at] is not None and own[cause] is None:
-            clocks[cause] = clocks[at]
+    for position in reversed(range(len(clocks))):  # what it caused first
+        cause = run.causes[position]
+        if cause >= 0 and clocks[position] is not None and own[cause] is None:
+            clocks[cause] = clocks[position]
     seen: dict[str, int] = {}
     homes = homes_of(problem.subject.world.names, run.plan)
-    for at, cause in enumerate(run.causes):  # what caused it
-        if clocks[at] is None and cause >= 0:
-            clocks[at] = clocks[cause]
-        clock = clocks[at]
-        if run.plan[at].external is not None:
-            clocks[at] = seen.get(homes[at])
+    for position, cause in enumerate(run.causes):  # what caused it
+        if clocks[position] is None and cause >= 0:
+            clocks[position] = clocks[cause]
+        clock = clocks[position]
+        if run.plan[position].external is not None:
+            clocks[position] = seen.get(homes[position])
         elif clock is not None:
-            seen[homes[at]] = clock
+            seen[homes[position]] = clock
     return clocks
 
 
@@ -265,7 +270,7 @@ def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
 
     This helps when message contents mention the members or their number.
     """
-    ways: tuple[Way, ...] = (exact,) if problem.known.loosely else (exact, newest)
+    ways: tuple[Way, ...] = (exact,) if problem.known.loosely else (exact, match_newest)
     problem.known.loosely = True
     return remove_system_parts(problem, run, ways)
 
@@ -283,15 +288,20 @@ def remove_system_parts(problem: Problem, run: ShorterRun, ways: Sequence[Way]) 
         """
         left = frozenset(kept)
         gone = [name for name in parts.names if name not in left]
-        smaller = without(subject, parts, gone)
-        return smaller is not None and adopted(problem, smaller, ways)
+        smaller = subject_without(subject, parts, gone)
+        return smaller is not None and try_adopt_subject(problem, smaller, ways)
 
-    smallest(halves(parts.names) if len(parts.names) > FEW else singles(parts.names), fails)
+    smallest(
+        propose_halves(parts.names)
+        if len(parts.names) > FEW
+        else propose_single_removals(parts.names),
+        fails,
+    )
     problem.known.whole = problem.best
     return problem.best
 
 
-def without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subject | None:
+def subject_without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subject | None:
     """Return the subject without the parts in `gone`, or None if that is not a valid system."""
     try:
         config = parts.without(gone)
@@ -304,13 +314,13 @@ def without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subject | No
     return smaller
 
 
-def adopted(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) -> bool:
+def try_adopt_subject(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) -> bool:
     """Replay the best run in another subject, and switch to that subject if it still fails the same way.
 
     Ways of matching that would repeat an earlier replay are skipped.
     """
     before, names = problem.subject, problem.subject.world.names
-    plan = carried(problem.best.plan, names, smaller.world.names)
+    plan = translate_plan(problem.best.plan, names, smaller.world.names)
     known: set[Match] = set()
     refused = problem.refusals, problem.refusal
     problem.subject = smaller
@@ -334,7 +344,7 @@ def adopted(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) 
     return False
 
 
-def carried(plan: Candidate, names: Sequence[str], to: Sequence[str]) -> Candidate:
+def translate_plan(plan: Candidate, names: Sequence[str], to: Sequence[str]) -> Candidate:
     """Translate a plan to another list of node names, dropping the events of nodes that are gone."""
     index = {name: i for i, name in enumerate(to)}
     where = [index.get(name, -1) for name in names]
@@ -361,5 +371,5 @@ def ask_sooner(problem: Problem, run: ShorterRun) -> ShorterRun:
     impatient = copy.copy(subject)
     impatient.config = dict(config)
     impatient.invariants = invariants_of(subject.target, config, impatient.world)
-    adopted(problem, impatient)
+    try_adopt_subject(problem, impatient)
     return problem.best

@@ -23,7 +23,7 @@ from demi.core.events import External, Kind
 from demi.core.invariant import Violation
 from demi.interpose.actors.step_cache import Steps, known_steps
 from demi.minimizer.certificate import ANOTHER, NO_VIOLATION
-from demi.minimizer.engine import matching
+from demi.minimizer.engine import with_matching
 from demi.minimizer.model import (
     Bound,
     BudgetSpent,
@@ -31,10 +31,10 @@ from demi.minimizer.model import (
     DecidingRace,
     ShorterRun,
     homes_of,
-    rejects,
+    is_rejection,
 )
-from demi.minimizer.passes.state_graph import GraphState, Lost, Move, StateGraph
-from demi.minimizer.problem import Problem, whole
+from demi.minimizer.passes.state_graph import GraphState, Move, RunNotRepeated, StateGraph
+from demi.minimizer.problem import Problem, has_whole_groups
 from demi.scheduler.candidate import CandidateRecorder, Match
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.record import Taken
@@ -44,7 +44,7 @@ COUNT_BITS = 16  # of each class in the number that says how many events are lef
 COUNT = (1 << COUNT_BITS) - 1
 
 
-class Spent(Exception):
+class StepBudgetSpent(Exception):
     """The search has used up its budget of steps."""
 
 
@@ -56,13 +56,15 @@ class Inputs:
 
     def __init__(self, inputs: Sequence[External], ordered: bool) -> None:
         groups: dict[str, int] = {}
-        for at, one in enumerate(inputs):
-            groups[one.group or one.id] = groups.get(one.group or one.id, 0) | 1 << at
-        self._together = [groups[one.group or one.id] for one in inputs]
+        for index, external in enumerate(inputs):
+            groups[external.group or external.id] = (
+                groups.get(external.group or external.id, 0) | 1 << index
+            )
+        self._together = [groups[member.group or member.id] for member in inputs]
         self._groups = [group for group in groups.values() if group & (group - 1)]
         self._before = [
-            sum(1 << i for i in range(at) if ordered or inputs[i].nodes[:1] == one.nodes[:1])
-            for at, one in enumerate(inputs)
+            sum(1 << i for i in range(index) if ordered or inputs[i].nodes[:1] == member.nodes[:1])
+            for index, member in enumerate(inputs)
         ]
         self._known: dict[int, list[tuple[int, int]]] = {}
 
@@ -71,24 +73,24 @@ class Inputs:
         found = self._known.get(left)
         if found is None:
             found = self._known[left] = [
-                (at, then)
-                for at in range(left.bit_length())
-                if left >> at & 1 and (then := self._after(at, left)) is not None
+                (index, then)
+                for index in range(left.bit_length())
+                if left >> index & 1 and (then := self._remaining_after(index, left)) is not None
             ]
         return found
 
-    def _after(self, at: int, left: int) -> int | None:
-        """Return the inputs remaining after input `at`, or None if that would split an atomic group."""
-        passed, then = left & self._before[at], left & ~(1 << at)
-        for i in range(at):
+    def _remaining_after(self, index: int, left: int) -> int | None:
+        """Return the inputs remaining after input `index`, or None if that would split an atomic group."""
+        passed, then = left & self._before[index], left & ~(1 << index)
+        for i in range(index):
             if passed >> i & 1:
                 group = self._together[i]
-                if group >> at & 1 or left & group != group:
+                if group >> index & 1 or left & group != group:
                     return None
                 then &= ~group
         return then
 
-    def whole(self, left: int) -> bool:
+    def has_whole_groups(self, left: int) -> bool:
         """Return whether each atomic group has either happened entirely or not started."""
         return all(left & group in (0, group) for group in self._groups)
 
@@ -123,7 +125,7 @@ class ForwardSearch:
     def __post_init__(self) -> None:
         outside = [want.external for want in self.run.plan if want.external is not None]
         self._inputs = Inputs(outside, self.ordered)
-        self._names = [self.graph.input(one) for one in outside]
+        self._names = [self.graph.input(external) for external in outside]
         self._choices = [want.choice for want in self.run.plan]
 
     def from_anchor(self, anchor: int) -> bool:
@@ -140,12 +142,12 @@ class ForwardSearch:
                 left += 1 << COUNT_BITS * self.graph.classes[(*want.choice[:3], want.label)]
         try:
             state = self.graph.start(self.mover, self._choices, anchor)
-        except Lost:
-            raise Spent from None
-        if not self._known(state, left, inputs, self._bound):
+        except RunNotRepeated:
+            raise StepBudgetSpent from None
+        if not self._is_known_to_pass(state, left, inputs, self._bound):
             self._explore(state, left, inputs)
         if self.unjudged and self.found is None:
-            raise Spent
+            raise StepBudgetSpent
         return self.found is None
 
     def _explore(self, state: GraphState, left: int, inputs: int) -> None:
@@ -157,16 +159,22 @@ class ForwardSearch:
             try:
                 there = graph.follow(state, move)
             except Exception as error:
-                if not rejects(error):
+                if not is_rejection(error):
                     raise
                 self.unjudged = True
                 continue
             if isinstance(there, GraphState):
-                if not self._known(there, left_then, inputs_then, self._bound - len(path) - 1):
+                if not self._is_known_to_pass(
+                    there, left_then, inputs_then, self._bound - len(path) - 1
+                ):
                     graph.enter(move)
                     self._explore(there, left_then, inputs_then)
                     graph.leave()
-            elif there is not None and self._wanted(there) and self._inputs.whole(inputs_then):
+            elif (
+                there is not None
+                and self._is_wanted(there)
+                and self._inputs.has_whole_groups(inputs_then)
+            ):
                 self.found = [*path, move]
                 self._bound = len(path)
             if self._bound <= len(path):
@@ -174,7 +182,7 @@ class ForwardSearch:
         key = state, left, inputs
         self.seen[key] = max(remaining, self.seen.get(key, 0))
 
-    def _known(self, state: GraphState, left: int, inputs: int, remaining: int) -> bool:
+    def _is_known_to_pass(self, state: GraphState, left: int, inputs: int, remaining: int) -> bool:
         """Return whether it is already known that nothing fails within `remaining` events of a state."""
         return remaining <= 0 or self.seen.get((state, left, inputs), 0) >= remaining
 
@@ -185,11 +193,11 @@ class ForwardSearch:
             shift = COUNT_BITS * number
             if left >> shift & COUNT:
                 moves.append((move, left - (1 << shift), inputs))
-        for at, inputs_then in self._inputs.next(inputs):
-            moves.append((self._names[at], left, inputs_then))
+        for index, inputs_then in self._inputs.next(inputs):
+            moves.append((self._names[index], left, inputs_then))
         return moves
 
-    def _wanted(self, broken: Violation) -> bool:
+    def _is_wanted(self, broken: Violation) -> bool:
         """Return whether a violation is the one being minimized."""
         return broken.fingerprint == self.problem.fingerprint
 
@@ -199,7 +207,7 @@ class ForwardSearch:
         before, self.steps = self.steps, self.steps + 1 + again
         self.steps_left -= 1 + again
         if self.steps_left < 0:
-            raise Spent
+            raise StepBudgetSpent
         if self.steps // 1024 > before // 1024:
             self.problem.check_time()
 
@@ -216,10 +224,10 @@ def search(problem: Problem, run: ShorterRun, steps: int, ordered: bool = True) 
     if not able.exact or not (able.checkpoint or problem.prove):
         return run  # beginning again for each state is only done for a proof that was asked for
     with known_steps(problem.subject.world) as mover:
-        return _searched(problem, run, mover, steps, ordered)
+        return _search_from_anchors(problem, run, mover, steps, ordered)
 
 
-def _searched(
+def _search_from_anchors(
     problem: Problem, run: ShorterRun, mover: Steps, steps: int, ordered: bool
 ) -> ShorterRun:
     """Run the forward search with ever earlier anchors, restarting whenever it finds a shorter run."""
@@ -236,19 +244,19 @@ def _searched(
                     return run
                 anchor -= 1
             else:
-                run, problem.bound = _better(problem, run, engine), None
+                run, problem.bound = _shorter_run(problem, run, engine), None
                 left, done = engine.steps_left, engine.steps
                 engine = ForwardSearch(
                     problem, run, _graph(problem, run), mover, left, ordered, steps=done
                 )
                 anchor = max(0, len(run.plan) - SHORTEST_ENDING)
-    except Spent:
-        better = _better(problem, run, engine)
+    except StepBudgetSpent:
+        better = _shorter_run(problem, run, engine)
         if better is not run:
             problem.bound = None
         return better
     except (BudgetSpent, KeyboardInterrupt):
-        _better(problem, run, engine)
+        _shorter_run(problem, run, engine)
         raise
 
 
@@ -263,7 +271,7 @@ def _graph(problem: Problem, run: ShorterRun) -> StateGraph:
     return found
 
 
-def _better(problem: Problem, run: ShorterRun, engine: ForwardSearch) -> ShorterRun:
+def _shorter_run(problem: Problem, run: ShorterRun, engine: ForwardSearch) -> ShorterRun:
     """Return the shorter run that the search found, or else `run`."""
     if engine.found is None:
         return run
@@ -298,7 +306,7 @@ def races(problem: Problem, run: ShorterRun) -> tuple[DecidingRace, ...]:
     homes = homes_of(problem.subject.world.names, run.plan)
     tried, distance = 0, 1
     while tried < RACES_MAX:
-        found, done = _at_distance(problem, run, homes, distance, RACES_MAX - tried)
+        found, done = _reverse_at_distance(problem, run, homes, distance, RACES_MAX - tried)
         if found or not done:
             return tuple(sorted(found, key=_nearness))
         tried += done
@@ -311,7 +319,7 @@ def _nearness(race: DecidingRace) -> tuple[bool, int, int]:
     return race.result == ANOTHER, race.absent, -race.second
 
 
-def _at_distance(
+def _reverse_at_distance(
     problem: Problem, run: ShorterRun, homes: Sequence[str], distance: int, most: int
 ) -> tuple[list[DecidingRace], int]:
     """Reverse pairs of events `distance` apart at each node; return (deciding races, replays made)."""
@@ -325,17 +333,19 @@ def _at_distance(
         if len(mine) <= distance or tried >= most:
             continue
         first = mine[-1 - distance]
-        if strict and _one_channel(run.plan, first, second):
+        if strict and _share_channel(run.plan, first, second):
             continue
-        plan = reversed_at(run, homes, first, second)
+        plan = reverse_race(run, homes, first, second)
         if plan is None:
             continue
         tried += 1
         best = problem.best
-        trial = problem.trial(matching(plan, Match.SAME))
-        if not whole(problem, problem.best.plan):  # a group may have been cut by an earlier end
+        trial = problem.trial(with_matching(plan, Match.SAME))
+        if not has_whole_groups(
+            problem, problem.best.plan
+        ):  # a group may have been cut by an earlier end
             problem.best = best
-        absent = {plan[at].place for at in trial.absent}
+        absent = {plan[position].place for position in trial.absent}
         if trial.run is None and not trial.refusal and _both_happen(run, first, second, absent):
             result = NO_VIOLATION if trial.violation is None else ANOTHER
             found.append(DecidingRace(home, first, second, result, len(trial.absent)))
@@ -345,15 +355,15 @@ def _at_distance(
 def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> bool:
     """Return whether two events and all their causes happened, so that no lookalike was matched."""
     for event in (first, second):
-        at = event
-        while at >= 0:
-            if run.plan[at].place in absent:
+        position = event
+        while position >= 0:
+            if run.plan[position].place in absent:
                 return False
-            at = run.causes[at]
+            position = run.causes[position]
     return True
 
 
-def _one_channel(plan: Candidate, first: int, second: int) -> bool:
+def _share_channel(plan: Candidate, first: int, second: int) -> bool:
     """Return whether two events are deliveries on the same channel."""
     a, b = plan[first].choice, plan[second].choice
     if isinstance(a, External) or isinstance(b, External):
@@ -361,21 +371,23 @@ def _one_channel(plan: Candidate, first: int, second: int) -> bool:
     return a[:3] == b[:3] and a[0] == Kind.DELIVER
 
 
-def reversed_at(run: ShorterRun, homes: Sequence[str], first: int, second: int) -> Candidate | None:
+def reverse_race(
+    run: ShorterRun, homes: Sequence[str], first: int, second: int
+) -> Candidate | None:
     """Return the plan with `first` and its dependents moved behind `second`, or None if `second` is one.
 
     Its dependents are the events that it caused and the later events at the other nodes they reach.
     """
     hanging, nodes = [first], set[str]()
     before = []
-    for at in range(first + 1, second):
-        if run.causes[at] in hanging or homes[at] in nodes:
-            hanging.append(at)
-            if homes[at] != homes[first]:
-                nodes.add(homes[at])
+    for position in range(first + 1, second):
+        if run.causes[position] in hanging or homes[position] in nodes:
+            hanging.append(position)
+            if homes[position] != homes[first]:
+                nodes.add(homes[position])
         else:
-            before.append(at)
+            before.append(position)
     if run.causes[second] in hanging:
         return None
     order = [*before, second, *hanging]
-    return (*run.plan[:first], *(run.plan[at] for at in order), *run.plan[second + 1 :])
+    return (*run.plan[:first], *(run.plan[source] for source in order), *run.plan[second + 1 :])

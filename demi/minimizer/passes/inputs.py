@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 
 from demi.core.events import TIME_PASSES, Drawn, External
 from demi.core.target import Choice, offer
-from demi.minimizer.engine import Asking, Plans, Questioning, by_cause, fewest, halves
+from demi.minimizer.engine import Asking, Plans, Questioning, fewest, match_by_cause, propose_halves
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
 from demi.minimizer.passes.reorder import in_rounds
 from demi.minimizer.problem import Problem
@@ -36,10 +36,10 @@ Positions = tuple[int, ...]
 def atoms(run: ShorterRun) -> list[Positions]:
     """Return the positions of a run's externals, one tuple per atomic group, in order of occurrence."""
     groups: dict[str, list[int]] = {}
-    for at, want in enumerate(run.plan):
+    for index, want in enumerate(run.plan):
         external = want.external
         if external is not None:
-            groups.setdefault(external.group or external.id, []).append(at)
+            groups.setdefault(external.group or external.id, []).append(index)
     return [tuple(positions) for positions in groups.values()]
 
 
@@ -48,10 +48,12 @@ def external_ddmin(problem: Problem, run: ShorterRun) -> Asking:
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
         """Return the plan with all internal events and only the `kept` groups of externals."""
-        wanted = {at for group in kept for at in group}
-        return tuple([w for at, w in enumerate(run.plan) if w.external is None or at in wanted])
+        wanted = {position for group in kept for position in group}
+        return tuple(
+            [w for index, w in enumerate(run.plan) if w.external is None or index in wanted]
+        )
 
-    return (yield from fewest(run, halves(atoms(run)), plan_of))
+    return (yield from fewest(run, propose_halves(atoms(run)), plan_of))
 
 
 def remove_externals(problem: Problem, run: ShorterRun) -> Asking:
@@ -69,7 +71,7 @@ def _sweep(run: ShorterRun, size: int) -> Asking:
     """Try removing each chunk of `size` groups of externals, starting from the end."""
     end = len(atoms(run))
     while end > 0:
-        first = yield Plans(_fewer(run, end, size), 2 if size == 1 else 1)
+        first = yield Plans(_plans_without_chunks(run, end, size), 2 if size == 1 else 1)
         if first is None:
             return run
         run = first.run
@@ -77,13 +79,13 @@ def _sweep(run: ShorterRun, size: int) -> Asking:
     return run
 
 
-def _fewer(run: ShorterRun, end: int, size: int) -> Iterator[tuple[int, Candidate]]:
+def _plans_without_chunks(run: ShorterRun, end: int, size: int) -> Iterator[tuple[int, Candidate]]:
     """Yield (index of the first removed group, plan) for each chunk of `size` groups before `end`."""
     groups = atoms(run)
     for stop in range(end, 0, -size):
         start = max(0, stop - size)
-        gone = {at for group in groups[start:stop] for at in group}
-        yield start, tuple([want for at, want in enumerate(run.plan) if at not in gone])
+        gone = {position for group in groups[start:stop] for position in group}
+        yield start, tuple([want for index, want in enumerate(run.plan) if index not in gone])
 
 
 LENGTH_MAX = 150  # longer runs are still being cut
@@ -94,21 +96,23 @@ def postpone(problem: Problem, run: ShorterRun) -> Asking:
     """Move each external as late as possible, starting with the last, until none moves."""
     if len(run.plan) > LENGTH_MAX:
         return run
-    return (yield from in_rounds(problem, run, _each, ROUNDS_MAX))
+    return (yield from in_rounds(problem, run, _postpone_each, ROUNDS_MAX))
 
 
-def _each(problem: Problem, run: ShorterRun) -> Asking:
+def _postpone_each(problem: Problem, run: ShorterRun) -> Asking:
     """Make one round of postponing each external, starting with the last."""
     left = sum(1 for want in run.plan if want.external is not None)
     while left > 0:
-        first = yield Plans(_later(problem, run, left))
+        first = yield Plans(_plans_with_later_external(problem, run, left))
         if first is None:
             return run
         left, run = first
     return run
 
 
-def _later(problem: Problem, run: ShorterRun, left: int) -> Iterator[tuple[int, Candidate]]:
+def _plans_with_later_external(
+    problem: Problem, run: ShorterRun, left: int
+) -> Iterator[tuple[int, Candidate]]:
     """Yield the plans in which one of the first `left` externals happens later, latest place first.
 
     The places are before an event of its own node, and before another node first hears from that node.
@@ -120,27 +124,29 @@ def _later(problem: Problem, run: ShorterRun, left: int) -> Iterator[tuple[int, 
         names[want.choice[2]] if isinstance(want.choice, tuple) and not want.is_timer else ""
         for want in plan
     ]
-    outside = [at for at, want in enumerate(plan) if want.external is not None]
+    outside = [index for index, want in enumerate(plan) if want.external is not None]
     for number in reversed(range(min(left, len(outside)))):
-        at, places = outside[number], []
-        heard = next((to for to in range(at + 1, len(plan)) if senders[to] == homes[at]), -1)
-        for to in range(at + 1, len(plan)):
-            if homes[to] == homes[at] or to == heard:
+        position, places = outside[number], []
+        heard = next(
+            (to for to in range(position + 1, len(plan)) if senders[to] == homes[position]), -1
+        )
+        for to in range(position + 1, len(plan)):
+            if homes[to] == homes[position] or to == heard:
                 places.append(to)
-            if _ordered(run, homes, at, to):
+            if _must_keep_order(run, homes, position, to):
                 break
         for to in reversed(places):
-            if to > at + 1:
-                moved = (*plan[:at], *plan[at + 1 : to], plan[at], *plan[to:])
-                yield number, by_cause(moved)
+            if to > position + 1:
+                moved = (*plan[:position], *plan[position + 1 : to], plan[position], *plan[to:])
+                yield number, match_by_cause(moved)
 
 
-def _ordered(run: ShorterRun, homes: list[str], at: int, to: int) -> bool:
+def _must_keep_order(run: ShorterRun, homes: list[str], position: int, to: int) -> bool:
     """Return whether two externals must keep their order: they are in one group or at the same node."""
-    first, second = run.plan[at].external, run.plan[to].external
+    first, second = run.plan[position].external, run.plan[to].external
     if first is None or second is None or TIME_PASSES in (first.label, second.label):
         return False
-    at_one = homes[at] == homes[to] and len(first.nodes) == len(second.nodes) == 1
+    at_one = homes[position] == homes[to] and len(first.nodes) == len(second.nodes) == 1
     return at_one or bool(first.group and first.group == second.group)
 
 
@@ -157,47 +163,57 @@ def shrink_values(problem: Problem, run: ShorterRun) -> Asking:
     while True:
         before, earlier = run.plan, -1
         for number in sorted(_numbers(run.plan)):
-            one = _Redrawing(run, generator, number)
-            yield from one.shrink(earlier + 1)
-            run, earlier = one.run, one.drawn.number
-        if first := (yield Plans(_lowered_together(run, generator), fits=_as_long)):
+            shrinker = _DrawShrinker(run, generator, number)
+            yield from shrinker.shrink(earlier + 1)
+            run, earlier = shrinker.run, shrinker.drawn.number
+        if first := (
+            yield Plans(_plans_with_shared_zero(run, generator), fits=_has_requested_length)
+        ):
             run = first.run
-        if [_behind(want.external) for want in run.plan] == [_behind(w.external) for w in before]:
+        if [_draws_of(want.external) for want in run.plan] == [
+            _draws_of(w.external) for w in before
+        ]:
             break
     if run.size == problem.best.size:
         problem.best = run
     return run
 
 
-def _lowered_together(run: ShorterRun, generator: Generator) -> Iterator[tuple[None, Candidate]]:
+def _plans_with_shared_zero(
+    run: ShorterRun, generator: Generator
+) -> Iterator[tuple[None, Candidate]]:
     """Yield the plans in which a value that several inputs drew at the same position is 0 in all."""
     equal = defaultdict[tuple[int, int], list[int]](list)
     for number in sorted(_numbers(run.plan)):
-        for at, value in enumerate(_Redrawing(run, generator, number).drawn.draws):
-            equal[at, value].append(number)
-    for (at, value), numbers in equal.items():
+        for position, value in enumerate(_DrawShrinker(run, generator, number).drawn.draws):
+            equal[position, value].append(number)
+    for (position, value), numbers in equal.items():
         plan: Candidate | None = run.plan if value and len(numbers) > 1 else None
         for number in numbers:
             if plan is not None:
-                one = _Redrawing(replace(run, plan=plan), generator, number)
-                plan = one.plan(_with(one.drawn, at, 0)) if one.plan(one.drawn) == plan else None
+                shrinker = _DrawShrinker(replace(run, plan=plan), generator, number)
+                plan = (
+                    shrinker.plan(_replace_draw(shrinker.drawn, position, 0))
+                    if shrinker.plan(shrinker.drawn) == plan
+                    else None
+                )
         if plan is not None:
-            yield None, by_cause(plan)
+            yield None, match_by_cause(plan)
 
 
-def _as_long(asked: Candidate, found: ShorterRun) -> bool:
+def _has_requested_length(asked: Candidate, found: ShorterRun) -> bool:
     """Return whether a run has exactly as many events as were requested."""
     return len(found.plan) == len(asked)
 
 
-def _behind(external: External | None) -> Drawn | None:
+def _draws_of(external: External | None) -> Drawn | None:
     """Return the random draws from which an external was generated, if any."""
     return external.drawn if external is not None else None
 
 
 def _numbers(plan: Candidate) -> set[int]:
     """Return the numbers of the generated choices that a plan's inputs come from."""
-    return {drawn.number for want in plan if (drawn := _behind(want.external)) is not None}
+    return {drawn.number for want in plan if (drawn := _draws_of(want.external)) is not None}
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +225,7 @@ class Generator:
 
     def make(self, drawn: Drawn) -> list[External]:
         """Return the externals with arguments that these draws generate; empty if the draws are invalid."""
-        choice = next((one for one in self.choices if one.name == drawn.choice), None)
+        choice = next((choice for choice in self.choices if choice.name == drawn.choice), None)
         left = iter(drawn.draws)
 
         def below(bound: int) -> int:
@@ -227,7 +243,7 @@ class Generator:
             made = offer(choice, below, self.names, drawn.number)
         except Exception:  # of the target's own code as well: this is not what it draws
             return []
-        return [one for one in made if one.drawn is not None]
+        return [external for external in made if external.drawn is not None]
 
 
 def _same_event(drawn: External, mine: External) -> bool:
@@ -244,73 +260,73 @@ Redrawn = Questioning[bool]
 """A generator of candidate plans that returns whether it succeeded."""
 
 
-class _Redrawing:
+class _DrawShrinker:
     """Shrinks the random draws behind the inputs that one generated choice contributes to a run."""
 
     def __init__(self, run: ShorterRun, generator: Generator, number: int) -> None:
         self._generator = generator
         self._at = [
-            at
-            for at, want in enumerate(run.plan)
-            if (drawn := _behind(want.external)) is not None and drawn.number == number
+            index
+            for index, want in enumerate(run.plan)
+            if (drawn := _draws_of(want.external)) is not None and drawn.number == number
         ]
         self.run = run
 
     @property
     def drawn(self) -> Drawn:
         """The draws that the inputs are currently generated from."""
-        drawn = _behind(self.run.plan[self._at[0]].external)
+        drawn = _draws_of(self.run.plan[self._at[0]].external)
         assert drawn is not None  # so they were chosen
         return drawn
 
     def shrink(self, number: int) -> Redrawn:
         """Shrink all draws of this choice as far as possible; `number` is its lowest possible number."""
-        if not self._known():
+        if not self._reproduces_inputs():
             return False
         if number < self.drawn.number:
             yield from self._take(replace(self.drawn, number=number))
-        at = 0
-        while at < len(self.drawn.draws):
-            yield from self._lower(at)
-            yield from self._drop(at)
-            at += 1
+        position = 0
+        while position < len(self.drawn.draws):
+            yield from self._lower(position)
+            yield from self._drop(position)
+            position += 1
         return True
 
-    def _known(self) -> bool:
+    def _reproduces_inputs(self) -> bool:
         """Return whether the generator reproduces these inputs, lowering a node draw for a smaller system."""
         drawn = self.drawn
         if self.plan(drawn) == self.run.plan:
             return True
-        for at, number in enumerate(drawn.draws):
+        for index, number in enumerate(drawn.draws):
             for lower in range(min(number, NODES_MAX)):
-                other = _with(drawn, at, lower)
+                other = _replace_draw(drawn, index, lower)
                 plan = self.plan(other)
                 if plan == self.run.plan:
                     self.run = replace(self.run, plan=plan)
                     return True
         return False
 
-    def _lower(self, at: int) -> Redrawn:
+    def _lower(self, position: int) -> Redrawn:
         """Lower one draw to 0, or else as far as a binary search can."""
-        low, high = 0, self.drawn.draws[at]
-        if high == 0 or (yield from self._take(_with(self.drawn, at, 0))):
+        low, high = 0, self.drawn.draws[position]
+        if high == 0 or (yield from self._take(_replace_draw(self.drawn, position, 0))):
             return True
-        while high - low > 1 and at < len(self.drawn.draws):
+        while high - low > 1 and position < len(self.drawn.draws):
             middle = (low + high) // 2
-            if (yield from self._take(_with(self.drawn, at, middle))):
+            if (yield from self._take(_replace_draw(self.drawn, position, middle))):
                 high = middle
             else:
                 low = middle
         return True
 
-    def _drop(self, at: int) -> Redrawn:
-        """If the draw at `at` is the length of a list, try removing single elements of that list."""
-        start = at + 1
-        while start < len(self.drawn.draws) and self.drawn.draws[at] > 0:
+    def _drop(self, position: int) -> Redrawn:
+        """If the draw at `position` is the length of a list, try removing single elements of that list."""
+        start = position + 1
+        while start < len(self.drawn.draws) and self.drawn.draws[position] > 0:
             drawn = self.drawn
-            shorter = _with(drawn, at, drawn.draws[at] - 1)
+            shorter = _replace_draw(drawn, position, drawn.draws[position] - 1)
             made = self._generator.make(shorter)
-            used = _behind(made[0]) if made else None
+            used = _draws_of(made[0]) if made else None
             size = len(drawn.draws) - len(used.draws) if used else 0
             if size <= 0:
                 return False
@@ -327,7 +343,7 @@ class _Redrawing:
         if plan == self.run.plan:  # the same arguments: nothing to ask
             self.run = replace(self.run, plan=plan)
             return True
-        first = yield Plans([(0, by_cause(plan))], fits=_as_long)
+        first = yield Plans([(0, match_by_cause(plan))], fits=_has_requested_length)
         if first is not None:
             self.run = first.run
         return first is not None
@@ -337,22 +353,24 @@ class _Redrawing:
         differ.
         """
         plan, length = list(self.run.plan), len(self.drawn.draws)
-        inputs = [(at, one) for at in self._at if (one := plan[at].external) is not None]
+        inputs = [
+            (index, planned) for index in self._at if (planned := plan[index].external) is not None
+        ]
         left = sorted(inputs, key=lambda pair: pair[1].nth)
-        for one in self._generator.make(drawn):
-            mine = next((pair for pair in left if _same_event(one, pair[1])), None)
-            if mine is None or one.drawn is None or len(one.drawn.draws) > length:
+        for generated in self._generator.make(drawn):
+            mine = next((pair for pair in left if _same_event(generated, pair[1])), None)
+            if mine is None or generated.drawn is None or len(generated.drawn.draws) > length:
                 return None
             left.remove(mine)
-            at, external = mine
-            other = replace(external, args=one.args, drawn=one.drawn)
-            plan[at] = replace(plan[at], choice=other)
+            position, external = mine
+            other = replace(external, args=generated.args, drawn=generated.drawn)
+            plan[position] = replace(plan[position], choice=other)
         return None if left else tuple(plan)
 
 
-def _with(drawn: Drawn, at: int, number: int) -> Drawn:
-    """Return the draws with the one at position `at` replaced by `number`."""
-    draws = (*drawn.draws[:at], number, *drawn.draws[at + 1 :])
+def _replace_draw(drawn: Drawn, position: int, number: int) -> Drawn:
+    """Return the draws with the one at position `position` replaced by `number`."""
+    draws = (*drawn.draws[:position], number, *drawn.draws[position + 1 :])
     return replace(drawn, draws=draws)
 
 

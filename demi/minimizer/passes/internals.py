@@ -1,4 +1,4 @@
-"""Removing deliveries and timers: prefixes, chunks, stretches, and rows of timers.
+"""Remove deliveries and timers: prefixes, chunks, stretches, and sequences of timers.
 
 *Prefixes*: a random run wanders for long before the part that matters, so the first k internal events are
 dropped, for every k, the largest first; sizes of what is kept grow by a factor.
@@ -23,7 +23,7 @@ from collections.abc import Iterator, Sequence
 
 from demi.core.events import TIME_PASSES, Event, External, Kind
 from demi.core.world import Step, SupportsTimeAdvance, World, due_of, supports
-from demi.minimizer.engine import Asking, Plans, behind, by_cause, smaller_than
+from demi.minimizer.engine import Asking, Plans, match_and_unblock, match_by_cause, smaller_than
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
@@ -41,13 +41,15 @@ def drop_beginnings(problem: Problem, run: ShorterRun) -> Asking:
     Sizes that did not fail are not retried after a success. A short run with `time passes` inputs is
     left alone, because its undelivered messages would stop the clock.
     """
-    if len(run.plan) <= TIMED_MAX and any(map(_passes, run.plan)):
+    if len(run.plan) <= TIMED_MAX and any(map(_is_time_input, run.plan)):
         return run
     vain = 0.0  # of the internal events, the most that were kept in vain
     while True:
         count = _internal_count(run)
         sizes = [kept for kept in _sizes(count) if kept > vain]
-        first = yield Plans(((kept, without(run.plan, 0, count - kept)) for kept in sizes), 1)
+        first = yield Plans(
+            ((kept, without_internal_range(run.plan, 0, count - kept)) for kept in sizes), 1
+        )
         if first is None:
             return run
         kept, run = first
@@ -65,9 +67,9 @@ def _sizes(count: int) -> list[int]:
     return sizes
 
 
-def starts(run: ShorterRun, at: int) -> bool:
-    """Return whether the event at `at` is the root of a causal tree: a timer, or one without a cause."""
-    return run.plan[at].is_timer or run.causes[at] < 0
+def is_causal_root(run: ShorterRun, position: int) -> bool:
+    """Return whether an event is the root of a causal tree: a timer, or an event without a cause."""
+    return run.plan[position].is_timer or run.causes[position] < 0
 
 
 SHORT_RUN_EVENTS = 30
@@ -101,7 +103,7 @@ def _without_stretches(run: ShorterRun, size: int, end: int) -> Iterator[tuple[i
         groups = {want.external.group for want in plan[start:stop] if want.external} - {""}
         rest = (*plan[:start], *plan[stop:])
         kept = [want for want in rest if not want.external or want.external.group not in groups]
-        yield start, behind(tuple(kept))
+        yield start, match_and_unblock(tuple(kept))
         if not start:
             break
 
@@ -125,7 +127,8 @@ def sweep(problem: Problem, run: ShorterRun, size: int) -> Asking:
     while end > 0:
         ends = range(end, 0, -size)
         first = yield Plans(
-            ((at, without(run.plan, max(0, at - size), at)) for at in ends), 2 if size == 1 else 1
+            ((end, without_internal_range(run.plan, max(0, end - size), end)) for end in ends),
+            2 if size == 1 else 1,
         )
         if first is None:
             return run
@@ -134,7 +137,7 @@ def sweep(problem: Problem, run: ShorterRun, size: int) -> Asking:
     return run
 
 
-def without(plan: Candidate, start: int, end: int) -> Candidate:
+def without_internal_range(plan: Candidate, start: int, end: int) -> Candidate:
     """Return the plan without its internal events number `start` to `end - 1`, not counting externals."""
     kept = []
     number = 0
@@ -148,6 +151,7 @@ def without(plan: Candidate, start: int, end: int) -> Candidate:
 
 
 def _internal_count(run: ShorterRun) -> int:
+    """Count the deliveries and timers of a run, that is, all its events but the external ones."""
     return sum(1 for want in run.plan if want.external is None)
 
 
@@ -172,16 +176,19 @@ class Clocks:
         self.next_due: list[float] = []
 
     def began(self, boot: Step) -> None:
+        """Discard the times of the previous run."""
         self.before_each.clear()
         self.after_each.clear()
         self.next_due.clear()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Record the node's time before an event, and when the earliest enabled timer is due."""
         self.before_each.append(self._node_time(event[1]))
-        due = [due_of(self._world, one) for one in enabled if one[0] == Kind.TIMER]
+        due = [due_of(self._world, timer) for timer in enabled if timer[0] == Kind.TIMER]
         self.next_due.append(min(due, default=0.0))
 
     def after(self, step: Step) -> None:
+        """Record the node's time after a step."""
         self.after_each.append(self._node_time(step.event[1]))
 
 
@@ -198,7 +205,7 @@ def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
         tried = [left] if len(left) > 1 else []
         tried += [[row] for row in reversed(left)]
         first = yield Plans(
-            [(rows, _folded(world.names, run.plan, rows, clocks)) for rows in tried]
+            [(rows, _replace_timer_rows(world.names, run.plan, rows, clocks)) for rows in tried]
         )
         if first is None:
             break
@@ -210,22 +217,24 @@ def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
 def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
     """Return the (start, end) positions of each long sequence of timers and `time passes` inputs."""
     found, start = [], 0
-    for at in range(len(run.plan) + 1):
-        if at < len(run.plan) and (run.plan[at].is_timer or _passes(run.plan[at])):
+    for position in range(len(run.plan) + 1):
+        if position < len(run.plan) and (
+            run.plan[position].is_timer or _is_time_input(run.plan[position])
+        ):
             continue
-        row = run.plan[start:at]
-        if len(row) >= TIMERS_MIN or (len(row) > 1 and any(map(_passes, row))):
-            found.append((start, at))
-        start = at + 1
+        row = run.plan[start:position]
+        if len(row) >= TIMERS_MIN or (len(row) > 1 and any(map(_is_time_input, row))):
+            found.append((start, position))
+        start = position + 1
     return found
 
 
-def _passes(want: RequestedEvent) -> bool:
+def _is_time_input(want: RequestedEvent) -> bool:
     """Return whether a requested event is a `time passes` input."""
     return want.external is not None and want.label == TIME_PASSES
 
 
-def _folded(
+def _replace_timer_rows(
     names: Sequence[str], plan: Candidate, rows: Sequence[tuple[int, int]], clocks: Clocks
 ) -> Candidate:
     """Return the plan with each of these sequences of timers replaced by one `time passes` input."""
@@ -238,13 +247,17 @@ def _folded(
             until = (until + clocks.next_due[end]) / 2
         seconds = round(until - clocks.before_each[start], PLACES)
         before, after = plan[:start], plan[end:]
-        used = {want.external.nth for want in (*before, *after) if want.external and _passes(want)}
+        used = {
+            want.external.nth
+            for want in (*before, *after)
+            if want.external and _is_time_input(want)
+        }
         nth = next(number for number in range(1, len(used) + 2) if number not in used)
-        plan = (*before, _passing(node, nth, seconds), *after)
-    return by_cause(plan)
+        plan = (*before, _make_time_input(node, nth, seconds), *after)
+    return match_by_cause(plan)
 
 
-def _passing(node: str, nth: int, seconds: float) -> RequestedEvent:
+def _make_time_input(node: str, nth: int, seconds: float) -> RequestedEvent:
     """Create the input that lets `seconds` pass at a node."""
     external = External(Kind.INJECT, (node,), TIME_PASSES, {"seconds": seconds}, nth)
     return RequestedEvent(external.id, external, external.label)
@@ -255,12 +268,16 @@ def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
 
     The input's messages may only have used up time that a timeout needs.
     """
-    while any(map(_passes, run.plan)) and len(run.plan) <= SHORT_RUN_EVENTS:
+    while any(map(_is_time_input, run.plan)) and len(run.plan) <= SHORT_RUN_EVENTS:
         longer = run.plan
-        for at in (at for at, want in enumerate(run.plan) if _passes(want)):
-            longer = _lasting(longer, at, 2 * _seconds(run, at))
-        inputs = [at for at, want in enumerate(longer) if want.external and not want.external.group]
-        plans = ((at, (*longer[:at], *longer[at + 1 :])) for at in reversed(inputs))
+        for position in (index for index, want in enumerate(run.plan) if _is_time_input(want)):
+            longer = _with_duration(longer, position, 2 * _seconds(run, position))
+        inputs = [
+            index for index, want in enumerate(longer) if want.external and not want.external.group
+        ]
+        plans = (
+            (removed, (*longer[:removed], *longer[removed + 1 :])) for removed in reversed(inputs)
+        )
         if not (first := (yield Plans(plans, fits=smaller_than(run)))):
             break
         run = first.run
@@ -269,19 +286,23 @@ def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
 
 def shorten_time(problem: Problem, run: ShorterRun) -> Asking:
     """Shorten each `time passes` input as far as the run still fails, starting with the last."""
-    at = len(run.plan)
-    while at > 0:
-        at -= 1
-        if not _passes(run.plan[at]):
+    position = len(run.plan)
+    while position > 0:
+        position -= 1
+        if not _is_time_input(run.plan[position]):
             continue
-        low, high, trying = 0.0, _seconds(run, at), _until_the_last(problem, run, at)
+        low, high, trying = (
+            0.0,
+            _seconds(run, position),
+            _seconds_until_last_timer(problem, run, position),
+        )
         while high - low > high / PRECISION and low < trying < high:
-            first = yield Plans([(None, _lasting(run.plan, at, trying))])
+            first = yield Plans([(None, _with_duration(run.plan, position, trying))])
             if first is None:
                 low = trying
             else:
                 run, high = first.run, trying
-            if at >= len(run.plan) or not _passes(run.plan[at]):
+            if position >= len(run.plan) or not _is_time_input(run.plan[position]):
                 break
             trying = round((low + high) / 2, PLACES)
     if run.size == problem.best.size:
@@ -289,24 +310,24 @@ def shorten_time(problem: Problem, run: ShorterRun) -> Asking:
     return run
 
 
-def _until_the_last(problem: Problem, run: ShorterRun, at: int) -> float:
-    """Return the seconds from the start of the `time passes` input at `at` to the last timer it fires."""
+def _seconds_until_last_timer(problem: Problem, run: ShorterRun, position: int) -> float:
+    """Return the seconds from the start of a `time passes` input to the last timer that it fires."""
     clocks = Clocks(problem.subject.world)
     choices = [want.choice for want in run.plan]
     execute(problem.subject, Scripted(choices), problem.seed, observer=clocks)
-    return round(clocks.after_each[at] - clocks.before_each[at], PLACES)
+    return round(clocks.after_each[position] - clocks.before_each[position], PLACES)
 
 
-def _seconds(run: ShorterRun, at: int) -> float:
-    """Return the duration of the `time passes` input at position `at`."""
-    external = run.plan[at].external
+def _seconds(run: ShorterRun, position: int) -> float:
+    """Return the duration of the `time passes` input at position `position`."""
+    external = run.plan[position].external
     assert external is not None  # it is time that passes
     return float(external.args["seconds"])
 
 
-def _lasting(plan: Candidate, at: int, seconds: float) -> Candidate:
-    """Return the plan with the `time passes` input at `at` set to `seconds`."""
-    external = plan[at].external
+def _with_duration(plan: Candidate, position: int, seconds: float) -> Candidate:
+    """Return the plan with the `time passes` input at `position` set to `seconds`."""
+    external = plan[position].external
     assert external is not None  # it is time that passes
-    shorter = _passing(external.nodes[0], external.nth, seconds)
-    return by_cause((*plan[:at], shorter, *plan[at + 1 :]))
+    shorter = _make_time_input(external.nodes[0], external.nth, seconds)
+    return match_by_cause((*plan[:position], shorter, *plan[position + 1 :]))

@@ -31,57 +31,64 @@ def _round(problem: Problem, run: ShorterRun) -> Asking:
             return False
         return all(a.label == b.label for a, b in zip(found.plan, plan, strict=True))
 
-    at = 0
-    while at < len(run.plan):
-        first = yield Plans(_moved(problem, run, at), fits=fits)
+    position = 0
+    while position < len(run.plan):
+        first = yield Plans(_plans_with_moved_event(problem, run, position), fits=fits)
         if first is None:
             return run
-        at, run = first.key + 1, first.run
+        position, run = first.key + 1, first.run
     return run
 
 
-def _moved(problem: Problem, run: ShorterRun, start: int) -> Iterator[tuple[int, Candidate]]:
+def _plans_with_moved_event(
+    problem: Problem, run: ShorterRun, start: int
+) -> Iterator[tuple[int, Candidate]]:
     """Yield plans with fewer node switches, each moving one event next to another of its node."""
     names = problem.subject.world.names
     homes, plan = homes_of(names, run.plan), run.plan
-    before = _switches(homes)
-    for at in range(start, len(plan)):
-        back = next((i + 1 for i in reversed(range(at)) if homes[i] == homes[at]), None)
-        on = next((i - 1 for i in range(at + 1, len(homes)) if homes[i] == homes[at]), None)
+    before = _count_node_switches(homes)
+    for position in range(start, len(plan)):
+        back = next((i + 1 for i in reversed(range(position)) if homes[i] == homes[position]), None)
+        on = next(
+            (i - 1 for i in range(position + 1, len(homes)) if homes[i] == homes[position]), None
+        )
         for to in (back, on):
-            if to is None or to == at or _against_causes(run, at, to):
+            if to is None or to == position or _breaks_causality(run, position, to):
                 continue
             moved = list(plan)
-            moved.insert(to, moved.pop(at))
-            fewer = _switches(homes_of(names, tuple(moved))) < before
-            if fewer and _outside(tuple(moved)) == _outside(plan):
-                yield at, tuple(moved)
+            moved.insert(to, moved.pop(position))
+            fewer = _count_node_switches(homes_of(names, tuple(moved))) < before
+            if fewer and _external_ids(tuple(moved)) == _external_ids(plan):
+                yield position, tuple(moved)
 
 
-def _against_causes(run: ShorterRun, at: int, to: int) -> bool:
+def _breaks_causality(run: ShorterRun, position: int, to: int) -> bool:
     """Return whether moving an event to `to` would put it before its cause or after one of its effects."""
-    if to < at:
-        return run.causes[at] >= to
-    return at in run.causes[at + 1 : to + 1]
+    if to < position:
+        return run.causes[position] >= to
+    return position in run.causes[position + 1 : to + 1]
 
 
-def _outside(plan: Candidate) -> list[str]:
+def _external_ids(plan: Candidate) -> list[str]:
     """Return the ids of a plan's externals, in order."""
     return [want.external.id for want in plan if want.external is not None]
 
 
-def _switches(homes: list[str]) -> int:
+def _count_node_switches(homes: list[str]) -> int:
     """Count how often consecutive events happen at different nodes."""
     return sum(1 for a, b in itertools.pairwise(homes) if a != b)
 
 
 def in_rounds(
-    problem: Problem, run: ShorterRun, one: Callable[[Problem, ShorterRun], Asking], rounds_max: int
+    problem: Problem,
+    run: ShorterRun,
+    apply_pass: Callable[[Problem, ShorterRun], Asking],
+    rounds_max: int,
 ) -> Asking:
-    """Repeat the pass `one` until a round changes nothing; an equally small result becomes the best."""
+    """Repeat the pass `apply_pass` until a round changes nothing; an equally small result becomes the best."""
     for _ in range(rounds_max):
         before = run
-        run = yield from one(problem, run)
+        run = yield from apply_pass(problem, run)
         if run is before:
             break
     if run.size == problem.best.size:

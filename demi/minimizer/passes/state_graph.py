@@ -52,7 +52,7 @@ UNKNOWN = object()
 Edge = GraphState | Violation | None
 
 
-class Lost(Exception):
+class RunNotRepeated(Exception):
     """The system did not repeat its own run, so the search cannot continue."""
 
 
@@ -67,7 +67,7 @@ class StateGraph:
 
     def __init__(self, subject: Subject, seed: int, classes: Sequence[Class]) -> None:
         self.subject = subject
-        self.classes = {one: number for number, one in enumerate(classes)}
+        self.classes = {event_class: number for number, event_class in enumerate(classes)}
         self.path: list[Move] = []
         self.again = 0
         self._known = frozenset(classes)
@@ -89,11 +89,11 @@ class StateGraph:
         self._steps, self._start = steps, run[:count]
         self.path.clear()
         checkpoints = self.subject.world.capabilities.checkpoint
-        memory = self._first(run, count) if checkpoints else self._begin()
+        memory = self._reach_from_checkpoints(run, count) if checkpoints else self._begin()
         self._marks = [self.subject.world.checkpoint() if checkpoints else None]
-        return self._state(memory, [_text(one) for one in memory])
+        return self._state(memory, [_digest_memory(remembered) for remembered in memory])
 
-    def _first(self, run: Sequence[Taken], count: int) -> list[Any]:
+    def _reach_from_checkpoints(self, run: Sequence[Taken], count: int) -> list[Any]:
         """Reach the state after `count` events from cached checkpoints; return the invariants' memories.
 
         Checkpoints are kept at intervals and at each of the last events, so all anchors of a run cost
@@ -101,7 +101,7 @@ class StateGraph:
         """
         if run is not self._run:
             self._run, self._kept = run, {}
-        self._kept = {at: kept for at, kept in self._kept.items() if at <= count}
+        self._kept = {length: kept for length, kept in self._kept.items() if length <= count}
         session, world, width = self._session, self.subject.world, isqrt(len(run)) + 1
         near = max(self._kept, default=-1)
         if near < 0:
@@ -111,14 +111,14 @@ class StateGraph:
             state, memory = self._kept[near]
             self._steps.restore(state)
             session.memory = list(memory)
-        for at in range(near, count + 1):
-            if at > near:
-                event = session.offered(run[at - 1])
+        for position in range(near, count + 1):
+            if position > near:
+                event = session.offered(run[position - 1])
                 if event is None:
-                    raise Lost
+                    raise RunNotRepeated
                 session.judge(self._steps.take(event))
-            if at not in self._kept and (at % width == 0 or count - at < width):
-                self._kept[at] = world.checkpoint(), tuple(session.memory)
+            if position not in self._kept and (position % width == 0 or count - position < width):
+                self._kept[position] = world.checkpoint(), tuple(session.memory)
         self._at, self._ahead = 0, None
         return list(session.memory)
 
@@ -129,7 +129,7 @@ class StateGraph:
         for choice in self._start:
             event = session.offered(choice)
             if event is None:
-                raise Lost
+                raise RunNotRepeated
             session.take(event)
         self._at, self._ahead = 0, None
         return list(session.memory)
@@ -151,10 +151,10 @@ class StateGraph:
     def moves(self, state: GraphState) -> Sequence[tuple[Move, int]]:
         """Return the enabled internal events of known classes in the state at the end of the path."""
         if state.moves is None:
-            self._go()
+            self._move_world_to_path_end()
             world, classes = self.subject.world, self.classes
             state.moves = [
-                (self._named(event), classes[class_of(world, event)])
+                (self._event_to_move(event), classes[class_of(world, event)])
                 for event in offers(world, world.enabled(), self._known)
             ]
         return state.moves
@@ -167,10 +167,10 @@ class StateGraph:
         found = state.edges.get(move, UNKNOWN)
         if found is not UNKNOWN:
             return found  # type: ignore[return-value]
-        self._go()
+        self._move_world_to_path_end()
         if self._marks[-1] is None and self.subject.world.capabilities.checkpoint:
             self._marks[-1] = self.subject.world.checkpoint()
-        edge = state.edges[move] = self._taken(state, move)
+        edge = state.edges[move] = self._execute_move(state, move)
         return edge
 
     def enter(self, move: Move) -> None:
@@ -187,10 +187,10 @@ class StateGraph:
         if self._at > len(self.path):
             self._at = -1
 
-    def _taken(self, state: GraphState, move: Move) -> Edge:
+    def _execute_move(self, state: GraphState, move: Move) -> Edge:
         """Execute a move that has no edge yet, and return the state or violation that it leads to."""
         self._at = -1
-        event = self._event(move)
+        event = self._move_to_event(move)
         if event is None:
             return None
         memory = self._session.memory = list(state.memory)
@@ -199,9 +199,11 @@ class StateGraph:
             return broken
         self._at, self._ahead = len(self.path), move
         known = zip(memory, state.memory, state.texts, strict=True)
-        return self._state(memory, [text if new is old else _text(new) for new, old, text in known])
+        return self._state(
+            memory, [text if new is old else _digest_memory(new) for new, old, text in known]
+        )
 
-    def _go(self) -> None:
+    def _move_world_to_path_end(self) -> None:
         """Bring the world to the state at the end of the path."""
         end = len(self.path)
         if self._at == end and self._ahead is None:
@@ -215,19 +217,19 @@ class StateGraph:
             self._begin()
             self.again += RESTART + len(self._start) + end
         for move in self.path[near:]:
-            event = self._event(move)
+            event = self._move_to_event(move)
             assert event is not None  # it was possible before
             self._steps.take(event)
         self._at, self._ahead = end, None
 
-    def _named(self, event: Event) -> Move:
+    def _event_to_move(self, event: Event) -> Move:
         """Convert an event of the world's current state to a move."""
         kind, node, peer, _ = event
         if kind == TIMER:
             return kind, node, peer, 0
         return kind, node, peer, self.subject.world.in_flight(node, peer).index(event)
 
-    def _event(self, move: Move) -> Event | None:
+    def _move_to_event(self, move: Move) -> Event | None:
         """Convert a move to an event of the world's current state, or None if it is not enabled."""
         world = self.subject.world
         if move[0] == INPUT:
@@ -244,7 +246,7 @@ class StateGraph:
         self._begin()
         found = list(self._start)
         for move in path:
-            event = self._event(move)
+            event = self._move_to_event(move)
             assert event is not None  # the path was taken
             found.append(self._inputs[move[1]] if move[0] == INPUT else event)
             self.subject.world.take(event)
@@ -252,7 +254,7 @@ class StateGraph:
         return found
 
 
-def _text(memory: Any) -> bytes:
+def _digest_memory(memory: Any) -> bytes:
     """Return the digest of an invariant's memory."""
     return blake2b(repr(memory).encode(), digest_size=16).digest()
 

@@ -26,15 +26,15 @@ from typing import Any
 from demi.core.branching import shared_start_of
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
 from demi.core.world import Step, World
-from demi.minimizer.certificate import RemovalResult, why_of, without
+from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal
 from demi.minimizer.engine import (
     Asking,
     Pass,
     Plans,
     Questioning,
     fewest,
-    halves,
-    singles,
+    propose_halves,
+    propose_single_removals,
     smaller_than,
 )
 from demi.minimizer.model import Candidate, End, ShorterRun, States
@@ -105,11 +105,11 @@ def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
         return tuple([want for at, want in enumerate(run.plan) if at in wanted])
 
     if problem.known.plain:  # again, in a smaller system
-        return (yield from fewest(run, singles(groups), plan_of))
+        return (yield from fewest(run, propose_single_removals(groups), plan_of))
     first = yield Plans([(None, plan_of(groups))])
     if first is None:
         return run
-    found = yield from fewest(first.run, halves(groups), plan_of)
+    found = yield from fewest(first.run, propose_halves(groups), plan_of)
     problem.known.plain = True
     return found
 
@@ -159,7 +159,7 @@ def certify_inputs(problem: Problem) -> Questioning[Whys]:
 def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> Questioning[Whys | None]:
     """Return a `RemovalResult` for each input, or None as soon as a smaller run also fails."""
     kept = {
-        at: [i for i in without(run, at) if run.plan[i].external is not None]
+        at: [i for i in positions_without(run, at) if run.plan[i].external is not None]
         for at, want in enumerate(run.plan)
         if want.external is not None and want.label != TIME_PASSES
     }
@@ -168,7 +168,10 @@ def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> Questi
     plans = ((at, [run.plan[i] for i in rest]) for at, rest in kept.items())
     if (yield Plans(plans, follow=partial(Settled, mask=problem.subject.target.mask), ends=ends)):
         return None
-    whys = {at: why_of(end.trial, kept[at], False, states, end.states) for at, end in ends.items()}
+    whys = {
+        at: summarize_removal(end.trial, kept[at], False, states, end.states)
+        for at, end in ends.items()
+    }
     return [whys.get(at) for at in range(len(run.plan))]
 
 
@@ -233,7 +236,7 @@ def remove_deviations(problem: Problem, run: ShorterRun) -> Asking:
         """Return all inputs and the `kept` deviations, in order of time."""
         return _in_order([*inputs, *kept])
 
-    return (yield from fewest(run, halves(out_of_turn), plan_of, _scheduled(problem)))
+    return (yield from fewest(run, propose_halves(out_of_turn), plan_of, _scheduled(problem)))
 
 
 def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
@@ -257,7 +260,7 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
     others = [one for one in run.moments if one.external is None]
     groups = _outside(run)
     if len(groups) > FEW:
-        run = yield from fewest(run, halves(groups), plan_of, follow)
+        run = yield from fewest(run, propose_halves(groups), plan_of, follow)
         groups = _outside(run)
     at = 0
     while True:
@@ -382,7 +385,7 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     whys: list[RemovalResult | None] = [None] * len(best.plan)
     for number, group in enumerate(groups):
         kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
-        why = why_of(ends[number].trial, kept, False, whole.states, ends[number].states)
+        why = summarize_removal(ends[number].trial, kept, False, whole.states, ends[number].states)
         for at in set(positions) - set(kept):
             whys[at] = why
     return tuple(whys)

@@ -22,8 +22,8 @@ from demi.interpose.black_box.process_tree import (
     Patience,
     end_tree,
     free_port,
-    look,
     pause,
+    sample_cpu_use,
 )
 from demi.interpose.python.sandbox import unguarded
 from demi.targets.sdn.controllers.interface import Trouble
@@ -136,7 +136,7 @@ class BlackBox:
         """Wait until the controller accepts connections. Raises TargetError if it exits or times out."""
         assert self._child is not None
         patience = Patience(self._start, self._child.pid)
-        while self.alive and not patience.over():
+        while self.alive and not patience.has_expired():
             try:
                 socket.create_connection(("127.0.0.1", self._port), 0.2).close()
             except OSError:
@@ -246,7 +246,7 @@ class BlackBox:
         """Poll until no output arrives and no thread runs. Returns False on timeout."""
         before: Any = None
         seconds = LOOK_SECONDS
-        while self._within_bounds() and not patience.over():
+        while self._within_bounds() and not patience.has_expired():
             if self._lines.drain(seconds):
                 before = None
                 continue
@@ -260,7 +260,7 @@ class BlackBox:
         """Return a snapshot of how much each thread has run, or None while one is running."""
         if self._child is None or self._child.poll() is not None:
             return "gone"
-        return look(self._child.pid)
+        return sample_cpu_use(self._child.pid)
 
     def _within_bounds(self) -> bool:
         """Return whether the controller's output is within the limit, and kill the controller if not."""

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import MissingError, call_site, escape
-from demi.interpose.python.patching import StubModule, refused
+from demi.interpose.python.patching import StubModule, make_refused_module
 from demi.interpose.python.process_setup import CPUS, random_bits
 from demi.interpose.threads.descriptors import pipe
 from demi.interpose.threads.host import CURRENT, ThreadHost, here
@@ -293,7 +293,7 @@ def refusals() -> dict[str, types.ModuleType]:
     """Return `_multiprocessing`, which is refused, and `ssl`, which all nodes share."""
     shared = importlib.import_module("_multiprocessing")  # semaphores between processes
     why = "child processes are not supported"
-    shared = refused("_multiprocessing", why, "use threads instead", shared)
+    shared = make_refused_module("_multiprocessing", why, "use threads instead", shared)
     return {"ssl": real_ssl, "_multiprocessing": shared}
 
 
