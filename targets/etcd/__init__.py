@@ -137,8 +137,8 @@ keys.check(Linearizable(Register()))
 @keys.external
 def cut_off(draw: Draw) -> list[External]:
     """Partition one server from the other servers for the rest of the run."""
-    one = draw.choice(SERVERS[:2])
-    return [cut(one, other) for other in SERVERS if other != one]
+    isolated = draw.choice(SERVERS[:2])
+    return [cut(isolated, other) for other in SERVERS if other != isolated]
 
 
 @keys.input("c1", "c2", value=range(1, 100))

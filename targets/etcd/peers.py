@@ -99,12 +99,12 @@ def _split_chunk(piece: bytes, appends: bool) -> tuple[int, list[bytes]]:
     body = http1.dechunked(piece)
     if not appends:
         return _WHOLE, [body[_WORD:]]
-    kind, at, found = body[0] if body else 0, 1, list[bytes]()
-    at += _WORD if kind == _ENTRIES else 0  # how many there are
-    while kind and at + _WORD < len(body):
-        size = int.from_bytes(body[at : at + _WORD], "big")
-        found.append(body[at + _WORD : at + _WORD + size])
-        at += _WORD + size
+    kind, offset, found = body[0] if body else 0, 1, list[bytes]()
+    offset += _WORD if kind == _ENTRIES else 0  # how many there are
+    while kind and offset + _WORD < len(body):
+        size = int.from_bytes(body[offset : offset + _WORD], "big")
+        found.append(body[offset + _WORD : offset + _WORD + size])
+        offset += _WORD + size
     return kind, found
 
 
@@ -113,7 +113,7 @@ def _reader(appends: bool) -> Callable[[bytes], Any]:
 
     def read(data: bytes) -> Any:
         """Decode a chunk's protobuf messages, keyed by field number."""
-        found = [read_protobuf(one) for one in _split_chunk(data, appends)[1]]
+        found = [read_protobuf(message) for message in _split_chunk(data, appends)[1]]
         return found[0] if len(found) == 1 else found
 
     return read

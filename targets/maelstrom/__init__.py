@@ -49,7 +49,9 @@ def client(name: str, to: str) -> Server:
 
 def workload(name: str, **options: Any) -> TargetBuilder:
     """Begin the target for a Maelstrom workload, with three nodes and one client for each."""
-    clients = {one: client(one, to) for one, to in zip(CLIENTS, NODES, strict=True)}
+    clients = {
+        client_name: client(client_name, to) for client_name, to in zip(CLIENTS, NODES, strict=True)
+    }
     made = processes(
         "maelstrom",
         {**dict.fromkeys(NODES, node), **clients},
@@ -74,11 +76,15 @@ def say(echo: int) -> dict[str, Any]:
 @echo.history
 def echoes(operations: Sequence[Operation]) -> str | None:
     """Each echo response equals its request."""
-    wrong = (one for one in operations if one.status == OK and one.result != one.argument)
-    return next((f"{one.text}" for one in wrong), None)
+    wrong = (
+        operation
+        for operation in operations
+        if operation.status == OK and operation.result != operation.argument
+    )
+    return next((f"{operation.text}" for operation in wrong), None)
 
 
-_READS = [put(one, "read", {"last": True}) for one in CLIENTS]
+_READS = [put(client, "read", {"last": True}) for client in CLIENTS]
 broadcast = workload("broadcast", items=(2, 6), steps=600, postfix=[Wait(), *_READS])
 
 
@@ -97,9 +103,9 @@ def read(last: bool) -> dict[str, Any]:
 @broadcast.history
 def everybody_knows(operations: Sequence[Operation]) -> str | None:
     """In the end each node has every message that was acknowledged."""
-    done = [one for one in operations if one.status == OK]
-    for seen in (one for one in done if one.f == "read" and one.argument):
-        for told in (one for one in done if one.f == "tell"):
+    done = [operation for operation in operations if operation.status == OK]
+    for seen in (operation for operation in done if operation.f == "read" and operation.argument):
+        for told in (operation for operation in done if operation.f == "tell"):
             if told.argument not in seen.result:
                 return f"{told.text} was acknowledged, and in the end {seen.text}"
     return None
@@ -133,7 +139,7 @@ kv.input(*CLIENTS, weight=2, key=KEYS)(_read_key)
 WORKLOADS = {"echo": echo.target, "broadcast": broadcast.target, "lin-kv": kv.target}
 
 
-def _of(config: Config) -> Any:
+def _workload_target(config: Config) -> Any:
     """Return the target of the configured workload. Raises TargetError for an unknown one."""
     name = str(config["workload"])
     if name not in WORKLOADS:
@@ -157,9 +163,9 @@ _BUGS = {
 target = replace(
     broadcast.target,
     doc="nodes in any language that speak Maelstrom's protocol",
-    make=lambda config: _of(config).make(_settings(config)),
-    invariants=lambda config: _of(config).invariants(config),
-    profile=lambda config: _of(config).profile(config),
+    make=lambda config: _workload_target(config).make(_settings(config)),
+    invariants=lambda config: _workload_target(config).invariants(config),
+    profile=lambda config: _workload_target(config).profile(config),
     defaults={"command": OURS, "workload": "broadcast", "topology": True},
     since={"topology": False},
     programs=("command", "workload"),

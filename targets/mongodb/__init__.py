@@ -47,7 +47,7 @@ _MEMBER = Server(
     shows={"role": r'"newState":"([A-Z\d]+)"'},
     isolation_arguments=_NO_SOCKET,
 )
-_HOSTS = ",".join(f"{{{one}}}" for one in MEMBERS)
+_HOSTS = ",".join(f"{{{member}}}" for member in MEMBERS)
 replica_set = acknowledged(
     __file__,
     "mongodb_set",

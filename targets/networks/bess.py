@@ -64,15 +64,15 @@ class Move(NamedTuple):
 
 def packets_in(items: tuple[Packet | Mark, ...]) -> tuple[Packet, ...]:
     """Return the packets among the items, without the markers."""
-    return tuple(one for one in items if isinstance(one, Packet))
+    return tuple(item for item in items if isinstance(item, Packet))
 
 
 def first(items: tuple[Packet | Mark, ...], most: int) -> tuple[Packet | Mark, ...]:
     """Return the longest prefix of the items that has at most `most` packets."""
-    for at, one in enumerate(items):
-        if isinstance(one, Packet):
+    for index, item in enumerate(items):
+        if isinstance(item, Packet):
             if not most:
-                return items[:at]
+                return items[:index]
             most -= 1
     return items
 
@@ -116,7 +116,7 @@ class Card(Node):
 
     def turn(self, flow: str) -> None:
         """Assign a flow to the other core."""
-        self.core[flow] = next(one for one in CORES if one != self.core[flow])
+        self.core[flow] = next(core for core in CORES if core != self.core[flow])
 
 
 class Core(Node):
@@ -184,9 +184,9 @@ class Core(Node):
         if self.counts_part or leaving == batch:
             self.spent[kind] += sent * PRICE[kind]
         if self.waits_for == "core":
-            for one in leaving:
-                if isinstance(one, Mark):
-                    ctx.send("card", one)
+            for item in leaving:
+                if isinstance(item, Mark):
+                    ctx.send("card", item)
         ctx.send("wire", Batch(leaving))
         return True
 
@@ -205,9 +205,9 @@ class Wire(Node):
         if packets:
             ctx.send(sender, Room(len(packets)))
         if self.waits_for == "wire":
-            for one in msg.items:
-                if isinstance(one, Mark):
-                    ctx.send("card", one)
+            for item in msg.items:
+                if isinstance(item, Mark):
+                    ctx.send("card", item)
 
 
 bess = actors(
@@ -301,7 +301,7 @@ def all_accounted(view: View) -> str | None:
     """Every packet has left or was dropped because its queue was full."""
     for flow, taken in view["card"].taken.items():
         lists = (view["wire"].sent, *(view[core].dropped for core in CORES))
-        known = sum(one.flow == flow for packets in lists for one in packets)
+        known = sum(packet.flow == flow for packets in lists for packet in packets)
         if known != taken:
             return f"{taken - known} of {taken} packets of {flow} are nowhere"
     return None

@@ -171,7 +171,9 @@ class Output(Node):
 
     def ready(self, out: Out) -> bool:
         """Return whether all records that a packet depends on are logged."""
-        known = [{one.nth for one in self.records if one.thread == t} for t in range(THREADS)]
+        known = [
+            {record.nth for record in self.records if record.thread == t} for t in range(THREADS)
+        ]
         threads = {"all": range(THREADS), "own": (out.thread,), "none": ()}[self.waits]
         return all(known[t] >= set(range(1, out.needs[t] + 1)) for t in threads)
 
@@ -212,8 +214,12 @@ class Backup(Node):
         """
         self.table.ports = dict(self.snapshot.ports)
         known = self.snapshot.packets
-        packets = {one.number: one for one in self.got["input"] if one.number not in known}
-        turns = {one.turn: one.packet for one in self.got["output"]} if self.in_turn else {}
+        packets = {
+            packet.number: packet for packet in self.got["input"] if packet.number not in known
+        }
+        turns = (
+            {record.turn: record.packet for record in self.got["output"]} if self.in_turn else {}
+        )
         turn = len(known)
         while turn in turns:
             self.forward(ctx, packets.pop(turns[turn]))

@@ -40,14 +40,18 @@ def populate(servers: Sequence[str], size: int) -> tuple[str, ...]:
     """
     table = [NOBODY] * size
     skips = [number(name, "skip") % (size - 1) + 1 for name in servers]
-    at = [number(name, "offset") % size for name in servers]
+    positions = [number(name, "offset") % size for name in servers]
     tries = [0] * len(servers)
     left, claimed = size, True
     while left and claimed:
         claimed = False
-        for one, name in enumerate(servers):
-            while tries[one] < size:
-                entry, at[one], tries[one] = at[one], (at[one] + skips[one]) % size, tries[one] + 1
+        for index, name in enumerate(servers):
+            while tries[index] < size:
+                entry, positions[index], tries[index] = (
+                    positions[index],
+                    (positions[index] + skips[index]) % size,
+                    tries[index] + 1,
+                )
                 if table[entry] == NOBODY:
                     table[entry], claimed, left = name, True, left - 1
                     break

@@ -37,26 +37,28 @@ Terms = frozenset[frozenset[str]]
 
 def terms(formula: str) -> Terms:
     """Parse a formula such as `a*b+c` into its set of products."""
-    return frozenset(frozenset(one.split("*")) for one in formula.split("+") if one != ZERO)
+    return frozenset(
+        frozenset(product.split("*")) for product in formula.split("+") if product != ZERO
+    )
 
 
 def text(formula: Terms) -> str:
     """Format a formula in its canonical form."""
-    return "+".join(sorted("*".join(sorted(one)) for one in formula)) or ZERO
+    return "+".join(sorted("*".join(sorted(product)) for product in formula)) or ZERO
 
 
 def add(*formulas: str) -> str:
     """Return the exclusive-or of the formulas."""
     found: Terms = frozenset()
-    for one in formulas:
-        found ^= terms(one)
+    for formula in formulas:
+        found ^= terms(formula)
     return text(found)
 
 
-def multiply(one: str, other: str) -> str:
+def multiply(formula: str, other: str) -> str:
     """Return the logical AND of two formulas."""
     found: Terms = frozenset()
-    for mine, its in product(terms(one), terms(other)):
+    for mine, its in product(terms(formula), terms(other)):
         found ^= {mine | its}
     return text(found)
 
@@ -73,37 +75,37 @@ def learned(seen: tuple[str, ...]) -> tuple[str, ...]:
     A coin that only occurs alone masks one formula, and is eliminated with it. For the remaining
     formulas, all assignments are tried: nothing leaks if every policy gives the same distribution.
     """
-    left = [terms(one) for one in seen]
+    left = [terms(value) for value in seen]
     hidden = True
     while hidden:
         hidden = False
-        for coin in sorted({name for one in left for term in one for name in term}):
+        for coin in sorted({name for formula in left for term in formula for name in term}):
             alone = frozenset({coin})
-            with_coin = [one for one in left if any(coin in term for term in one)]
+            with_coin = [formula for formula in left if any(coin in term for term in formula)]
             if is_policy(coin) or any(
-                coin in term and term != alone for one in with_coin for term in one
+                coin in term and term != alone for formula in with_coin for term in formula
             ):
                 continue
-            left = [one for one in left if one not in with_coin] + [
-                one ^ with_coin[0] for one in with_coin[1:]
+            left = [formula for formula in left if formula not in with_coin] + [
+                formula ^ with_coin[0] for formula in with_coin[1:]
             ]
             hidden = True
             break
-    open_ = sorted({text(one) for one in left} - {ZERO})
+    open_ = sorted({text(formula) for formula in left} - {ZERO})
     return tuple(open_) if open_ and depends(open_) else ()
 
 
 def depends(formulas: Sequence[str]) -> bool:
     """Return whether the formulas' distribution over all coins depends on the policies."""
-    parts = [terms(one) for one in formulas]
-    names = sorted({name for one in parts for term in one for name in term}, key=is_policy)
+    parts = [terms(formula) for formula in formulas]
+    names = sorted({name for part in parts for term in part for name in term}, key=is_policy)
     coins = sum(not is_policy(name) for name in names)
     answers = set()
     for policy in product((False, True), repeat=len(names) - coins):
         given = []
         for values in product((False, True), repeat=coins):
             true = {name for name, value in zip(names, (*values, *policy), strict=True) if value}
-            given.append(tuple([sum(term <= true for term in one) % 2 for one in parts]))
+            given.append(tuple([sum(term <= true for term in part) % 2 for part in parts]))
         answers.add(tuple(sorted(given)))
     return len(answers) > 1
 

@@ -64,7 +64,7 @@ def paying(name: str, proxy: Command, **options: Any) -> TargetBuilder:
     @target.invariant
     def paid_once(view: View) -> str | None:
         """The services have taken no more payments than the client has asked for."""
-        asked = sum(one.type == "invoke" for one in view["c1"].history) if view["c1"] else None
+        asked = sum(event.type == "invoke" for event in view["c1"].history) if view["c1"] else None
         taken = sum(int(view[name].paid or 0) for name in ("a", "b") if view[name])
         return f"{taken} payments for {asked}" if asked is not None and taken > asked else None
 

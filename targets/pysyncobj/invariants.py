@@ -21,6 +21,7 @@ class CommitMonotonic:
     doc = "the commit index of a node never goes back while it is up"
 
     def start(self) -> Commits:
+        """Return the initial memory, in which no node has a commit index yet."""
         return {}
 
     def check(self, view: View, memory: Commits) -> tuple[Commits, Detail | None]:

@@ -104,9 +104,11 @@ class _File:
         self._data: bytearray = HOST.files[name]
 
     def write(self, offset: int, values: bytes) -> None:
+        """Store bytes at an offset of the journal."""
         self._data[offset : offset + len(values)] = values
 
     def read(self, offset: int, size: int) -> bytes:
+        """Return `size` bytes of the journal, starting at an offset."""
         return bytes(self._data[offset : offset + size])
 
     def flush(self) -> None:
@@ -133,6 +135,7 @@ class _Meta:
         HOST.files[self._path] = dict(meta)
 
     def getPath(self) -> str:
+        """Return the name of the file that this object stands for."""
         return self._path
 
 
@@ -140,6 +143,7 @@ class _Log(logging.Handler):
     """A logging handler that adds the library's log messages to the current step."""
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Append a log record's message to the running node's log."""
         HOST.log.append(record.getMessage())
 
 

@@ -59,7 +59,7 @@ class Connections:
         self.network.drop(event)
         step = self.step
         if event in step.sent:  # sent and lost in one step: it never was
-            step.sent = [one for one in step.sent if one != event]
+            step.sent = [sent_event for sent_event in step.sent if sent_event != event]
         else:
             step.lost = [*step.lost, event]
 

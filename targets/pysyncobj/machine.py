@@ -71,6 +71,7 @@ class Door(Transport):  # type: ignore[misc]
         self.disconnected: Callable[[Peer], None] = self._onNodeDisconnected
 
     def send(self, peer: Peer, message: dict[str, Any]) -> bool:
+        """Put a message to a peer in flight, and report success to the library."""
         self._post(self._node, peer.index, message)
         return True
 

@@ -38,9 +38,11 @@ class _File:
         self._data: bytearray = here().durable.setdefault(name, bytearray(defaultContent))
 
     def write(self, offset: int, values: bytes) -> None:
+        """Store bytes at an offset of the journal."""
         self._data[offset : offset + len(values)] = values
 
     def read(self, offset: int, size: int) -> bytes:
+        """Return `size` bytes of the journal, starting at an offset."""
         return bytes(self._data[offset : offset + size])
 
     def flush(self) -> None:
@@ -65,6 +67,7 @@ class _Meta:
         here().durable[self._path] = dict(meta)
 
     def getPath(self) -> str:
+        """Return the name of the file that this object stands for."""
         return self._path
 
 

@@ -110,8 +110,8 @@ class PySyncObjWorld(Reading):
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
-        at = bisect_left(self.events, event)
-        return at < len(self.events) and self.events[at] == event
+        index = bisect_left(self.events, event)
+        return index < len(self.events) and self.events[index] == event
 
     def step(self, event: Event) -> Step:
         """Execute an event if it is enabled, and return the resulting step."""

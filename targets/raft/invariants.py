@@ -59,6 +59,7 @@ class ElectionSafety:
     doc = "at most one leader per term, over all time"
 
     def start(self) -> dict[int, int]:
+        """Return the initial memory, in which no term has a leader."""
         return {}
 
     def check(self, view: View, memory: dict[int, int]) -> tuple[dict[int, int], Detail | None]:
@@ -90,6 +91,7 @@ class LogMatching:
     doc = "two logs that share an entry (idx and term) are the same up to it"
 
     def start(self) -> Logs:
+        """Return the initial memory, in which no node's log is known."""
         return ()
 
     def check(self, view: View, memory: Logs) -> tuple[Logs, Detail | None]:
@@ -134,12 +136,12 @@ def logs_differ(a: tuple[Any, ...], first_a: int, b: tuple[Any, ...], first_b: i
     both = min(len(a), len(b))
     if a[:both] == b[:both]:
         return ""  # one is the beginning of the other
-    for one, two in ((a, b), (b, a)):
+    for log, two in ((a, b), (b, a)):
         places = {(entry.idx, entry.term) for entry in two}
-        for last in range(len(one) - 1, -1, -1):
-            if (one[last].idx, one[last].term) in places:
-                if one[: last + 1] != two[: last + 1]:
-                    return f"both hold {tuple(one[last])}, but differ at or before position {start + last}"
+        for last in range(len(log) - 1, -1, -1):
+            if (log[last].idx, log[last].term) in places:
+                if log[: last + 1] != two[: last + 1]:
+                    return f"both hold {tuple(log[last])}, but differ at or before position {start + last}"
                 break
     return ""
 
@@ -168,6 +170,7 @@ class LeaderCompleteness:
     doc = "a committed entry is in the log of every leader of a later term"
 
     def start(self) -> Completeness:
+        """Return the initial memory, with no committed entries and no leaders."""
         return Completeness((), {}, {})
 
     def check(self, view: View, memory: Completeness) -> tuple[Completeness, Detail | None]:
@@ -186,13 +189,14 @@ class LeaderCompleteness:
                 memory = memory._replace(leaders={**memory.leaders, seen.term: elected})
                 for entry, term in memory.committed.items():
                     if term < seen.term and _lacks(elected, entry):
-                        return memory, _incomplete(view, node, seen.term, entry, term)
+                        return memory, _describe_missing_entry(view, node, seen.term, entry, term)
         return memory, None
 
     def permuted(self, memory: Completeness, where: Sequence[int]) -> Completeness:
         """Return the memory with its node indexes renamed by `where`, for symmetry reduction."""
         leaders = {
-            term: (where[at], log, first) for term, (at, log, first) in memory.leaders.items()
+            term: (where[leader], log, first)
+            for term, (leader, log, first) in memory.leaders.items()
         }
         return Completeness(_permute(memory.commits, where), memory.committed, leaders)
 
@@ -201,7 +205,7 @@ class LeaderCompleteness:
     ) -> tuple[Completeness, Detail | None]:
         """Record a node's newly committed entries, and report a later leader that lacks one."""
         commits = memory.commits or (0,) * len(view.names)
-        new = _between(seen, commits[node])
+        new = _newly_committed(seen, commits[node])
         commits = (*commits[:node], seen.commit, *commits[node + 1 :])
         fresh = {e: seen.term for e in new if memory.committed.get(e, seen.term + 1) > seen.term}
         if not fresh:
@@ -211,11 +215,13 @@ class LeaderCompleteness:
             if term > seen.term:
                 for entry in fresh:
                     if _lacks(elected, entry):
-                        return memory, _incomplete(view, elected[0], term, entry, seen.term)
+                        return memory, _describe_missing_entry(
+                            view, elected[0], term, entry, seen.term
+                        )
         return memory, None
 
 
-def _between(seen: Seen, done: int) -> tuple[Any, ...]:
+def _newly_committed(seen: Seen, done: int) -> tuple[Any, ...]:
     """Return the entries that a node has committed beyond the first `done`."""
     return seen.log[max(0, done + 1 - seen.first) : max(0, seen.commit + 1 - seen.first)]
 
@@ -226,7 +232,7 @@ def _lacks(elected: tuple[int, tuple[Any, ...], int], entry: Any) -> bool:
     return entry not in log and (first == 1 or entry.idx >= log[0].idx)
 
 
-def _incomplete(view: View, node: int, term: int, entry: Any, when: int) -> Detail:
+def _describe_missing_entry(view: View, node: int, term: int, entry: Any, when: int) -> Detail:
     """Describe a leader of `term` that lacks an entry committed in the term `when`."""
     name = view.names[node]
     text = f"{name}, leader of term {term}, lacks {tuple(entry)}, committed in term {when}"
@@ -247,6 +253,7 @@ class StateMachineSafety:
     doc = "no two nodes ever apply different entries at the same position"
 
     def start(self) -> Applied:
+        """Return the initial memory, in which no node has applied an entry."""
         return Applied((), ())
 
     def check(self, view: View, memory: Applied) -> tuple[Applied, Detail | None]:
@@ -261,8 +268,8 @@ class StateMachineSafety:
                 continue
             commits = commits or (0,) * len(view.names)
             commits = (*commits[:node], seen.commit, *commits[node + 1 :])
-            at = max(done, seen.first - 1)
-            for position, entry in enumerate(_between(seen, done), at):
+            offset = max(done, seen.first - 1)
+            for position, entry in enumerate(_newly_committed(seen, done), offset):
                 if position < len(log):
                     if log[position] != entry:
                         name = view.names[node]
@@ -282,4 +289,4 @@ class StateMachineSafety:
 def raft_invariants(*only: str) -> Sequence[Invariant]:
     """Return all four Raft invariants, or only the named ones, in order of reporting priority."""
     every = (ElectionSafety(), LogMatching(), StateMachineSafety(), LeaderCompleteness())
-    return tuple([one for one in every if not only or one.name in only])
+    return tuple([invariant for invariant in every if not only or invariant.name in only])

@@ -103,19 +103,19 @@ class Replica(Node):
         self.commit(min(msg.leader_commit, before + len(msg.entries)))
         self.reset(ctx)
 
-    def store(self, entries: Log, at: int) -> None:
-        """Write entries into the log from position `at`, truncating it at the first conflict."""
+    def store(self, entries: Log, position: int) -> None:
+        """Write entries into the log from position `position`, truncating it at the first conflict."""
         log = self.log
         if not self.rules.always_truncates:
             same = 0
-            for entry, held in zip(entries, log[at:], strict=False):
+            for entry, held in zip(entries, log[position:], strict=False):
                 if entry.term != held.term:
                     break
                 same += 1
             if same == len(entries):
                 return
-            entries, at = entries[same:], at + same
-        self.log = log[:at] + entries
+            entries, position = entries[same:], position + same
+        self.log = log[:position] + entries
 
     def commit(self, upto: int) -> None:
         """Advance the commit index to `upto`, but not beyond the end of the log."""
@@ -200,9 +200,9 @@ class Replica(Node):
 _FIELDS = tuple(Replica(Variant()).__dict__)
 
 
-def one_term(log: Log, at: int) -> Log:
-    """Return the next batch of entries from position `at` that all have the same term."""
-    entries = log[at : at + BATCH_MAX]
+def one_term(log: Log, position: int) -> Log:
+    """Return the next batch of entries from position `position` that all have the same term."""
+    entries = log[position : position + BATCH_MAX]
     for place, entry in enumerate(entries):
         if entry.term != entries[0].term:
             return entries[:place]

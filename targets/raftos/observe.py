@@ -37,8 +37,8 @@ def seen(node: Any) -> Seen | None:
     state = node.state
     stored = state.storage.cache  # past its file: reading must change nothing
     log = tuple(
-        Entry(json.dumps(entry["command"], sort_keys=True), entry["term"], at + 1)
-        for at, entry in enumerate(state.log.cache)
+        Entry(json.dumps(entry["command"], sort_keys=True), entry["term"], index + 1)
+        for index, entry in enumerate(state.log.cache)
     )
     vote = str(stored.get("voted_for") or "")
     role = _ROLES[type(state.state).__name__]

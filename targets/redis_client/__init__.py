@@ -93,11 +93,11 @@ def make(config: Config) -> World:
 def _lost_update(view: View) -> Detail | None:
     """Report a violation if the counter is lower than the number of acknowledged increments."""
     seen = [view.state(node) for node in range(len(view.names))]
-    done = sum(one.done for one in seen if isinstance(one, SeenClient))
-    for one in seen:
-        if isinstance(one, SeenServer) and one.counter < done:
+    done = sum(observed.done for observed in seen if isinstance(observed, SeenClient))
+    for client in seen:
+        if isinstance(client, SeenServer) and client.counter < done:
             return Detail(
-                ("redis",), f"{done} additions were acknowledged, the counter is {one.counter}"
+                ("redis",), f"{done} additions were acknowledged, the counter is {client.counter}"
             )
     return None
 

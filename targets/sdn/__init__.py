@@ -195,14 +195,14 @@ def _drawing(config: Config, world: World, violation: Violation) -> Sequence[str
     return draw(config, world, violation)
 
 
-def _simpler(inputs: Sequence[External]) -> Iterable[Sequence[External]]:
+def _simpler_inputs(inputs: Sequence[External]) -> Iterable[Sequence[External]]:
     """Yield simpler variants of the inputs, for the minimizer to try."""
     from demi.targets.sdn.smaller import simpler
 
     return simpler(inputs)
 
 
-def _sooner(config: Config) -> Config | None:
+def _config_without_delay(config: Config) -> Config | None:
     """Return a configuration that reports violations without delay, or None if this one already does."""
     return {**config, "after": 0} if config["after"] else None
 
@@ -229,7 +229,7 @@ TARGET = Target(
     version=_version,
     pipeline=_pipeline,
     parts=_parts,
-    simpler=_simpler,
-    sooner=_sooner,
+    simpler=_simpler_inputs,
+    sooner=_config_without_delay,
     drawing=_drawing,
 )

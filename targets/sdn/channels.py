@@ -123,11 +123,11 @@ class Channels(Reading):
         network.
         """
         parts = islands(self.wiring)
-        at = [parts.get(name) for name in (*self.homes, *self.topology.switches)]
+        components = [parts.get(name) for name in (*self.homes, *self.topology.switches)]
         for node in range(len(self.homes)):
-            for other in range(node + 1, len(at)):
+            for other in range(node + 1, len(components)):
                 link = (node, other)
-                if at[node] is None or at[node] != at[other]:
+                if components[node] is None or components[node] != components[other]:
                     self.part(*link)
                 elif link in self.parted and link not in self.absent:
                     self.join(*link)

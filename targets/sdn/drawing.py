@@ -37,18 +37,18 @@ def draw(config: Config, world: World, violation: Violation) -> list[str]:
     places = [f"{host.name} {host.at[0]}:{host.at[1]}" for host in network.wiring.hosts.values()]
     lines += _lines("hosts", _wrap(places), 2)
     if wrong is not None:
-        at = fates.pairs.index(wrong)
+        index = fates.pairs.index(wrong)
         kind = _BAD.get(violation.invariant, "")
         lines += _lines(
-            "way", [_draw_path(fates.walker, wrong, cast(Fate, fates.fates[at]), kind)], 2
+            "way", [_draw_path(fates.walker, wrong, cast(Fate, fates.fates[index]), kind)], 2
         )
     return lines + _table(fates, wrong)
 
 
 def _first(fates: Fates, question: str) -> Pair | None:
     """Return the first pair of hosts that violates the named invariant, or None."""
-    at = fates.position(question) if question in QUESTIONS else None
-    return None if at is None else fates.pairs[at]
+    index = fates.position(question) if question in QUESTIONS else None
+    return None if index is None else fates.pairs[index]
 
 
 def _lines(head: str, found: Sequence[str], most: int) -> Iterator[str]:
@@ -114,11 +114,11 @@ def _link_symbol(wiring: Wiring, a: str, b: str) -> str:
 # ---- the way of what goes wrong
 
 
-def _draw_path(walker: Walker, one: Pair, fate: Fate, kind: str) -> str:
+def _draw_path(walker: Walker, pair: Pair, fate: Fate, kind: str) -> str:
     """Draw the failing path of a pair's packets, as in `h2 ─▶ s2 ─▶ s3 ─✖ down 1`."""
-    steps, last = _route(walker, one.start, kind) or ([*fate.path], "")
-    text = " ─▶ ".join([one.src.name, *steps])
-    return f"{text}{last}   ({one.src.name} > {one.dst.name})"
+    steps, last = _route(walker, pair.start, kind) or ([*fate.path], "")
+    text = " ─▶ ".join([pair.src.name, *steps])
+    return f"{text}{last}   ({pair.src.name} > {pair.dst.name})"
 
 
 def _route(walker: Walker, start: Node, kind: str) -> tuple[list[str], str] | None:
@@ -152,7 +152,9 @@ def _route(walker: Walker, start: Node, kind: str) -> tuple[list[str], str] | No
     if last is None:
         return None
     names = [node[0] for node in above]
-    again = next((at for at, name in enumerate(names) if name in names[:at]), len(names) - 1)
+    again = next(
+        (index for index, name in enumerate(names) if name in names[:index]), len(names) - 1
+    )
     return names[: again + 1], last  # a loop is drawn to where it passes a switch again
 
 
@@ -171,8 +173,8 @@ def _table(fates: Fates, wrong: Pair | None) -> list[str]:
         chosen = list(dict.fromkeys([*first, *hosts]))[:room]
         hosts = [name for name in hosts if name in chosen]
     marks = {
-        (one.src.name, one.dst.name): _mark(one, cast(Fate, fate))
-        for one, fate in zip(fates.pairs, fates.fates, strict=True)
+        (host_pair.src.name, host_pair.dst.name): _mark(host_pair, cast(Fate, fate))
+        for host_pair, fate in zip(fates.pairs, fates.fates, strict=True)
     }
     lines = [
         f"{'reaches':{HEAD}}" + "".join(f"{_truncate(name):<{cell}}" for name in hosts).rstrip()
@@ -192,10 +194,10 @@ def _truncate(name: str) -> str:
     return name if len(name) <= HEAD - 2 else name[: HEAD - 3] + "…"
 
 
-def _mark(one: Pair, fate: Fate) -> str:
+def _mark(pair: Pair, fate: Fate) -> str:
     """Return the table symbol for the forwarding outcome of a pair of hosts."""
     if fate.of("loop"):
         return _MARKS["loop"]
-    if fate.reaches(one.dst.name):
+    if fate.reaches(pair.dst.name):
         return "●"
     return next((_MARKS[kind] for kind in ("controller", "lost") if fate.of(kind)), "○")

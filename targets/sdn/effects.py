@@ -61,13 +61,13 @@ def _wait(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 def _set_port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> None:
     """Add a port to a switch if `there` is true, or else remove it."""
-    at = (nodes[0], int(args["port"]))
-    far = world.wiring.far_end(at)
+    location = (nodes[0], int(args["port"]))
+    far = world.wiring.far_end(location)
     if not there and far is not None:
         other = world.index[far[0] if isinstance(far, tuple) else far.name]
         world.lose(world.index[nodes[0]], other)
         world.lose(other, world.index[nodes[0]])
-    world.spread(world.wiring.put_in(at) if there else world.wiring.take_out(at))
+    world.spread(world.wiring.put_in(location) if there else world.wiring.take_out(location))
 
 
 def _crash(world: NetworkWorld, nodes: Nodes, args: Args) -> None:

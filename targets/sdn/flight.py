@@ -48,8 +48,8 @@ class Flight:
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
-        at = bisect_left(self.events, event)
-        return at < len(self.events) and self.events[at] == event
+        index = bisect_left(self.events, event)
+        return index < len(self.events) and self.events[index] == event
 
     def push(self, src: int, dst: int, item: Item) -> None:
         """Put an item in flight from `src` to `dst`, and record it in the current step."""

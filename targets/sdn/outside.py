@@ -191,7 +191,7 @@ def _is_up(world: NetworkWorld, name: str) -> bool:
     return world.wiring.switches[name] is not None
 
 
-def _connected(world: NetworkWorld, nodes: Nodes) -> bool:
+def _is_connected(world: NetworkWorld, nodes: Nodes) -> bool:
     """Return whether any of the control channels that `nodes` names is open."""
     return any(link in world.open for link in links(world, nodes))
 
@@ -199,13 +199,13 @@ def _connected(world: NetworkWorld, nodes: Nodes) -> bool:
 def _may_block(world: NetworkWorld, nodes: Nodes) -> bool:
     """Return whether the named control links exist and are not already blocked."""
     between = world.kind(nodes[-1]) == "c"
-    return (between or _connected(world, nodes)) and not _is_blocked(world, nodes)
+    return (between or _is_connected(world, nodes)) and not _is_blocked(world, nodes)
 
 
 def _may_reconnect(world: NetworkWorld, nodes: Nodes) -> bool:
     """Return whether a running switch is disconnected and has an intact control link."""
     whole = [link for link in links(world, nodes) if link not in world.parted]
-    return _is_up(world, nodes[-1]) and bool(whole) and not _connected(world, nodes)
+    return _is_up(world, nodes[-1]) and bool(whole) and not _is_connected(world, nodes)
 
 
 def _is_blocked(world: NetworkWorld, nodes: Nodes) -> bool:
@@ -252,7 +252,7 @@ _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "join": lambda w, n, a: _has_dedicated_link(w, n) and _is_cut(w, n),
     "block": lambda w, n, a: _may_block(w, n),
     "unblock": lambda w, n, a: _is_blocked(w, n),
-    "disconnect": lambda w, n, a: _connected(w, n),
+    "disconnect": lambda w, n, a: _is_connected(w, n),
     "reconnect": lambda w, n, a: _may_reconnect(w, n),
     "reopen": lambda w, n, a: any(w.may_reopen(*link) for link in links(w, n)),
     "lapse": lambda w, n, a: any(link in w.half_open for link in links(w, n)),

@@ -37,57 +37,57 @@ def parse(data: bytes) -> Packet:
         return Packet(tuple(h), data)
     h[oxm.ETH_DST] = int.from_bytes(data[0:6], "big")
     h[oxm.ETH_SRC] = int.from_bytes(data[6:12], "big")
-    kind, at = (data[12] << 8) | data[13], 14
+    kind, offset = (data[12] << 8) | data[13], 14
     h[oxm.VLAN_VID], tags = 0, []
-    while kind in TAGS and len(data) >= at + 4:
-        tag, kind = struct.unpack_from("!HH", data, at)
+    while kind in TAGS and len(data) >= offset + 4:
+        tag, kind = struct.unpack_from("!HH", data, offset)
         tags.append(1 << 15 | tag >> 13 << 12 | tag & 0xFFF)
-        at += 4
+        offset += 4
     h[oxm.INNER] = sum(
         tag << oxm.TAG_BITS * depth for depth, tag in enumerate(tags[1 : 1 + oxm.DEEP])
     )
     if tags:
         h[oxm.VLAN_VID], h[oxm.VLAN_PCP] = VLAN_PRESENT | tags[0] & 0xFFF, tags[0] >> 12 & 7
     h[oxm.ETH_TYPE] = kind
-    if kind == ARP and len(data) >= at + 28:
-        _parse_arp(h, data, at)
-    elif kind == IPV4 and len(data) >= at + 20:
-        h[oxm.IP_DSCP], h[oxm.IP_PROTO] = data[at + 1] >> 2, data[at + 9]
-        h[oxm.IPV4_SRC], h[oxm.IPV4_DST] = struct.unpack_from("!II", data, at + 12)
-        if not (data[at + 6] & 0x1F or data[at + 7]):  # a later fragment has no ports
-            _parse_transport(h, data, at + (data[at] & 15) * 4)
-    elif kind == IPV6 and len(data) >= at + 40:
-        h[oxm.IP_PROTO] = data[at + 6]
-        h[oxm.IPV6_SRC] = int.from_bytes(data[at + 8 : at + 24], "big")
-        h[oxm.IPV6_DST] = int.from_bytes(data[at + 24 : at + 40], "big")
-        _parse_transport(h, data, at + 40)
+    if kind == ARP and len(data) >= offset + 28:
+        _parse_arp(h, data, offset)
+    elif kind == IPV4 and len(data) >= offset + 20:
+        h[oxm.IP_DSCP], h[oxm.IP_PROTO] = data[offset + 1] >> 2, data[offset + 9]
+        h[oxm.IPV4_SRC], h[oxm.IPV4_DST] = struct.unpack_from("!II", data, offset + 12)
+        if not (data[offset + 6] & 0x1F or data[offset + 7]):  # a later fragment has no ports
+            _parse_transport(h, data, offset + (data[offset] & 15) * 4)
+    elif kind == IPV6 and len(data) >= offset + 40:
+        h[oxm.IP_PROTO] = data[offset + 6]
+        h[oxm.IPV6_SRC] = int.from_bytes(data[offset + 8 : offset + 24], "big")
+        h[oxm.IPV6_DST] = int.from_bytes(data[offset + 24 : offset + 40], "big")
+        _parse_transport(h, data, offset + 40)
     return Packet(tuple(h), data)
 
 
-def _parse_arp(h: list[int], data: bytes, at: int) -> None:
-    """Read the ARP fields at offset `at` into the header list `h`."""
-    h[oxm.ARP_OP] = struct.unpack_from("!H", data, at + 6)[0]
-    h[oxm.ARP_SHA] = int.from_bytes(data[at + 8 : at + 14], "big")
-    h[oxm.ARP_SPA] = int.from_bytes(data[at + 14 : at + 18], "big")
-    h[oxm.ARP_THA] = int.from_bytes(data[at + 18 : at + 24], "big")
-    h[oxm.ARP_TPA] = int.from_bytes(data[at + 24 : at + 28], "big")
+def _parse_arp(h: list[int], data: bytes, offset: int) -> None:
+    """Read the ARP fields at offset `offset` into the header list `h`."""
+    h[oxm.ARP_OP] = struct.unpack_from("!H", data, offset + 6)[0]
+    h[oxm.ARP_SHA] = int.from_bytes(data[offset + 8 : offset + 14], "big")
+    h[oxm.ARP_SPA] = int.from_bytes(data[offset + 14 : offset + 18], "big")
+    h[oxm.ARP_THA] = int.from_bytes(data[offset + 18 : offset + 24], "big")
+    h[oxm.ARP_TPA] = int.from_bytes(data[offset + 24 : offset + 28], "big")
 
 
-def _parse_transport(h: list[int], data: bytes, at: int) -> None:
-    """Read the TCP, UDP or ICMP fields at offset `at` into the header list `h`."""
-    if len(data) < at + 4:
+def _parse_transport(h: list[int], data: bytes, offset: int) -> None:
+    """Read the TCP, UDP or ICMP fields at offset `offset` into the header list `h`."""
+    if len(data) < offset + 4:
         return
-    first, second = struct.unpack_from("!HH", data, at)
+    first, second = struct.unpack_from("!HH", data, offset)
     if h[oxm.IP_PROTO] == TCP:
         h[oxm.TCP_SRC], h[oxm.TCP_DST] = first, second
     elif h[oxm.IP_PROTO] == UDP:
         h[oxm.UDP_SRC], h[oxm.UDP_DST] = first, second
     elif h[oxm.IP_PROTO] == ICMP:
-        h[oxm.ICMPV4_TYPE], h[oxm.ICMPV4_CODE] = data[at], data[at + 1]
+        h[oxm.ICMPV4_TYPE], h[oxm.ICMPV4_CODE] = data[offset], data[offset + 1]
     elif h[oxm.IP_PROTO] == ICMPV6:
-        h[oxm.ICMPV6_TYPE], h[oxm.ICMPV6_CODE] = data[at], data[at + 1]
-        if data[at] in (135, 136) and len(data) >= at + 24:
-            h[oxm.ND_TARGET] = int.from_bytes(data[at + 8 : at + 24], "big")
+        h[oxm.ICMPV6_TYPE], h[oxm.ICMPV6_CODE] = data[offset], data[offset + 1]
+        if data[offset] in (135, 136) and len(data) >= offset + 24:
+            h[oxm.ND_TARGET] = int.from_bytes(data[offset + 8 : offset + 24], "big")
 
 
 def push_vlan(data: bytes, ethertype: int) -> bytes:
@@ -101,9 +101,9 @@ def pop_vlan(data: bytes) -> bytes:
     return data[:12] + data[16:] if _has_vlan_tag(data) else data
 
 
-def _has_vlan_tag(data: bytes | bytearray, at: int = 12) -> bool:
-    """Return whether a frame has a VLAN tag at offset `at`."""
-    return len(data) >= at + 6 and (data[at] << 8 | data[at + 1]) in TAGS
+def _has_vlan_tag(data: bytes | bytearray, offset: int = 12) -> bool:
+    """Return whether a frame has a VLAN tag at offset `offset`."""
+    return len(data) >= offset + 6 and (data[offset] << 8 | data[offset + 1]) in TAGS
 
 
 def set_field(packet: Packet, index: int, value: int) -> Packet:
@@ -111,58 +111,58 @@ def set_field(packet: Packet, index: int, value: int) -> Packet:
     if index >= len(packet.headers) or (packet.headers[index] == ABSENT and index != oxm.VLAN_PCP):
         return packet
     data = bytearray(packet.data)
-    at = 14
-    while _has_vlan_tag(data, at - 2):
-        at += 4
+    offset = 14
+    while _has_vlan_tag(data, offset - 2):
+        offset += 4
     if index in (oxm.VLAN_VID, oxm.VLAN_PCP):
-        if at == 14:
+        if offset == 14:
             return packet
         tag = int(struct.unpack_from("!H", data, 14)[0])
         tag = tag & 0xF000 | value & 0xFFF if index == oxm.VLAN_VID else tag & 0x1FFF | value << 13
         struct.pack_into("!H", data, 14, tag)
         return parse(bytes(data))
-    where = _field_offsets(data, at).get(index)
+    where = _field_offsets(data, offset).get(index)
     if where is None:
         return packet
     size = oxm.FIELDS[index].size
     data[where : where + size] = value.to_bytes(size, "big")
     if index in (oxm.IPV4_SRC, oxm.IPV4_DST):
-        _update_checksum(data, at)
+        _update_checksum(data, offset)
     return parse(bytes(data))
 
 
-def _field_offsets(data: bytearray, at: int) -> dict[int, int]:
-    """Return the byte offset of each rewritable field, given the offset `at` of the network header."""
-    four = at + (data[at] & 15) * 4 if len(data) > at else at
+def _field_offsets(data: bytearray, offset: int) -> dict[int, int]:
+    """Return the byte offset of each rewritable field, given the offset `offset` of the network header."""
+    four = offset + (data[offset] & 15) * 4 if len(data) > offset else offset
     return {
         oxm.ETH_DST: 0,
         oxm.ETH_SRC: 6,
-        oxm.ETH_TYPE: at - 2,
-        oxm.IPV4_SRC: at + 12,
-        oxm.IPV4_DST: at + 16,
-        oxm.ARP_OP: at + 6,
-        oxm.ARP_SHA: at + 8,
-        oxm.ARP_SPA: at + 14,
-        oxm.ARP_THA: at + 18,
-        oxm.ARP_TPA: at + 24,
+        oxm.ETH_TYPE: offset - 2,
+        oxm.IPV4_SRC: offset + 12,
+        oxm.IPV4_DST: offset + 16,
+        oxm.ARP_OP: offset + 6,
+        oxm.ARP_SHA: offset + 8,
+        oxm.ARP_SPA: offset + 14,
+        oxm.ARP_THA: offset + 18,
+        oxm.ARP_TPA: offset + 24,
         oxm.TCP_SRC: four,
         oxm.TCP_DST: four + 2,
         oxm.UDP_SRC: four,
         oxm.UDP_DST: four + 2,
         oxm.ICMPV4_TYPE: four,
         oxm.ICMPV4_CODE: four + 1,
-        oxm.IPV6_SRC: at + 8,
-        oxm.IPV6_DST: at + 24,
+        oxm.IPV6_SRC: offset + 8,
+        oxm.IPV6_DST: offset + 24,
     }
 
 
-def _update_checksum(data: bytearray, at: int) -> None:
-    """Recompute the checksum of the IPv4 header at offset `at`, in place."""
-    data[at + 10 : at + 12] = b"\0\0"
-    words = struct.unpack_from("!10H", data, at)
+def _update_checksum(data: bytearray, offset: int) -> None:
+    """Recompute the checksum of the IPv4 header at offset `offset`, in place."""
+    data[offset + 10 : offset + 12] = b"\0\0"
+    words = struct.unpack_from("!10H", data, offset)
     total = sum(words)
     total = (total & 0xFFFF) + (total >> 16)
-    struct.pack_into("!H", data, at + 10, ~(total + (total >> 16)) & 0xFFFF)
+    struct.pack_into("!H", data, offset + 10, ~(total + (total >> 16)) & 0xFFFF)
 
 
 def udp_frame(
@@ -192,10 +192,10 @@ def arp_frame(op: int, src: tuple[int, int], dst: tuple[int, int], vlan: int = 0
 
 def udp_payload(data: bytes) -> bytes:
     """Return the payload of a frame that `udp_frame` built, skipping any VLAN tags."""
-    at = 14
-    while _has_vlan_tag(data, at - 2):
-        at += 4
-    return data[at + 28 :]
+    offset = 14
+    while _has_vlan_tag(data, offset - 2):
+        offset += 4
+    return data[offset + 28 :]
 
 
 def _ethernet_header(dst: int, src: int, kind: int, vlan: int) -> bytes:

@@ -229,7 +229,7 @@ def _control_link_maker(topology: Topology, *words: str, peers: bool = False) ->
         """Generate the inputs for one random control link, if there is any."""
         owners = [name for name in names if name not in network]
         ends = [(a, b) for a in owners for b in switches if not peers]
-        ends += [(a, b) for at, a in enumerate(owners) for b in owners[at + 1 :]]
+        ends += [(a, b) for index, a in enumerate(owners) for b in owners[index + 1 :]]
         links = [ends[draw(len(ends))]] if ends else []
         return [External(Kind.INJECT, link, word) for link in links for word in words]
 

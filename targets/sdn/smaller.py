@@ -34,7 +34,7 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
     ]
     switches = frozenset(left.switches)
     domains = [
-        [one for one in word.split(",") if one in switches] for word in config["domains"].split()
+        [name for name in word.split(",") if name in switches] for word in config["domains"].split()
     ]
     return {
         **config,
@@ -71,16 +71,24 @@ def simpler(inputs: Sequence[External]) -> Iterator[list[External]]:
 
     Neither the total waiting time nor the number of waits ever grows.
     """
-    waits = [at for at, one in enumerate(inputs) if one.label == "wait"]
-    for at in waits:
-        if at + 1 in waits:
-            both = _seconds(inputs[at]) + _seconds(inputs[at + 1])
-            yield [*inputs[:at], _of(inputs[at], both), *inputs[at + 2 :]]
-    for at in waits:
-        long = _seconds(inputs[at])
+    waits = [index for index, item in enumerate(inputs) if item.label == "wait"]
+    for position in waits:
+        if position + 1 in waits:
+            both = _seconds(inputs[position]) + _seconds(inputs[position + 1])
+            yield [
+                *inputs[:position],
+                _with_duration(inputs[position], both),
+                *inputs[position + 2 :],
+            ]
+    for position in waits:
+        long = _seconds(inputs[position])
         for short in dict.fromkeys((1.0, float(int(long / 2)), long - 1.0)):
             if 1.0 <= short < long:
-                yield [*inputs[:at], _of(inputs[at], short), *inputs[at + 1 :]]
+                yield [
+                    *inputs[:position],
+                    _with_duration(inputs[position], short),
+                    *inputs[position + 1 :],
+                ]
 
 
 def _seconds(wait: External) -> float:
@@ -88,7 +96,7 @@ def _seconds(wait: External) -> float:
     return float(wait.args["seconds"])
 
 
-def _of(wait: External, seconds: float) -> External:
+def _with_duration(wait: External, seconds: float) -> External:
     """Return a copy of a wait input with another duration."""
     whole = int(seconds) if seconds == int(seconds) else seconds
     return replace(wait, args={**wait.args, "seconds": whole})

@@ -88,9 +88,9 @@ def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     for number, up in sorted(switch.forwarding.ports.items()):
         fields[f"port {number}"] = "up" if up else "down"
-    for at, table in enumerate(switch.forwarding.tables):
+    for index, table in enumerate(switch.forwarding.tables):
         for entry in table:
-            fields[flow_name(at, entry.priority, entry.match, hosts)] = instructions_text(
+            fields[flow_name(index, entry.priority, entry.match, hosts)] = instructions_text(
                 entry.instructions
             )
     for group in sorted(switch.forwarding.groups):

@@ -188,10 +188,10 @@ class NetworkWorld(Channels):
         for _ in range(HANDSHAKE_MAX):
             if not self.events or self.events[0][0] != DELIVER:
                 break
-            one = self.take(self.events[0])
-            boot.armed = [e for e in (*boot.armed, *one.armed) if e not in one.cancelled]
-            boot.log = (*boot.log, *one.log)
-            failure = failure or one.failure
+            step = self.take(self.events[0])
+            boot.armed = [e for e in (*boot.armed, *step.armed) if e not in step.cancelled]
+            boot.log = (*boot.log, *step.log)
+            failure = failure or step.failure
         else:
             raise TargetError(
                 f"the controller has not finished its handshake after {HANDSHAKE_MAX} messages",

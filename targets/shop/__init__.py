@@ -142,12 +142,13 @@ def charged_once(view: View) -> str | None:
 @TARGET.invariant
 def cart_keeps_items(view: View) -> Detail | None:
     """What the shop confirmed to have put into a cart is in it."""
-    for one in buyers(view):
-        kept = view["carts"].items.get(one.name, [])
-        for item in one.cart:
-            if one.cart.count(item) > kept.count(item):
+    for customer in buyers(view):
+        kept = view["carts"].items.get(customer.name, [])
+        for item in customer.cart:
+            if customer.cart.count(item) > kept.count(item):
                 return Detail(
-                    ("carts", one.name), f"{one.name} put {one.cart} into the cart: {kept}"
+                    ("carts", customer.name),
+                    f"{customer.name} put {customer.cart} into the cart: {kept}",
                 )
     return None
 
@@ -188,10 +189,10 @@ def failed_holds_no_pen(view: View) -> str | None:
 @TARGET.quiescence
 def failed_is_not_charged(view: View) -> str | None:
     """Who is told that an order has failed does not pay for it."""
-    for one in buyers(view):
-        for order, state in one.orders.items():
+    for customer in buyers(view):
+        for order, state in customer.orders.items():
             if settled(view) and state == "failed" and order in view["payments"].charged:
-                return f"{one.name} was told that order {order} has failed, and payments charged it"
+                return f"{customer.name} was told that order {order} has failed, and payments charged it"
     return None
 
 
@@ -205,9 +206,9 @@ def queue_goes_on(view: View) -> str | None:
 @TARGET.invariant(local=True)
 def bought_is_found(view: View) -> str | None:
     """Who has bought something finds the order."""
-    for one in buyers(view):
-        for order in one.missing:
-            return f"{one.name} has bought order {order}, and web does not know it"
+    for customer in buyers(view):
+        for order in customer.missing:
+            return f"{customer.name} has bought order {order}, and web does not know it"
     return None
 
 

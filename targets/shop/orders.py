@@ -131,7 +131,7 @@ class Payments:
         """Refund an order permanently, so that a late charge is also refused."""
         name = (await request.json())["order"]
         self.refunded.add(name)
-        self.charged = [one for one in self.charged if one != name]
+        self.charged = [charged for charged in self.charged if charged != name]
         return done()
 
 

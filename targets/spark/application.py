@@ -134,7 +134,7 @@ class Application(Node):
         while job.idle and job.pending:
             worker = job.idle.pop(0)
             task = self._find(job, worker)
-            local = [one for one in job.pending if one.host == worker]
+            local = [pending for pending in job.pending if pending.host == worker]
             job.pending.remove(task)
             job.running += 1
             passed = bool(local) and task.host != worker
@@ -144,7 +144,7 @@ class Application(Node):
 
     def _find(self, job: Job, worker: str) -> Pending:
         """Choose the pending task with the best locality for a worker."""
-        local = [one for one in job.pending if one.host == worker]
-        free = [one for one in job.pending if not one.host]
+        local = [task for task in job.pending if task.host == worker]
+        free = [task for task in job.pending if not task.host]
         order = [*free, *local] if self.inverts_locality else [*local, *free]
         return [*order, *job.pending][0]

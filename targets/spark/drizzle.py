@@ -147,12 +147,12 @@ class Worker(Node):
 
     def add_up(self, ctx: Context, batch: int) -> None:
         """Send a batch's total to the driver, if its reduce task and both halves are here."""
-        data = [one for one in self.got if one.batch == batch]
+        data = [received for received in self.got if received.batch == batch]
         if not self.counts:
             data = list(dict.fromkeys(data))
         if batch in self.waits and len(data) >= len(HALVES):
             self.waits = tuple([other for other in self.waits if other != batch])
-            ctx.send("driver", Total(batch, sum(HALVES[one.half] for one in data)))
+            ctx.send("driver", Total(batch, sum(HALVES[part.half] for part in data)))
 
 
 drizzle = actors(

@@ -95,8 +95,8 @@ class Master(Node):
         persist(ctx, name, sender)
         self.applications[name] = sender
         ctx.send(sender, RegisteredApplication(job, name))
-        for at in range(min(EXECUTORS_PER_APPLICATION, len(self.workers))):
-            ctx.send(self.workers[(job + at) % len(self.workers)], LaunchExecutor(job))
+        for index in range(min(EXECUTORS_PER_APPLICATION, len(self.workers))):
+            ctx.send(self.workers[(job + index) % len(self.workers)], LaunchExecutor(job))
 
     def _schedule_drivers(self, ctx: Context) -> None:
         """Launch each driver that has no worker, unless the master is still recovering."""

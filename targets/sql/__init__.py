@@ -61,7 +61,7 @@ class SqlServer:
 
     def server(self, schema: str, **settings: str) -> Server:
         """Describe the server process, with this schema and additional server settings."""
-        given = [f"--{one}={value}" for one, value in {**self.quiet, **settings}.items()]
+        given = [f"--{name}={value}" for name, value in {**self.quiet, **settings}.items()]
         return self.kind.server(Data(database=self.database, schema=f"{schema};{self.slim}"), given)
 
     def session(self, node: str, level: str = LEVELS[-1], never: str = "") -> list[str]:
@@ -189,7 +189,9 @@ def _transaction(
         return {"sql": [_ARGUMENT.sub(value, sql) for sql in statements]}
 
     by_name = inspect.Parameter.KEYWORD_ONLY
-    signature: Any = inspect.Signature([inspect.Parameter(one, by_name) for one in arguments])
+    signature: Any = inspect.Signature(
+        [inspect.Parameter(argument, by_name) for argument in arguments]
+    )
     vars(give).update(__signature__=signature)
     give.__name__ = label
     return give

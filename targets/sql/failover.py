@@ -89,9 +89,9 @@ def read() -> dict[str, list[str]]:
 def nothing_lost(operations: Sequence[Operation]) -> str | None:
     """The replica that takes over has every row that was acknowledged before."""
     told = [
-        replace(one, result=[row[0] for row in one.result[-1]])
-        if one.f == "read" and one.result
-        else one
-        for one in operations
+        replace(operation, result=[row[0] for row in operation.result[-1]])
+        if operation.f == "read" and operation.result
+        else operation
+        for operation in operations
     ]
     return redis.nothing_lost(told)

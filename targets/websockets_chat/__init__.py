@@ -68,7 +68,7 @@ def make(config: Config) -> World:
         {
             "server": Service(server, lambda room: SeenRoom(tuple(room.lines), len(room.members))),
             **{
-                name: Service(client, lambda one: SeenClient(one.upto, one.missed))
+                name: Service(client, lambda member: SeenClient(member.upto, member.missed))
                 for name in clients
             },
         },

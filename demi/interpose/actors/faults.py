@@ -90,7 +90,7 @@ class ActorFaults(ExternalEvents):
             is_delay(self._all[offered[2]]) for offered in self._open
         )
 
-    def _is_possible(self, event: Event) -> bool:
+    def _holds(self, event: Event) -> bool:
         """Return whether an offered input or fault is possible in the current state."""
         world, kind = self._actors, event[0]
         nodes = self._nodes[event[2]]

@@ -85,7 +85,7 @@ def in_rounds(
     apply_pass: Callable[[Problem, ShorterRun], Asking],
     rounds_max: int,
 ) -> Asking:
-    """Repeat the pass `apply_pass` until a round changes nothing; an equally small result becomes the best."""
+    """Repeat a pass until a round changes nothing. An equally small result becomes the best one."""
     for _ in range(rounds_max):
         before = run
         run = yield from apply_pass(problem, run)

@@ -104,7 +104,7 @@ class Failover(Paths):
             "beat": time.time(),
             "given": self.given,
             "links": [[*near, *far] for near, far in sorted(self.links.items())],
-            "hosts": [[mac, *at] for mac, at in sorted(self.hosts.items())],
+            "hosts": [[mac, *location] for mac, location in sorted(self.hosts.items())],
         }
         with open(self.store + ".new", "w", encoding="utf-8") as file:
             json.dump(known, file)

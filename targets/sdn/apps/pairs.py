@@ -45,7 +45,9 @@ class Pairs(app_manager.OSKenApp):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         cabling = json.loads(cfg.CONF.cabling)
-        self.hosts: dict[str, Place] = {mac: (at[0], at[1]) for mac, at in cabling["hosts"].items()}
+        self.hosts: dict[str, Place] = {
+            mac: (location[0], location[1]) for mac, location in cabling["hosts"].items()
+        }
         self.cables: dict[Place, Place] = {}
         for a, p, b, q in cabling["links"]:
             self.cables[a, p], self.cables[b, q] = (b, q), (a, p)
@@ -106,11 +108,11 @@ class Pairs(app_manager.OSKenApp):
         for src, (start, _) in sorted(self.hosts.items()):
             before = self.ways(start)
             for dst, end in sorted(self.hosts.items()):
-                at = end
-                while src != dst and end in self.up and at[0] in before:
-                    if at[0] in wanted:
-                        wanted[at[0]][src, dst] = at[1]
-                    at = before[at[0]]
+                location = end
+                while src != dst and end in self.up and location[0] in before:
+                    if location[0] in wanted:
+                        wanted[location[0]][src, dst] = location[1]
+                    location = before[location[0]]
         for dpid, entries in sorted(wanted.items()):
             datapath, given = self.switches[dpid], self.given[dpid]
             ofproto, parser = datapath.ofproto, datapath.ofproto_parser

@@ -115,17 +115,20 @@ class Paths(app_manager.OSKenApp):
 
     def unplugged(self) -> None:
         """Forget the links and hosts at ports that are down, and recompute the routes."""
-        self.hosts = {mac: at for mac, at in self.hosts.items() if self.up(at)}
+        self.hosts = {mac: location for mac, location in self.hosts.items() if self.up(location)}
         self.links = {a: b for a, b in self.links.items() if self.up(a) and self.up(b)}
         self.rewire()
 
-    def up(self, at: Place) -> bool:
+    def up(self, location: Place) -> bool:
         """Return whether a port is known to be up."""
-        return at[1] in self.ports.get(at[0], {})
+        return location[1] in self.ports.get(location[0], {})
 
-    def edge(self, at: Place) -> bool:
+    def edge(self, location: Place) -> bool:
         """Return whether a port is an edge port, that is, one whose probes reached no other switch."""
-        return self.ports.get(at[0], {}).get(at[1], 0) >= EDGE and at not in self.links
+        return (
+            self.ports.get(location[0], {}).get(location[1], 0) >= EDGE
+            and location not in self.links
+        )
 
     # ---- discovery
 
@@ -156,15 +159,17 @@ class Paths(app_manager.OSKenApp):
     def packet_in(self, ev: Any) -> None:
         """Record a link if the packet is an LLDP probe; otherwise learn the sender and forward the packet."""
         msg, dpid = ev.msg, ev.msg.datapath.id
-        at = (dpid, msg.match["in_port"])
+        location = (dpid, msg.match["in_port"])
         frame = packet.Packet(msg.data).get_protocol(ethernet.ethernet)
-        if frame is None or not self.leads or not self.up(at):
+        if frame is None or not self.leads or not self.up(location):
             return
         if frame.ethertype == LLDP:
-            self.linked(LLDPPacket.lldp_parse(msg.data), at)
+            self.linked(LLDPPacket.lldp_parse(msg.data), location)
             return
-        if (at not in self.links or self.variant == "inflight") and self.hosts.get(frame.src) != at:
-            self.hosts[frame.src] = at
+        if (location not in self.links or self.variant == "inflight") and self.hosts.get(
+            frame.src
+        ) != location:
+            self.hosts[frame.src] = location
             self.rewire()
         to = self.hosts.get(frame.dst)
         if to is not None and self.edge(to):
@@ -172,7 +177,7 @@ class Paths(app_manager.OSKenApp):
             return
         for each in sorted(self.switches):
             ports = [n for n in sorted(self.ports[each]) if self.edge((each, n))]
-            self.hand(each, [n for n in ports if (each, n) != at], msg.data)
+            self.hand(each, [n for n in ports if (each, n) != location], msg.data)
 
     def linked(self, start: tuple[int, int], far: Place) -> None:
         """Record the link that a probe has crossed, and recompute the routes."""
@@ -180,7 +185,7 @@ class Paths(app_manager.OSKenApp):
         if self.links.get(near) == far or not self.up(near):
             return
         self.links[near] = far
-        strays = [mac for mac, at in self.hosts.items() if at in (near, far)]
+        strays = [mac for mac, location in self.hosts.items() if location in (near, far)]
         for mac in strays if self.variant != "inflight" else ():
             del self.hosts[mac]  # it was only heard of through the link
         self.rewire()
@@ -207,13 +212,13 @@ class Paths(app_manager.OSKenApp):
         """Return this switch's output port for each reachable host address."""
         first = self.ways(dpid) if self.hosts else {}
         found = {}
-        for mac, at in self.hosts.items():
-            if not self.edge(at) and self.variant != "inflight":
+        for mac, location in self.hosts.items():
+            if not self.edge(location) and self.variant != "inflight":
                 continue
-            if at[0] == dpid:
-                found[mac] = at[1]
-            elif at[0] in first:
-                found[mac] = first[at[0]]
+            if location[0] == dpid:
+                found[mac] = location[1]
+            elif location[0] in first:
+                found[mac] = first[location[0]]
         return found
 
     def ways(self, start: int) -> dict[int, int]:

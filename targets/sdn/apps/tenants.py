@@ -81,20 +81,20 @@ class Tenants(app_manager.OSKenApp):
     def packet_in(self, ev: Any) -> None:
         """Learn a host's address and port from its ARP announcement, and tell the other controllers."""
         said = packet.Packet(ev.msg.data).get_protocol(arp.arp)
-        at = (ev.msg.datapath.id, ev.msg.match["in_port"])
-        if said is not None and at not in self.links:
-            self.here[said.src_mac] = (said.src_ip, *at)
+        location = (ev.msg.datapath.id, ev.msg.match["in_port"])
+        if said is not None and location not in self.links:
+            self.here[said.src_mac] = (said.src_ip, *location)
             self.rewire()
             self.tell()
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
         """Record a port change, forget any host at a failed port, and recompute the entries."""
-        at = (ev.msg.datapath.id, ev.msg.desc.port_no)
+        location = (ev.msg.datapath.id, ev.msg.desc.port_no)
         failed = ev.msg.desc.state & ev.msg.datapath.ofproto.OFPPS_LINK_DOWN
-        (self.down.add if failed else self.down.discard)(at)
+        (self.down.add if failed else self.down.discard)(location)
         if failed:
-            self.here = {mac: place for mac, place in self.here.items() if place[1:] != at}
+            self.here = {mac: place for mac, place in self.here.items() if place[1:] != location}
         self.rewire()
 
     def listen(self) -> None:
@@ -132,8 +132,8 @@ class Tenants(app_manager.OSKenApp):
             found[5, (("eth_type", IP), ("ipv4_dst", net))] = port
         for a, b in sorted(self.apart) if cfg.CONF.label else ():
             found[40, (("eth_src", a), ("eth_dst", b))] = 0
-        for mac, (address, at, port) in self.where():
-            if at == dpid:
+        for mac, (address, host_switch, port) in self.where():
+            if host_switch == dpid:
                 found[10, (("eth_type", IP), ("ipv4_dst", address))] = port
                 if not cfg.CONF.label:
                     found |= self.filtered(dpid, mac, port)
@@ -144,11 +144,13 @@ class Tenants(app_manager.OSKenApp):
         enters: Fields = (("in_port", port), ("eth_type", IP))
         found = {(20, enters): 0} if cfg.CONF.unknown == "drop" else {}
         ways = self.ways(dpid)
-        for other, (address, at, out) in self.where():
+        for other, (address, host_switch, out) in self.where():
             if (mac, other) in self.apart:
                 found[30, (*enters, ("ipv4_dst", address))] = 0
             elif other != mac and cfg.CONF.unknown == "drop":
-                found[30, (*enters, ("ipv4_dst", address))] = out if at == dpid else ways.get(at, 0)
+                found[30, (*enters, ("ipv4_dst", address))] = (
+                    out if host_switch == dpid else ways.get(host_switch, 0)
+                )
         return found
 
     def ways(self, start: int) -> dict[int, int]:

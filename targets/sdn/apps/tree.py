@@ -40,11 +40,11 @@ class Tree(Paths):
             everywhere = [n for n in sorted(self.ports[dpid]) if self.open((dpid, n))]
             self.hand(dpid, [n for n in everywhere if n != number and out in (None, n)], msg.data)
 
-    def open(self, at: Place) -> bool:
+    def open(self, location: Place) -> bool:
         """Return whether a port carries host traffic: it is an edge port or part of the tree."""
-        if at in self.links:
-            return at in self.tree
-        return bool(self.edge(at) or (self.variant == "eager" and self.up(at)))
+        if location in self.links:
+            return location in self.tree
+        return bool(self.edge(location) or (self.variant == "eager" and self.up(location)))
 
     def learn(self, datapath: Any, mac: str, number: int) -> None:
         """Record the port of a MAC address, and install a flow entry if it has changed."""

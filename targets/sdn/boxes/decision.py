@@ -188,7 +188,7 @@ def _unreachable(
     arrived: dict[tuple[str, str], int] = {}
     for at_step, host, packet in every.arrivals():
         arrived.setdefault((packet.by, host) if packet.asks else (host, packet.origin), at_step)
-    parts, at = islands(every.wiring), every.wiring.hosts
+    parts, locations = islands(every.wiring), every.wiring.hosts
     for src in hosts:
         for dst in hosts if src in rule.src else ():
             if dst not in rule.dst or src == dst:
@@ -197,7 +197,7 @@ def _unreachable(
                 before = _requests_causing_ban(every, arrived[src, dst], (src, dst))
                 if before:
                     return [*before, (src, dst)], rule.unreachable(src, dst)
-            elif parts.get(at[src].at[0]) == parts.get(at[dst].at[0]):
+            elif parts.get(locations[src].at[0]) == parts.get(locations[dst].at[0]):
                 return [(src, dst)], rule.unreachable(src, dst)
     return None
 

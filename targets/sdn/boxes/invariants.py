@@ -23,6 +23,7 @@ class Arrivals:
     rules: Sequence[Rule]
 
     def start(self) -> Memory:
+        """Return the initial memory: no packets have been checked yet."""
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -46,6 +47,7 @@ class Reached:
     rules: Sequence[Rule]
 
     def start(self) -> Memory:
+        """Return the empty memory with which this invariant begins a run."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

@@ -107,7 +107,10 @@ class Box:
     def handle(self, packet: Packet, end: int, knows: Knows) -> Done:
         """Process a packet, and add this box to the `via` field of every packet emitted."""
         done = self.take(packet, end, knows)
-        out = [(to, one._replace(via=tuple(sorted({*one.via, self.name})))) for to, one in done.out]
+        out = [
+            (to, emitted._replace(via=tuple(sorted({*emitted.via, self.name}))))
+            for to, emitted in done.out
+        ]
         return Done(tuple(out), done.learned)
 
 

@@ -73,12 +73,12 @@ def find_order(every: Saturation, rule: Rule) -> Order:
             return Order(True, ((src, dst),), breaks)  # no box is on the way
         asked |= dict.fromkeys(visits, (src, dst))
     sizes = {box.name: box.size for box in every.plan.boxes.values()}
-    events = _relevant(_events(every, rule), sizes)
+    events = _relevant_events(_events(every, rule), sizes)
     if len(events) > EVENTS_MAX:
         return Order(None)
     if _is_impossible(z3, events, asked, sizes):
         return Order(False)
-    return _shortest(z3, events, asked, sizes)
+    return _find_shortest_order(z3, events, asked, sizes)
 
 
 def _import_z3() -> Any:
@@ -107,7 +107,7 @@ def _next_visits(
             continue
         if place.name == packet.dst:
             breaks = breaks or rule.broken(place.name, packet)
-        todo += [one for outcome in every.outcomes(place, packet) for one in outcome.out]
+        todo += [emitted for outcome in every.outcomes(place, packet) for emitted in outcome.out]
     return tuple(visits), breaks
 
 
@@ -129,21 +129,21 @@ def _events(every: Saturation, rule: Rule) -> list[Event]:
     return found
 
 
-def _relevant(events: Sequence[Event], sizes: dict[str, int]) -> list[Event]:
+def _relevant_events(events: Sequence[Event], sizes: dict[str, int]) -> list[Event]:
     """Return the events that can contribute to a violation of the rule."""
-    chosen = {at for at, event in enumerate(events) if event.breaks}
+    chosen = {index for index, event in enumerate(events) if event.breaks}
     while True:
-        visits = {events[at].visit for at in chosen}
-        facts = {fact for at in chosen for fact in events[at].known}
-        forgets = {box for at in chosen for box, _ in events[at].unknown if sizes[box]}
+        visits = {events[index].visit for index in chosen}
+        facts = {fact for index in chosen for fact in events[index].known}
+        forgets = {box for index in chosen for box, _ in events[index].unknown if sizes[box]}
         more = {
-            at
-            for at, event in enumerate(events)
+            index
+            for index, event in enumerate(events)
             if not visits.isdisjoint(event.makes)
             or any(fact in facts or fact[0] in forgets for fact in event.learned)
         }
         if more <= chosen:
-            return [events[at] for at in sorted(chosen)]
+            return [events[index] for index in sorted(chosen)]
         chosen |= more
 
 
@@ -160,26 +160,28 @@ def _is_impossible(
     """
     solver = z3.Solver()
     solver.set("timeout", SECONDS * 1000)
-    happens = [z3.Bool(f"e{at}") for at in range(len(events))]
-    moment = [z3.Int(f"t{at}") for at in range(len(events))]
+    happens = [z3.Bool(f"e{index}") for index in range(len(events))]
+    moment = [z3.Int(f"t{index}") for index in range(len(events))]
     makers: dict[object, list[int]] = {}
-    for at, event in enumerate(events):
+    for index, event in enumerate(events):
         for thing in (*event.makes, *event.learned):
-            makers.setdefault(thing, []).append(at)
-    for at, event in enumerate(events):
+            makers.setdefault(thing, []).append(index)
+    for index, event in enumerate(events):
         for thing in (*([] if event.visit in asked else [event.visit]), *event.known):
-            before = [z3.And(happens[m], moment[m] < moment[at]) for m in makers.get(thing, ())]
-            solver.add(z3.Implies(happens[at], z3.Or(before)))
+            before = [z3.And(happens[m], moment[m] < moment[index]) for m in makers.get(thing, ())]
+            solver.add(z3.Implies(happens[index], z3.Or(before)))
         for fact in event.unknown:
             for other in makers.get(fact, ()) if not sizes[fact[0]] else ():
-                if other != at:
-                    both = z3.And(happens[at], happens[other])
-                    solver.add(z3.Implies(both, moment[at] < moment[other]))
-    solver.add(z3.Or([happens[at] for at, event in enumerate(events) if event.breaks]))
+                if other != index:
+                    both = z3.And(happens[index], happens[other])
+                    solver.add(z3.Implies(both, moment[index] < moment[other]))
+    solver.add(z3.Or([happens[index] for index, event in enumerate(events) if event.breaks]))
     return bool(solver.check() == z3.unsat)
 
 
-def _shortest(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, int]) -> Order:
+def _find_shortest_order(
+    z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, int]
+) -> Order:
     """Find the fewest events that violate the rule, by bounded model checking with one event per step."""
     solver = z3.Solver()
     solver.set("timeout", SECONDS * 1000)
@@ -194,36 +196,41 @@ def _shortest(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[st
     def knows(fact: Known) -> Any:
         """Return the z3 formula that a fact was learned and has not been evicted since."""
         size = sizes[fact[0]]
-        newer = [z3.If(since[one] > since[fact], 1, 0) for one in facts if one[0] == fact[0]]
+        newer = [z3.If(since[other] > since[fact], 1, 0) for other in facts if other[0] == fact[0]]
         return z3.And(since[fact] > 0, z3.Sum(newer) < size) if size else since[fact] > 0
 
     for moment in range(1, LENGTH_MAX + 1):
-        now = [z3.Bool(f"e{moment}.{at}") for at in range(len(events))]
+        now = [z3.Bool(f"e{moment}.{index}") for index in range(len(events))]
         taken.append(now)
-        solver.add(z3.PbEq([(one, 1) for one in now], 1))
-        known = {fact: z3.Bool(f"k{moment}.{at}") for at, fact in enumerate(facts)}
+        solver.add(z3.PbEq([(variable, 1) for variable in now], 1))
+        known = {fact: z3.Bool(f"k{moment}.{index}") for index, fact in enumerate(facts)}
         solver.add(*[known[fact] == knows(fact) for fact in facts])
         after, makes = dict(since), dict(possible)
-        for one, event in zip(now, events, strict=True):
+        for is_taken, event in zip(now, events, strict=True):
             needs = [possible[event.visit], *(known[fact] for fact in event.known)]
-            solver.add(z3.Implies(one, z3.And(*needs, *(z3.Not(known[f]) for f in event.unknown))))
-            for at, fact in enumerate(event.learned):
-                after[fact] = z3.If(one, moment * width + at, after[fact])
+            solver.add(
+                z3.Implies(is_taken, z3.And(*needs, *(z3.Not(known[f]) for f in event.unknown)))
+            )
+            for index, fact in enumerate(event.learned):
+                after[fact] = z3.If(is_taken, moment * width + index, after[fact])
             for visit in event.makes:
-                makes[visit] = z3.Or(one, makes.get(visit, False))
+                makes[visit] = z3.Or(is_taken, makes.get(visit, False))
         wrong = z3.Or(*[o for o, e in zip(now, events, strict=True) if e.breaks])
         answer, found = solver.check(wrong), None
         while answer == z3.sat:  # of the orders of this length, one with the fewest questions
             model = solver.model()
             order = [
-                event for row in taken for one, event in zip(row, events, strict=True) if model[one]
+                event
+                for row in taken
+                for taken, event in zip(row, events, strict=True)
+                if model[taken]
             ]
             questions = tuple([asked[event.visit] for event in order if event.visit in asked])
             found = Order(True, questions, order[-1].breaks)
             asking = [
                 o for row in taken for o, e in zip(row, events, strict=True) if e.visit in asked
             ]
-            fewer = z3.PbLe([(one, 1) for one in asking], len(questions) - 1)
+            fewer = z3.PbLe([(variable, 1) for variable in asking], len(questions) - 1)
             answer = solver.check(wrong, fewer)
         if found is not None:
             return found

@@ -131,7 +131,7 @@ def _without_hosts(found: object, gone: Sequence[str]) -> object:
         name: [host for host in members if host not in gone]
         for name, members in found.get("groups", {}).items()
     }
-    hosts = {host: at for host, at in found.get("hosts", {}).items() if host not in gone}
+    hosts = {host: switch for host, switch in found.get("hosts", {}).items() if host not in gone}
     return {**found, "hosts": hosts, "groups": groups}
 
 
@@ -302,11 +302,11 @@ class _Reader:
                 if not isinstance(row, list) or len(row) != size:
                     raise self._error(f"each row of {word} must have {size} names, not {row!r}")
                 found.append(self._parse_rule(word, row))
-        for one in found:
+        for rule in found:
             for other in found:
                 forbids = other.invariant in ("Isolation", "FlowIsolation")
-                if one.invariant == "Reachability" and forbids:
-                    self._reject_contradiction(one, other)
+                if rule.invariant == "Reachability" and forbids:
+                    self._reject_contradiction(rule, other)
         return tuple(found)
 
     def _parse_rule(self, word: str, row: Sequence[str]) -> Rule:

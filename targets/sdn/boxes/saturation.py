@@ -116,7 +116,7 @@ class Saturation:
         found: list[tuple[str, str]] = []
         for fact, box in self._needed_facts(number):
             earlier = self.history(self.learned[box, fact])
-            found += [one for one in earlier if one not in found]
+            found += [request for request in earlier if request not in found]
         while self.steps[number].before >= 0:
             number = self.steps[number].before
         packet = self.steps[number].packet
@@ -174,21 +174,23 @@ class Saturation:
             told = dict(given)
             yield self._run_box(place, packet, told)
             asked = list(told)
-            for at in range(len(given), len(asked)):
-                if (place.name, asked[at]) in self.learned:
-                    todo.append({**{fact: told[fact] for fact in asked[:at]}, asked[at]: True})
+            for index in range(len(given), len(asked)):
+                if (place.name, asked[index]) in self.learned:
+                    todo.append(
+                        {**{fact: told[fact] for fact in asked[:index]}, asked[index]: True}
+                    )
 
     def _run_box(self, place: Place, packet: Packet, told: dict[Fact, bool]) -> Outcome:
         """Run a middlebox under the assumed facts. Other facts that it queries are added as unknown."""
         box = self.plan.boxes[place.name]
         done = box.handle(packet, place.port, lambda fact: told.setdefault(fact, False))
         out = []
-        for end, one in done.out:
-            if len(one.back) > 2 * len(
+        for end, emitted in done.out:
+            if len(emitted.back) > 2 * len(
                 self.plan.boxes
             ):  # spoken for more often than there are boxes
                 raise TargetError(
-                    f"middleboxes forward packets in a loop: {', '.join(one.via)}",
+                    f"middleboxes forward packets in a loop: {', '.join(emitted.via)}",
                     where=self.plan.topology.name,
                     remedy=(
                         "a balancer's servers must be hosts without a balancer or scrubber on "
@@ -197,9 +199,9 @@ class Saturation:
                 )
             arrives = self.plan.leaves[box.name, end]
             if isinstance(arrives, str):
-                out.append((Place(arrives), one))
+                out.append((Place(arrives), emitted))
             elif self.wiring.linked(arrives):
-                out.append((Place(*arrives), one))
+                out.append((Place(*arrives), emitted))
         known = tuple([fact for fact, yes in told.items() if yes])
         unknown = tuple([fact for fact, yes in told.items() if not yes])
         return Outcome(known, unknown, done.learned, tuple(out))

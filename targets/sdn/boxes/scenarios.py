@@ -135,12 +135,15 @@ def hotel(count: int, defect: str) -> File:
 
 def chain(count: int, defect: str) -> File:
     """Return a chain of `count` firewalls, the last of which blocks requests from a to b."""
-    boxes = {f"fw{at}": _firewall(f"s{at}", f"s{at + 1}", []) for at in range(1, count + 1)}
+    boxes = {
+        f"fw{number}": _firewall(f"s{number}", f"s{number + 1}", [])
+        for number in range(1, count + 1)
+    }
     if defect != "deleted-rule":
         boxes[f"fw{count}"]["deny"] = [["a", "b"]]
     return {
         "hosts": {"a": "s1", "b": f"s{count + 1}"},
-        "links": [[f"s{at}", f"s{at + 1}"] for at in range(1, count + 1)],
+        "links": [[f"s{number}", f"s{number + 1}"] for number in range(1, count + 1)],
         "boxes": boxes,
         "policy": {"flow-isolate": [["a", "b"]]},
     }
@@ -181,9 +184,11 @@ def _groups(count: int, names: Sequence[str]) -> dict[str, list[str]]:
     return found
 
 
-def _hosts(groups: Mapping[str, list[str]], at: Mapping[str, str], other: str) -> dict[str, str]:
-    """Map each host to its switch: the one that `at` gives for its group, or else `other`."""
-    return {host: at.get(name, other) for name, hosts in groups.items() for host in hosts}
+def _hosts(
+    groups: Mapping[str, list[str]], switches: Mapping[str, str], other: str
+) -> dict[str, str]:
+    """Map each host to its switch: the one that `switches` gives for its group, or else `other`."""
+    return {host: switches.get(name, other) for name, hosts in groups.items() for host in hosts}
 
 
 def _firewall(a: str, b: str, deny: Sequence[Sequence[str]]) -> File:

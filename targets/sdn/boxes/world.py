@@ -130,8 +130,8 @@ class BoxWorld(NetworkWorld):
             memory[fact] = None
             if box.size and len(memory) > box.size:
                 del memory[next(iter(memory))]
-        for end, one in done.out:
-            self._emit_frame(box, end, self._encode_frame(one))
+        for end, emitted in done.out:
+            self._emit_frame(box, end, self._encode_frame(emitted))
 
     def _emit_frame(self, box: Box, end: int, packet: Packet) -> None:
         """Send a frame out of one end of a middlebox's link."""

@@ -60,12 +60,12 @@ class AllHeaders:
         reached: dict[Port, Set] = {}
         todo: dict[Port, Set] = {start: some}
         while todo:
-            at, new = todo.popitem()
-            new &= ~reached.get(at, none)
+            entry_port, new = todo.popitem()
+            new &= ~reached.get(entry_port, none)
             if new == none:
                 continue
-            reached[at] = reached.get(at, none) | new
-            for end, those in self._hop(at, new):
+            reached[entry_port] = reached.get(entry_port, none) | new
+            for end, those in self._hop(entry_port, new):
                 if isinstance(end, End):
                     found.ends[end] = found.ends.get(end, none) | those
                 else:
@@ -80,8 +80,8 @@ class AllHeaders:
         none, now = self.symbols.none, reached
         while now:
             image: dict[Port, Set] = {}
-            for at, some in now.items():
-                for end, those in self._hop(at, some):
+            for entry_port, some in now.items():
+                for end, those in self._hop(entry_port, some):
                     if not isinstance(end, End):
                         image[end] = image.get(end, none) | those
             if image == now:
@@ -89,11 +89,11 @@ class AllHeaders:
             now = image
         return now
 
-    def _hop(self, at: Port, some: Set) -> list[tuple[End | Port, Set]]:
+    def _hop(self, entry_port: Port, some: Set) -> list[tuple[End | Port, Set]]:
         """Forward a set of packets through one switch, and return each subset with its ending or
         next port.
         """
-        name, port = at
+        name, port = entry_port
         switch = self._wiring.switches[name]
         if switch is None:
             return [(End("lost", name, "down"), some)]
@@ -150,7 +150,7 @@ class _Run:
     def _matches_port_and_metadata(self, match: Match, metadata: int) -> bool:
         """Return whether a match accepts this run's ingress port and the given metadata."""
         known = {oxm.IN_PORT: self._port, oxm.METADATA: metadata}
-        return all(known[at] & mask == value for at, value, mask in match if at in known)
+        return all(known[field] & mask == value for field, value, mask in match if field in known)
 
     def _run_entry(
         self,
@@ -248,6 +248,7 @@ class EveryPacket:
     doc: str = "no possible packet loops, leaves by a dead port or passes between isolated hosts"
 
     def start(self) -> Memory:
+        """Return the initial memory: no flow tables have been checked yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -262,13 +263,13 @@ class EveryPacket:
             if src.at in wiring.out or wiring.switches[src.at[0]] is None:
                 continue
             found = network.follow(src.at, network.everything(src))
-            for role, at, those in self._wrong(src, found):
+            for role, location, those in self._list_violations(src, found):
                 example = _describe_example(network, those)
-                text = f"packets of {src.name} {_WORDS[role]} {at}, such as {example}"
-                return stamp, Detail((at.split(":")[0],), text, role)
+                text = f"packets of {src.name} {_WORDS[role]} {location}, such as {example}"
+                return stamp, Detail((location.split(":")[0],), text, role)
         return stamp, None
 
-    def _wrong(self, src: Host, found: Ends) -> list[tuple[str, str, Set]]:
+    def _list_violations(self, src: Host, found: Ends) -> list[tuple[str, str, Set]]:
         """List the loops, dead ports and isolation violations in `found`, as (role, location, packets)."""
         wrong = [
             ("loop", name, those) for (name, _), those in sorted(found.loops.items(), key=_sort_key)

@@ -50,7 +50,9 @@ def _read(found: set[int], actions: Iterable[Action]) -> None:
 
 def project(headers: Headers, fields: frozenset[int]) -> Headers:
     """Reduce headers to their class by blanking all but `fields`, the ingress port and the metadata."""
-    return tuple([value if at < 2 or at in fields else ABSENT for at, value in enumerate(headers)])
+    return tuple(
+        [value if index < 2 or index in fields else ABSENT for index, value in enumerate(headers)]
+    )
 
 
 class Traffic:

@@ -22,6 +22,7 @@ class Discovery:
     doc: str = "every working link is probed periodically"
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -50,6 +51,7 @@ class Correspondence:
     doc: str = "each switch has as many flow entries as the application assumes"
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -89,6 +91,7 @@ class Growth:
     doc: str = "a controller's memory does not keep growing"
 
     def start(self) -> Memory:
+        """Return the initial memory: no controller's objects have been counted yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

@@ -32,7 +32,7 @@ class Part(NamedTuple):
 
 def parts(world: NetworkWorld) -> list[Part]:
     """Return the partitions of the control network, ordered by their first controller."""
-    alive = [node for node, one in enumerate(world.controllers) if one.alive]
+    alive = [node for node, controller in enumerate(world.controllers) if controller.alive]
     groups: list[list[int]] = []
     while alive:
         group = [alive.pop(0)]
@@ -43,15 +43,19 @@ def parts(world: NetworkWorld) -> list[Part]:
         groups.append(sorted(group))
     reached = [{switch for node, switch in world.open if node in group} for group in groups]
     found = []
-    for at, group in enumerate(groups):
-        elsewhere = set().union(*reached[:at], *reached[at + 1 :])
+    for index, group in enumerate(groups):
+        elsewhere = set().union(*reached[:index], *reached[index + 1 :])
         switches = {}
-        for node in sorted(reached[at] - elsewhere):
+        for node in sorted(reached[index] - elsewhere):
             switch = world.wiring.switches[world.names[node]]
             if switch is not None:
                 switches[world.names[node]] = switch
         knowing = {world.names[node]: world.controllers[node] for node in group}
-        informed = {name: one for name, one in knowing.items() if isinstance(one, Informed)}
+        informed = {
+            name: controller
+            for name, controller in knowing.items()
+            if isinstance(controller, Informed)
+        }
         found.append(Part(informed, switches))
     return found
 
@@ -73,6 +77,7 @@ class Eventually:
     ask: Question
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -115,9 +120,9 @@ def _wrong_ports(
 def _check_agreement(part: Part) -> Iterator[Detail]:
     """Yield the switches for which two controllers want different flow entries."""
     for name, switch in part.switches.items():
-        (first, one), *others = part.controllers.items()
+        (first, first_view), *others = part.controllers.items()
         for second, other in others:
-            count = len(one.wants(switch.dpid) ^ other.wants(switch.dpid))
+            count = len(first_view.wants(switch.dpid) ^ other.wants(switch.dpid))
             if count:
                 text = f"{first} and {second} want other entries of {name}: {count} differ"
                 yield Detail((first, second, name), text)
@@ -143,6 +148,7 @@ class Churn:
     doc: str = "flow tables stop changing some time after the last event"
 
     def start(self) -> Memory:
+        """Return the initial memory: no version of any flow table has been seen yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -153,7 +159,9 @@ class Churn:
         assert isinstance(view, NetworkView)
         world = view.world
         now, switches = world.clock.now, world.wiring.switches
-        versions = [-1 if one is None else one.forwarding.version for one in switches.values()]
+        versions = [
+            -1 if switch is None else switch.forwarding.version for switch in switches.values()
+        ]
         before = memory or [(-1, now)] * len(versions)
         memory = tuple(
             old if old[0] == version else (version, now)

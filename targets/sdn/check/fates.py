@@ -62,20 +62,20 @@ class Fates:
             self.pairs = _pairs(wiring, Traffic(walker.fields))
             self.fates = [None] * len(self.pairs)
             self._broken = {name: {} for name in self._questions}
-        for at, pair in enumerate(self.pairs):
+        for index, pair in enumerate(self.pairs):
             fate = walker.at(pair.start)
-            if fate is not self.fates[at]:
-                self.fates[at] = fate
-                self._ask(at, pair, fate)
+            if fate is not self.fates[index]:
+                self.fates[index] = fate
+                self._check_pair(index, pair, fate)
 
-    def _ask(self, at: int, pair: Pair, fate: Fate) -> None:
+    def _check_pair(self, index: int, pair: Pair, fate: Fate) -> None:
         """Run every check on one pair of hosts, and store the results."""
         for name, question in self._questions.items():
             found = question(self._policy, pair, fate)
             if found is not None:
-                self._broken[name][at] = found
+                self._broken[name][index] = found
             else:
-                self._broken[name].pop(at, None)
+                self._broken[name].pop(index, None)
 
     def known(self) -> Iterator[tuple[Pair, Fate]]:
         """Yield each pair of hosts with its forwarding outcome."""
@@ -94,8 +94,8 @@ class Fates:
 
     def first(self, question: str) -> Broken | None:
         """Return the violation of the first pair that fails the named check, or None."""
-        at = self.position(question)
-        return None if at is None else self._broken[question][at]
+        index = self.position(question)
+        return None if index is None else self._broken[question][index]
 
 
 def _pairs(wiring: Wiring, traffic: Traffic) -> list[Pair]:

@@ -35,6 +35,7 @@ class PairInvariant:
     after: int = 0
 
     def start(self) -> Memory:
+        """Return the initial memory: no flow tables or links have been checked yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -68,8 +69,8 @@ def _check_black_hole(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     lost = fate.of("lost")
     if not lost or _is_acceptable(policy, pair, fate):
         return None
-    end = next((end for end in lost if _dead(end)), lost[0])
-    dead = _dead(end)
+    end = next((end for end in lost if _dead_port(end)), lost[0])
+    dead = _dead_port(end)
     if not dead and not pair.connected:
         return None
     why = f"its entry names port {dead}, where nothing is" if dead else _WORDS.get(end.why, end.why)
@@ -91,7 +92,7 @@ def _pair_label(pair: Pair) -> str:
     return f"{pair.src.name} > {pair.dst.name}"
 
 
-def _dead(end: End) -> str:
+def _dead_port(end: End) -> str:
     """Return the down or missing port at which packets are lost, or "" for any other ending."""
     return end.why.rpartition(" ")[2] if end.why.startswith(("down ", "no port")) else ""
 
@@ -159,6 +160,7 @@ class Storm:
     doc: str = "no input causes more than a bounded number of packet hops"
 
     def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

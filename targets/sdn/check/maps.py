@@ -41,10 +41,10 @@ def believed_hosts(app: Any, topology: Topology) -> Mapping[str, Port]:
     hosts = getattr(app, "hosts", None)
     found: dict[str, Port] = {}
     for mac, value in hosts.items() if isinstance(hosts, dict) else ():
-        at = (value.port.dpid, value.port.port_no) if hasattr(value, "port") else value
+        location = (value.port.dpid, value.port.port_no) if hasattr(value, "port") else value
         name = topology.host(int(str(mac).replace(":", ""), 16))
         if name:
-            found[name] = (topology.switch(at[0]), at[1])
+            found[name] = (topology.switch(location[0]), location[1])
     return found
 
 
@@ -74,6 +74,7 @@ class ControllerMap:
     doc: str = "the controller's view of links and hosts matches the network"
 
     def start(self) -> Memory:
+        """Return the empty memory with which this invariant begins a run."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -127,13 +128,13 @@ def _map_errors(app: Any, wiring: Wiring, late: bool) -> Iterator[Wrong]:
                 (a[0],),
                 f"does not know of the link {_port_label(a)} > {_port_label(b)}",
             )
-    for name, at in sorted(believed_hosts(app, wiring.topology).items()):
+    for name, location in sorted(believed_hosts(app, wiring.topology).items()):
         host = wiring.hosts[name]
-        if host.at != at:
+        if host.at != location:
             yield (
                 "misplaced host",
                 (name,),
-                f"believes {name} at {_port_label(at)}; it is at {_port_label(host.at)}",
+                f"believes {name} at {_port_label(location)}; it is at {_port_label(host.at)}",
             )
 
 

@@ -74,6 +74,7 @@ class OrderIndependent:
     _spare: list[Controller] = field(default_factory=list)
 
     def start(self) -> Memory:
+        """Return the initial memory: no switch messages have been checked yet."""
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
@@ -89,8 +90,8 @@ class OrderIndependent:
         def tables_after(order: Order) -> Tables:
             """Return the flow tables that a fresh copy installs when it gets the messages in this order."""
             copy = Copy(self._spare[0], seed, [told.now for told in notes])
-            for at in order:
-                copy.feed(notes[at])
+            for index in order:
+                copy.feed(notes[index])
             return copy.tables()
 
         found = one_swap([told.dpid for told in notes], tables_after, self.orders, seed)
@@ -111,16 +112,16 @@ def _find_observer(controller: Controller) -> Observed | None:
 
 def _detail(view: NetworkView, pair: tuple[Told, Told], first: Tables, second: Tables) -> Detail:
     """Describe a pair of messages whose two orders lead to the tables `first` and `second`."""
-    one, other = pair
+    earlier, other = pair
     name = view.world.topology.switch
     differ = [
         dpid for dpid in sorted(first.keys() | second.keys()) if first.get(dpid) != second.get(dpid)
     ]
     text = (
         f"the entries of {', '.join(map(name, differ))} depend on which comes first: "
-        f"{name(one.dpid)} {_brief(one)}, or {name(other.dpid)} {_brief(other)}"
+        f"{name(earlier.dpid)} {_brief(earlier)}, or {name(other.dpid)} {_brief(other)}"
     )
-    return Detail((name(one.dpid), name(other.dpid)), text)
+    return Detail((name(earlier.dpid), name(other.dpid)), text)
 
 
 def _brief(told: Told) -> str:

@@ -35,7 +35,7 @@ class Policy:
     reach: frozenset[Pair] | None = None
 
     def must_reach(self, src: str, dst: str) -> bool:
-        """Should packets from src arrive at dst?"""
+        """Return whether the policy requires packets from `src` to arrive at `dst`."""
         if (src, dst) in self.isolate:
             return False
         return self.reach is None or (src, dst) in self.reach

@@ -159,8 +159,8 @@ class Symbols:
         picked = self.bdd.pick(some, care_vars=self.bdd.support(some)) or {}
         values: dict[str, int] = {}
         for name, bit in sorted(picked.items()):
-            field, _, at = name.rpartition("_")
-            values[field] = values.get(field, 0) | bool(bit) << int(at)
+            field, _, bit_number = name.rpartition("_")
+            values[field] = values.get(field, 0) | bool(bit) << int(bit_number)
         return values
 
 
@@ -185,7 +185,9 @@ _OUTER = [
     _bit(oxm.VLAN_VID, 12),
 ]
 """The BDD variables of the outer VLAN tag, in the same order as `_tag`."""
-_PLACES = {name: at for tag in (_OUTER, *map(_tag, range(DEEP))) for at, name in enumerate(tag, 1)}
+_PLACES = {
+    name: index for tag in (_OUTER, *map(_tag, range(DEEP))) for index, name in enumerate(tag, 1)
+}
 
 
 def _variable_order(name: str) -> int:

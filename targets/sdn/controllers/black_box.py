@@ -250,13 +250,13 @@ class BlackBox:
             if self._lines.drain(seconds):
                 before = None
                 continue
-            now = self._look()
+            now = self._sample_cpu_use()
             if now is not None and now == before:
                 return True
             before, seconds = now, pause(seconds, now)
         return False
 
-    def _look(self) -> Any:
+    def _sample_cpu_use(self) -> Any:
         """Return a snapshot of how much each thread has run, or None while one is running."""
         if self._child is None or self._child.poll() is not None:
             return "gone"

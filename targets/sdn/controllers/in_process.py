@@ -160,12 +160,12 @@ class InProcess:
             with self._image.inside():
                 self._kernel.spawn(self._host, self._image.main, name="main")
             self.quiesce()
-            while self._host.up and not self._listening():
+            while self._host.up and not self._is_listening():
                 due = self.deadline()
                 if due is None or due > end:
                     break
                 self.advance(due - self.now)
-        if not self._host.up or not self._listening():
+        if not self._host.up or not self._is_listening():
             self._host.up = False
             why = "; ".join(f"{trouble.kind}: {trouble.text}" for trouble in self.errors()[:3])
             raise TargetError(
@@ -174,7 +174,7 @@ class InProcess:
                 remedy=why or "it blocks before listening; check its configuration and the port",
             )
 
-    def _listening(self) -> bool:
+    def _is_listening(self) -> bool:
         """Return whether the controller listens on its OpenFlow port."""
         return self._port in self._host.machine.listening
 
@@ -314,7 +314,7 @@ class InProcess:
                 )
             )
             self.crash()
-        self._look()
+        self._collect_errors()
 
     def advance(self, seconds: float) -> None:
         """Advance virtual time by `seconds`, firing the controller's timers in order."""
@@ -342,7 +342,7 @@ class InProcess:
 
     # ---- what went wrong
 
-    def _look(self) -> None:
+    def _collect_errors(self) -> None:
         """Record new thread failures, sandbox escapes, busy waiting and the controller's exit as errors."""
         kernel, image = self._kernel, self._image
         for _, error in kernel.failures:

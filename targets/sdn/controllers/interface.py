@@ -120,7 +120,7 @@ class Controller(Protocol):
         """
 
     def advance(self, seconds: float) -> None:
-        """Let time pass: fire every timer due until then in order, each run to rest."""
+        """Advance virtual time, firing each due timer in order and running until quiescent after each."""
 
     def deadline(self) -> float | None:
         """Return the time of the controller's next timer, or None if there is none or it is unknown."""

@@ -20,7 +20,7 @@ class Lines:
         self.written = 0
 
     def has(self, dpid: int) -> bool:
-        """Is this switch connected?"""
+        """Return whether the switch with this datapath id is connected."""
         return dpid in self._open
 
     def connect(self, dpid: int, port: int) -> bool:

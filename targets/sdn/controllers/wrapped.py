@@ -26,12 +26,15 @@ class Wrapped:
         return self.inner.now
 
     def start(self, seed: int) -> None:
+        """Start the wrapped controller for a new run."""
         self.inner.start(seed)
 
     def connect(self, dpid: int) -> bool:
+        """Open a switch's channel to the wrapped controller. Return False if it is refused."""
         return self.inner.connect(dpid)
 
     def disconnect(self, dpid: int) -> None:
+        """Close a switch's channel to the wrapped controller."""
         self.inner.disconnect(dpid)
 
     def leave(self, dpid: int) -> bool:
@@ -84,12 +87,15 @@ class Wrapped:
         return self.inner.log()
 
     def crash(self) -> None:
+        """Kill the wrapped controller."""
         self.inner.crash()
 
     def restart(self) -> None:
+        """Start the wrapped controller again after a crash."""
         self.inner.restart()
 
     def reload(self) -> None:
+        """Ask the wrapped controller to reload its configuration."""
         self.inner.reload()
 
     def memory(self) -> int:
@@ -101,4 +107,5 @@ class Wrapped:
         return self.inner.apps()
 
     def close(self) -> None:
+        """Stop the wrapped controller, and release its resources."""
         self.inner.close()

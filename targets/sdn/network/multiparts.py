@@ -73,7 +73,7 @@ def _aggregate(switch: Switch, message: Message, now: float) -> bytes:
 def _tables(switch: Switch, message: Message, now: float) -> bytes:
     """Encode the number of entries in each table (OFPMP_TABLE)."""
     tables = enumerate(switch.forwarding.tables)
-    return b"".join([struct.pack("!B3xIQQ", at, len(table), 0, 0) for at, table in tables])
+    return b"".join([struct.pack("!B3xIQQ", number, len(table), 0, 0) for number, table in tables])
 
 
 def _port_stats(switch: Switch, message: Message, now: float) -> bytes:

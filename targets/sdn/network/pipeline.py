@@ -248,10 +248,10 @@ class _Run:
     def _select(self, mod: GroupMod) -> tuple[Bucket, ...]:
         """Choose one bucket of a select group, by weight and by the packet's addresses."""
         total = sum(max(1, bucket.weight) for bucket in mod.buckets)
-        at = sum(max(0, self.headers[index]) for index in SELECT_FIELDS) % max(1, total)
+        remainder = sum(max(0, self.headers[index]) for index in SELECT_FIELDS) % max(1, total)
         for bucket in mod.buckets:
-            at -= max(1, bucket.weight)
-            if at < 0:
+            remainder -= max(1, bucket.weight)
+            if remainder < 0:
                 return (bucket,)
         return ()
 

@@ -198,7 +198,7 @@ class Switch:
             return []
         tables: Sequence[Table] = self.forwarding.tables
         chosen = tables if mod.table == messages.TABLE_ALL else [tables[mod.table]]
-        found = [(at, e) for at, table in enumerate(chosen) for e in table if meant(mod, e)]
+        found = [(index, e) for index, table in enumerate(chosen) for e in table if meant(mod, e)]
         if mod.command in (messages.MODIFY, messages.MODIFY_STRICT):
             for _, entry in found:
                 entry.instructions = mod.instructions
@@ -206,7 +206,7 @@ class Switch:
             if found:
                 self.forwarding.changed()
             return []
-        return self.remove([(chosen[at], e) for at, e in found], messages.DELETED, now)
+        return self.remove([(chosen[index], e) for index, e in found], messages.DELETED, now)
 
     def _add(self, mod: FlowMod, now: float) -> None:
         """Add a flow entry. Raises Malformed if the table is full or a forbidden overlap exists."""

@@ -21,7 +21,10 @@ Shape = tuple[tuple[int, int], ...]
 
 
 class Entry:
-    """One flow entry.  created, used: virtual seconds; packets: how many matched."""
+    """One flow entry.
+
+    `created` and `used` are in virtual seconds, and `packets` counts the packets that have matched.
+    """
 
     __slots__ = ("created", "instructions", "match", "mod", "packets", "priority", "used")
 
@@ -110,10 +113,10 @@ class Table:
         alike = bucket.entries.setdefault(bucket.value(entry.match), [])
         alike.append(entry)
         if len(alike) > 1:
-            alike.sort(key=lambda one: -one.priority)
+            alike.sort(key=lambda other: -other.priority)
         if entry.priority > bucket.top:
             bucket.top = entry.priority
-            self._order.sort(key=lambda one: -one.top)
+            self._order.sort(key=lambda other: -other.top)
 
     def remove(self, entry: Entry) -> None:
         """Remove an entry from the table and its lookup index."""
@@ -129,7 +132,7 @@ class Table:
             self._order.remove(bucket)
         elif entry.priority == bucket.top:
             bucket.top = max(alike[0].priority for alike in bucket.entries.values())
-            self._order.sort(key=lambda one: -one.top)
+            self._order.sort(key=lambda other: -other.top)
 
     def lookup(self, headers: Headers) -> Entry | None:
         """Return the highest-priority entry that matches the headers, or None. Earlier entries win ties."""
@@ -164,9 +167,9 @@ def covers(wide: Match, narrow: Match) -> bool:
     return True
 
 
-def overlap(one: Match, other: Match) -> bool:
+def overlap(match: Match, other: Match) -> bool:
     """Return whether some packet satisfies both matches."""
-    terms = {index: (value, mask) for index, value, mask in one}
+    terms = {index: (value, mask) for index, value, mask in match}
     for index, value, mask in other:
         its_value, its_mask = terms.get(index, (0, 0))
         if (value ^ its_value) & mask & its_mask:

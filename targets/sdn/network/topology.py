@@ -129,7 +129,7 @@ def without(topology: Topology, gone: Sequence[str]) -> Topology:
     switches = tuple(name for name in topology.switches if name not in left_out)
     if not switches:
         raise TargetError(f"{topology.name} must keep at least one switch")
-    at = {
+    locations = {
         host: (where, port)
         for host, (where, port) in topology.at.items()
         if host not in left_out and where not in left_out
@@ -137,10 +137,10 @@ def without(topology: Topology, gone: Sequence[str]) -> Topology:
     wired = tuple(
         (a, p, b, q) for a, p, b, q in topology.links if not left_out & {a, b, f"{a}-{b}"}
     )
-    hosts = tuple(host for host in topology.hosts if host in at)
+    hosts = tuple(host for host in topology.hosts if host in locations)
     dpids = {name: topology.dpids[name] for name in switches}
     macs = {name: topology.macs[name] for name in hosts}
-    left = Topology("", switches, hosts, at, wired, dpids, macs)
+    left = Topology("", switches, hosts, locations, wired, dpids, macs)
     root = whole_of(topology.name)
     kept = frozenset(left.parts())
     less = [part for part in find_topology(root).parts() if part not in kept]
@@ -210,7 +210,7 @@ def _build(
 ) -> Topology:
     """Assemble a topology, ordering the switches by id and assigning port numbers."""
     switches = tuple(sorted(dpids, key=lambda name: dpids[name]))
-    place = {name: at for at, name in enumerate(switches)}
+    place = {name: index for index, name in enumerate(switches)}
     used = dict.fromkeys(switches, 0)
 
     def next_port(switch: str) -> int:
@@ -218,7 +218,7 @@ def _build(
         used[switch] += 1
         return used[switch]
 
-    at = {host: (switch, next_port(switch)) for host, switch in hosts}
+    locations = {host: (switch, next_port(switch)) for host, switch in hosts}
     ends = sorted(sorted((place[a], place[b])) for a, b in links)
     wired = tuple(
         [
@@ -227,7 +227,7 @@ def _build(
         ]
     )
     names = tuple(host for host, _ in hosts)
-    return Topology(text, switches, names, at, wired, dpids, numbers(names))
+    return Topology(text, switches, names, locations, wired, dpids, numbers(names))
 
 
 def numbers(names: Sequence[str], given: Mapping[str, int] | None = None) -> dict[str, int]:

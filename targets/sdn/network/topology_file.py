@@ -101,18 +101,18 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     for host, switch in hosts.items():
         _check_name(path, f"host {host}", host)
         _check_name(path, f"host {host}", switch)
-    for at, link in enumerate(links):
+    for index, link in enumerate(links):
         if not isinstance(link, list) or len(link) != 2 or link[0] == link[1]:
             raise TargetError(
-                f"link {at + 1} must join two different switches, not {link!r}",
+                f"link {index + 1} must join two different switches, not {link!r}",
                 where=str(path),
                 remedy=_SHAPE,
             )
         for end in link:
-            _check_name(path, f"link {at + 1}", end)
+            _check_name(path, f"link {index + 1}", end)
             if end in hosts:
                 raise TargetError(
-                    f"link {at + 1} must join switches, but {end!r} is a host",
+                    f"link {index + 1} must join switches, but {end!r} is a host",
                     where=str(path),
                     remedy=(
                         "attach hosts under 'hosts', and give switches names that differ from "
@@ -121,7 +121,7 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
                 )
             if switches and end not in switches:
                 raise TargetError(
-                    f"link {at + 1} names an unknown switch {end!r}",
+                    f"link {index + 1} names an unknown switch {end!r}",
                     where=str(path),
                     remedy="list every switch under 'switches', or omit that key",
                 )
@@ -179,10 +179,10 @@ def _check_connected(path: Path, names: list[str], links: Links) -> None:
 def _check_pairs(path: Path, links: list[list[str]]) -> None:
     """Raise TargetError if two links join the same pair of switches."""
     seen: set[frozenset[str]] = set()
-    for at, link in enumerate(links):
+    for index, link in enumerate(links):
         if frozenset(link) in seen:
             raise TargetError(
-                f"link {at + 1} is a second link between {link[0]} and {link[1]}",
+                f"link {index + 1} is a second link between {link[0]} and {link[1]}",
                 where=str(path),
                 remedy="keep at most one link between two switches",
             )

@@ -22,11 +22,11 @@ class Host:
 
     __slots__ = ("at", "heard", "ip", "mac", "name")
 
-    def __init__(self, name: str, number: int, at: Port) -> None:
+    def __init__(self, name: str, number: int, location: Port) -> None:
         self.name = name
         self.mac = number
         self.ip = IP_BASE + number
-        self.at = at
+        self.at = location
         self.heard = 0
 
     @property

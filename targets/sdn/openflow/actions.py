@@ -35,6 +35,7 @@ class Instructions(NamedTuple):
 
 
 def encode_actions(actions: tuple[Action, ...]) -> bytes:
+    """Encode a list of actions in OpenFlow's wire format."""
     return b"".join(_encode(action) for action in actions)
 
 
@@ -61,33 +62,33 @@ def _encode(action: Action) -> bytes:
     raise ValueError(f"not an action: {action!r}")
 
 
-def decode_actions(data: bytes, at: int, end: int) -> tuple[Action, ...]:
+def decode_actions(data: bytes, offset: int, end: int) -> tuple[Action, ...]:
     """Decode the actions between two offsets. Raises Malformed."""
     actions: list[Action] = []
-    while at < end:
-        if end - at < 8:
+    while offset < end:
+        if end - offset < 8:
             raise Malformed("an action is cut short", (2, 1))  # BAD_ACTION, BAD_LEN
-        kind, length = struct.unpack_from("!HH", data, at)
-        if length < 8 or length % 8 or at + length > end:
+        kind, length = struct.unpack_from("!HH", data, offset)
+        if length < 8 or length % 8 or offset + length > end:
             raise Malformed(f"an action of {length} bytes", (2, 1))
-        actions.append(_decode(data, at, kind, length))
-        at += length
+        actions.append(_decode(data, offset, kind, length))
+        offset += length
     return tuple(actions)
 
 
-def _decode(data: bytes, at: int, kind: int, length: int) -> Action:
-    """Decode the action of type `kind` at offset `at`. Raises Malformed."""
+def _decode(data: bytes, offset: int, kind: int, length: int) -> Action:
+    """Decode the action of type `kind` at offset `offset`. Raises Malformed."""
     if kind == _OUTPUT:
         if length != 16:
             raise Malformed(f"an output action of {length} bytes", (2, 1))
-        port, max_len = struct.unpack_from("!IH", data, at + 4)
+        port, max_len = struct.unpack_from("!IH", data, offset + 4)
         return ("output", port, max_len)
     if kind == _SET:
-        index, value, _, _ = decode_field(data, at + 4, at + length)
+        index, value, _, _ = decode_field(data, offset + 4, offset + length)
         return ("set", index, value)
     if length != 8:
         raise Malformed(f"an action of type {kind} with {length} bytes", (2, 1))
-    number = int(struct.unpack_from("!I", data, at + 4)[0])
+    number = int(struct.unpack_from("!I", data, offset + 4)[0])
     if kind == _GROUP:
         return ("group", number)
     if kind == _PUSH_VLAN:
@@ -118,28 +119,28 @@ def encode_instructions(instructions: Instructions) -> bytes:
     return b"".join(parts)
 
 
-def decode_instructions(data: bytes, at: int) -> Instructions:
+def decode_instructions(data: bytes, offset: int) -> Instructions:
     """Decode the instructions from an offset to the end of the data. Raises Malformed."""
     found: dict[str, Any] = {}
     end = len(data)
-    while at < end:
-        if end - at < 8:
+    while offset < end:
+        if end - offset < 8:
             raise Malformed("an instruction is cut short", (3, 7))  # BAD_INSTRUCTION, BAD_LEN
-        kind, length = struct.unpack_from("!HH", data, at)
-        if length < 8 or length % 8 or at + length > end:
+        kind, length = struct.unpack_from("!HH", data, offset)
+        if length < 8 or length % 8 or offset + length > end:
             raise Malformed(f"an instruction of {length} bytes", (3, 7))
         if kind == _APPLY:
-            found["apply"] = decode_actions(data, at + 8, at + length)
+            found["apply"] = decode_actions(data, offset + 8, offset + length)
         elif kind == _WRITE:
-            found["write"] = decode_actions(data, at + 8, at + length)
+            found["write"] = decode_actions(data, offset + 8, offset + length)
         elif kind == _CLEAR:
             found["clear"] = True
         elif kind == _GOTO:
-            found["goto"] = data[at + 4]
+            found["goto"] = data[offset + 4]
         elif kind == _METADATA and length == 24:
-            found["metadata"] = struct.unpack_from("!QQ", data, at + 8)
+            found["metadata"] = struct.unpack_from("!QQ", data, offset + 8)
         else:
             text = "meters are not supported" if kind == _METER else f"instruction type {kind}"
             raise Malformed(text, (3, 1))  # UNSUP_INST
-        at += length
+        offset += length
     return Instructions(**found)

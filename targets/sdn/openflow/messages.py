@@ -63,7 +63,7 @@ class PacketOut(NamedTuple):
 
 
 class Bucket(NamedTuple):
-    """One bucket of a group; watch_port ANY for none."""
+    """One bucket of an OpenFlow group. Its `watch_port` is ANY if it watches no port."""
 
     actions: tuple[Action, ...]
     weight: int = 0
@@ -102,8 +102,8 @@ def decode_flow_mod(message: Message) -> FlowMod:
     cookie, mask, table, command, idle, hard, priority, buffer, out_port, out_group, flags = head
     if command > DELETE_STRICT:
         raise Malformed(f"flow_mod command {command}", (5, 6))  # FLOW_MOD_FAILED, BAD_COMMAND
-    match, at = decode_match(data, 8 + _FLOW_MOD.size)
-    instructions = decode_instructions(data, at)
+    match, offset = decode_match(data, 8 + _FLOW_MOD.size)
+    instructions = decode_instructions(data, offset)
     return FlowMod(
         command,
         table,
@@ -169,15 +169,15 @@ def decode_group_mod(message: Message) -> GroupMod:
         raise Malformed(
             f"group_mod command {command} of type {kind}", (6, 11 if command > 2 else 10)
         )
-    buckets, at = [], 16
-    while at < len(data):
-        if len(data) - at < 16:
+    buckets, offset = [], 16
+    while offset < len(data):
+        if len(data) - offset < 16:
             raise Malformed("a bucket is cut short", (6, 12))
-        length, weight, watch = struct.unpack_from("!HHI", data, at)
-        if length < 16 or at + length > len(data):
+        length, weight, watch = struct.unpack_from("!HHI", data, offset)
+        if length < 16 or offset + length > len(data):
             raise Malformed(f"a bucket of {length} bytes", (6, 12))
-        buckets.append(Bucket(decode_actions(data, at + 16, at + length), weight, watch))
-        at += length
+        buckets.append(Bucket(decode_actions(data, offset + 16, offset + length), weight, watch))
+        offset += length
     return GroupMod(command, kind, group, tuple(buckets))
 
 

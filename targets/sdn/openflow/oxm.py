@@ -119,12 +119,12 @@ Match = tuple[tuple[int, int, int], ...]
 
 
 def full_mask(index: int) -> int:
-    """The mask of an exact match on a field."""
+    """Return the mask that makes a match on this field exact."""
     return (1 << FIELDS[index].bits) - 1
 
 
 def make_match(**wanted: int | tuple[int, int]) -> Match:
-    """A match by names: `make_match(in_port=1, ipv4_dst=(0x0A000000, 0xFF000000))`."""
+    """Build a match from field names, as in `make_match(in_port=1, ipv4_dst=(address, mask))`."""
     terms = []
     for name, want in wanted.items():
         index = INDEX[name]
@@ -134,7 +134,10 @@ def make_match(**wanted: int | tuple[int, int]) -> Match:
 
 
 def matches(match: Match, headers: Headers) -> bool:
-    """Does the packet match?  The slow definition that the fast tables are tested against."""
+    """Return whether packet headers satisfy a match.
+
+    This is the slow definition against which the fast tables are tested.
+    """
     return all(
         headers[index] != ABSENT and headers[index] & mask == value for index, value, mask in match
     )
@@ -151,27 +154,27 @@ def encode_field(index: int, value: int, mask: int | None = None) -> bytes:
     return head + body + (mask.to_bytes(field.size, "big") if masked and mask is not None else b"")
 
 
-def decode_field(data: bytes, at: int, end: int) -> tuple[int, int, int, int]:
-    """Decode the OXM TLV at offset `at` into (index, value, mask, next offset). Raises Malformed."""
-    if end - at < 4:
+def decode_field(data: bytes, offset: int, end: int) -> tuple[int, int, int, int]:
+    """Decode the OXM TLV at offset `offset` into (index, value, mask, next offset). Raises Malformed."""
+    if end - offset < 4:
         raise Malformed("a match field is cut short", (4, 1))  # BAD_MATCH, BAD_LEN
-    kind, what, length = struct.unpack_from("!HBB", data, at)
-    at += 4
+    kind, what, length = struct.unpack_from("!HBB", data, offset)
+    offset += 4
     number, masked = what >> 1, what & 1
     if kind != _BASIC or number not in _BY_NUMBER:
         raise Malformed(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD
     index = _BY_NUMBER[number]
     size = FIELDS[index].size
-    if length != size * (1 + masked) or end - at < length:
+    if length != size * (1 + masked) or end - offset < length:
         raise Malformed(f"{FIELDS[index].name} has {length} bytes", (4, 1))
-    value = int.from_bytes(data[at : at + size], "big")
+    value = int.from_bytes(data[offset : offset + size], "big")
     full = full_mask(index)
-    mask = int.from_bytes(data[at + size : at + 2 * size], "big") & full if masked else full
+    mask = int.from_bytes(data[offset + size : offset + 2 * size], "big") & full if masked else full
     if value & ~full:
         raise Malformed(f"{FIELDS[index].name} has no value {value:#x}", (4, 7))  # BAD_VALUE
     if value & ~mask:
         raise Malformed(f"{FIELDS[index].name} has bits outside its mask", (4, 8))  # BAD_WILDCARDS
-    return index, value, mask, at + length
+    return index, value, mask, offset + length
 
 
 def encode_match(match: Match) -> bytes:
@@ -181,18 +184,18 @@ def encode_match(match: Match) -> bytes:
     return struct.pack("!HH", 1, length) + body + bytes(-length % 8)
 
 
-def decode_match(data: bytes, at: int) -> tuple[Match, int]:
-    """Decode the ofp_match at offset `at`, and return it with the next offset. Raises Malformed."""
-    if len(data) - at < 8:
+def decode_match(data: bytes, position: int) -> tuple[Match, int]:
+    """Decode the ofp_match at offset `position`, and return it with the next offset. Raises Malformed."""
+    if len(data) - position < 8:
         raise Malformed("a match is cut short", (4, 1))
-    kind, length = struct.unpack_from("!HH", data, at)
-    end = at + length
+    kind, length = struct.unpack_from("!HH", data, position)
+    end = position + length
     if kind != 1:
         raise Malformed(f"match type {kind} is not OXM", (4, 0))
     if length < 4 or end > len(data):
         raise Malformed(f"a match of {length} bytes", (4, 1))
     terms: dict[int, tuple[int, int, int]] = {}
-    offset = at + 4
+    offset = position + 4
     while offset < end:
         index, value, mask, offset = decode_field(data, offset, end)
         if index in terms:

@@ -151,9 +151,9 @@ def _packet_out(message: Message, hosts: Hosts) -> dict[str, Any]:
 def _packet_in(message: Message, hosts: Hosts) -> dict[str, Any]:
     """Return the JSON form of a packet-in message."""
     _, length, reason, table = struct.unpack_from("!IHBB", message.data, 8)
-    match, at = decode_match(message.data, 24)
+    match, offset = decode_match(message.data, 24)
     seen = {
-        "packet": brief_frame(message.data[at + 2 : at + 2 + length], hosts),
+        "packet": brief_frame(message.data[offset + 2 : offset + 2 + length], hosts),
         "at": match_text(match),
     }
     return seen | {"why": _REASONS[reason] if reason < 3 else str(reason), "table": table}

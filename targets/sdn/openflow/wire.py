@@ -104,13 +104,13 @@ def split(buffer: bytes) -> tuple[list[bytes], bytes]:
     Raises Malformed if a length field is smaller than a header.
     """
     messages: list[bytes] = []
-    at, size = 0, len(buffer)
-    while size - at >= 8:
-        length = (buffer[at + 2] << 8) | buffer[at + 3]
+    offset, size = 0, len(buffer)
+    while size - offset >= 8:
+        length = (buffer[offset + 2] << 8) | buffer[offset + 3]
         if length < 8:
             raise Malformed(f"a message of {length} bytes cannot be cut from the stream")
-        if size - at < length:
+        if size - offset < length:
             break
-        messages.append(buffer[at : at + length])
-        at += length
-    return messages, buffer[at:]
+        messages.append(buffer[offset : offset + length])
+        offset += length
+    return messages, buffer[offset:]

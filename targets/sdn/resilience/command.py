@@ -150,7 +150,9 @@ def _report_possible(
             lines.append(Line("saved", str(out), wrap=False))
     else:
         shown = list(groups.lines(asked.graph, found.choices))
-        data["tables"] = [{"switch": at, "packets": came, "take": to} for at, came, to in shown]
+        data["tables"] = [
+            {"switch": switch, "packets": came, "take": to} for switch, came, to in shown
+        ]
     lines += _table(shown, session.verbose)
     session.writer.emit(_summary("possible", ExitCode.OK, asked, lines, **data))
     return int(ExitCode.OK)
@@ -160,11 +162,14 @@ def _table(rows: Sequence[tuple[str, str, str]], every: bool) -> list[Line]:
     """Format rows of (switch, ingress, ports to try) as a table, shortened unless `every` is set."""
     shown = rows if every else rows[:ROWS_MAX]
     wide = [
-        max([len(head), *(len(row[at]) for row in shown)]) for at, head in ((0, "at"), (1, "from"))
+        max([len(head), *(len(row[column]) for row in shown)])
+        for column, head in ((0, "at"), (1, "from"))
     ]
     lines = [
-        Line("" if number else "table", f"{at:{wide[0]}}  {came:{wide[1]}}  {tries}", wrap=False)
-        for number, (at, came, tries) in enumerate([("at", "from", "first that is up"), *shown])
+        Line(
+            "" if number else "table", f"{switch:{wide[0]}}  {came:{wide[1]}}  {tries}", wrap=False
+        )
+        for number, (switch, came, tries) in enumerate([("at", "from", "first that is up"), *shown])
     ]
     if len(shown) < len(rows):
         lines.append(Line("", f"and {plural(len(rows) - len(shown), 'row')} more: -v shows them"))
@@ -177,7 +182,7 @@ def _report_unknown(session: CommandSession, asked: Asked) -> int:
         *_heading(asked),
         Line("result", "unknown: the solver gave up, which says nothing", "warn"),
     ]
-    next_commands = _smaller(asked, max(asked.most - 1, 1))
+    next_commands = _suggest_fewer_failures(asked, max(asked.most - 1, 1))
     session.writer.emit(_summary("unknown", ExitCode.NOTHING, asked, lines, next_commands))
     return int(ExitCode.NOTHING)
 
@@ -200,10 +205,10 @@ def _report_impossible(
     lines += [Line("down", graph.said(failed), wrap=False) for failed in shown]
     if len(shown) < len(certificate):
         lines.append(Line("", f"and {len(certificate) - len(shown)} more: -v shows them"))
-    survived = _survived(asked, synthesis)
+    survived = _most_failures_survived(asked, synthesis)
     text = f"{plural(survived, 'failure')} at a time can be survived" if survived else "no failure"
     lines.append(Line("at most", text))
-    next_commands = _smaller(asked, survived) if survived else []
+    next_commands = _suggest_fewer_failures(asked, survived) if survived else []
     if asked.kind == GROUPS:
         next_commands += [_command(asked, asked.most, TABLES)]
     data = {"certificate": [graph.said(failed) for failed in certificate], "survived": survived}
@@ -212,7 +217,7 @@ def _report_impossible(
     return int(ExitCode.VIOLATION)
 
 
-def _survived(asked: Asked, synthesis: Synthesis) -> int:
+def _most_failures_survived(asked: Asked, synthesis: Synthesis) -> int:
     """Return the largest number of simultaneous failures that tables of this kind can survive."""
     for most in range(1, asked.most + 1):
         if not synthesis.decide(list(asked.graph.failures(most))).possible:
@@ -229,7 +234,7 @@ def _command(asked: Asked, most: int, kind: str) -> str:
     return command(*words, *(["--kind", kind] if kind != GROUPS else []))
 
 
-def _smaller(asked: Asked, most: int) -> list[str]:
+def _suggest_fewer_failures(asked: Asked, most: int) -> list[str]:
     """Return a suggested command that retries with at most `most` failures."""
     return [_command(asked, most, asked.kind)]
 

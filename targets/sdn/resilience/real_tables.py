@@ -190,6 +190,7 @@ class Resilience:
         self._fates = Fates(self.policy, {})
 
     def start(self) -> Memory:
+        """Return the initial memory: no flow tables have been checked yet."""
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

@@ -186,7 +186,9 @@ class Synthesis:
         for failed in failures:
             if failed not in self._sources:
                 self._sources[failed] = graph.connected(failed)
-        at = 0  # where the last walk failed: what comes before was looked at with other tables
+        position = (
+            0  # where the last walk failed: what comes before was looked at with other tables
+        )
         while True:
             wanted = [self._asked[failed] for failed in failures if failed in self._asked]
             self._solver.conf_budget(CONFLICTS_MAX)
@@ -195,11 +197,11 @@ class Synthesis:
                 return Answer(None)
             if not found:
                 core = frozenset(self._solver.get_core() or ())
-                kept = tuple([one for one in failures if self._asked.get(one) in core])
+                kept = tuple([failure for failure in failures if self._asked.get(failure) in core])
                 return Answer(False, certificate=kept)
-            true = frozenset([one for one in self._solver.get_model() if one > 0])
+            true = frozenset([literal for literal in self._solver.get_model() if literal > 0])
             known: dict[tuple[int, int, int], int] = {}
-            at, learned = self._walk_all(failures, at, true, known)
+            position, learned = self._walk_all(failures, position, true, known)
             if not learned:
                 cases = sum(len(self._sources[failed]) for failed in failures)
                 choices = tuple([Choice(*row, out) for row, out in sorted(known.items())])
@@ -208,23 +210,23 @@ class Synthesis:
     def _walk_all(
         self,
         failures: Sequence[int],
-        at: int,
+        position: int,
         true: frozenset[int],
         known: dict[tuple[int, int, int], int],
     ) -> tuple[int, int]:
-        """Simulate the failure cases cyclically from index `at`, and learn a batch of clauses.
+        """Simulate the failure cases cyclically from index `position`, and learn a batch of clauses.
 
         Returns the index at which to continue and the number of clauses learned.
         """
         learned = 0
         for step in range(len(failures)):
-            now = (at + step) % len(failures)
+            now = (position + step) % len(failures)
             for source in self._sources[failures[now]]:
                 way = self._walk(source, failures[now], true, known)
                 learned += bool(way) and self._learn(failures[now], way)
             if learned >= CLAUSES_EACH:
                 return now, learned
-        return at, learned
+        return position, learned
 
     def _walk(
         self, here: int, failed: int, true: frozenset[int], known: dict[tuple[int, int, int], int]
@@ -262,9 +264,9 @@ class Synthesis:
     def shrink(self, certificate: Sequence[int]) -> tuple[int, ...]:
         """Reduce a certificate to a minimal set of failures that is still unsatisfiable."""
         kept = list(certificate)
-        for failed in sorted(certificate, key=lambda one: -one.bit_count()):
+        for failed in sorted(certificate, key=lambda failed: -failed.bit_count()):
             if failed in kept:
-                answer = self.decide([one for one in kept if one != failed])
+                answer = self.decide([other for other in kept if other != failed])
                 if answer.possible is False:
                     kept = list(answer.certificate)
         return tuple(kept)

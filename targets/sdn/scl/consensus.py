@@ -77,6 +77,7 @@ class Consensus:
         self._timers[name] = self._now + after * SLOWER * (1 + later)
 
     def cancel_timer(self, name: str) -> None:
+        """Cancel a timer of the Raft node, if it is set."""
         self._timers.pop(name, None)
 
     # ---- as a proxy sees it

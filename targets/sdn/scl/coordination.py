@@ -47,7 +47,7 @@ def coordinated(config: Config, controllers: Sequence[Controller]) -> Sequence[C
     check_coordination(config)
     size, names = config["table_size"], [controller.name for controller in controllers]
     if config["replay_orders"] or (config["eventual"] and config["coordination"] == "none"):
-        controllers = [Observed(one, size) for one in controllers]
+        controllers = [Observed(controller, size) for controller in controllers]
     if config["coordination"] == "none":
         return controllers
 
@@ -57,7 +57,7 @@ def coordinated(config: Config, controllers: Sequence[Controller]) -> Sequence[C
             return Consensus(name, names)
         return Gossip([other for other in names if other != name], config["flaw"] == "digest-gap")
 
-    return [Proxy(one, sharing(one.name), size) for one in controllers]
+    return [Proxy(controller, sharing(controller.name), size) for controller in controllers]
 
 
 def switches(config: Config) -> Callable[[], MakeSwitch]:
