@@ -222,7 +222,9 @@ def test_going_back_continues_from_checkpoints(folder: Path) -> None:
         back = ["reverse-continue", "print all[0].balance"]
         commands = ["break give", "monitor at 1", "continue", "monitor at 23", "continue"]
         before = world.cold_starts
-        text = native.asked(subject, trace, Visit(1, "n"), [*commands, *back, *back], end=False)
+        text = native.run_gdb_commands(
+            subject, trace, Visit(1, "n"), [*commands, *back, *back], end=False
+        )
         assert [row for row in said(text) if row.startswith("$")] == ["$1 = 101", "$2 = 100"]
         # One start for the first stop, and one that leaves the checkpoint before step 1.
         assert world.cold_starts - before == 2

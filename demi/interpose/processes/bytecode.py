@@ -33,7 +33,7 @@ def cached_bytecode(node: ProcessNode, process: Process, path: str) -> str | Non
     with suppress(OSError, py_compile.PyCompileError, subprocess.SubprocessError):
         status = os.stat(source)
         name = blake2b(os.fsencode(f"{path} {status.st_mtime_ns} {status.st_size}"), digest_size=16)
-        folder = os.path.join(os.path.dirname(node.own[0].rstrip("/")), "bytecode")
+        folder = os.path.join(os.path.dirname(node.own[1].rstrip("/")), "bytecode")
         cached = f"{folder}/{name.hexdigest()}.pyc"
         if not os.path.exists(cached):
             _compile(source, cached, tag, process)

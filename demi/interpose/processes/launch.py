@@ -29,7 +29,7 @@ from demi.confinement.seccomp import PROBE_CONNECTIONS, is_installed
 from demi.core.errors import TargetError
 from demi.interpose.processes import ptrace as native
 from demi.interpose.processes.clock import PAGE_FD
-from demi.interpose.processes.mounts import MOUNTS, join, own_mounts
+from demi.interpose.processes.mounts import MOUNTS, join, join_users, own_mounts
 from demi.interpose.processes.ptrace import FIRST_FD, filter_program, libc
 
 _NO_RANDOMIZE = 0x0040000
@@ -74,6 +74,8 @@ class Command:
     """If given, the only folder in which Landlock lets it write, where the kernel has Landlock."""
     second_filter: bytes = b""
     """A seccomp program that stops it for more calls than usual."""
+    user_namespace: int = -1
+    """A descriptor of the user namespace in which it makes or joins its mounts, or -1."""
 
 
 def ids_of(user: str) -> tuple[list[int], int, int] | None:
@@ -197,7 +199,7 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
     if command.seen_as:  # a constant path, where mounts of our own are allowed
         folder = os.path.join(command.seen_as, name)
         joins = command.space >= 0
-        mounts = (
+        mounts = join_users(command.user_namespace) + (
             join(command.space)
             if joins
             else own_mounts(place, command.seen_as, command.layers, put)

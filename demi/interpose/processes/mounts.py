@@ -4,22 +4,30 @@ Servers leave locks, sockets and pid files in a few folders that belong to every
 would find what the first one has left. An overlay above each of these folders begins empty and ends with
 the last process that sees it. A node's first process makes the mounts, and later ones join them.
 
-Mounts need root. Without them, a node sees the folders themselves. The files of applications do not
+The overlays need root. Without them, a node sees the folders themselves. The files of applications do not
 depend on this module: `copy_on_write.py` protects them for every user.
+
+One more mount shows the folder of the run under the same path in every worker. An ordinary user makes that
+one in a user namespace, if the system allows those.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import stat
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
 from typing import NamedTuple
 from weakref import finalize
 
-from demi.interpose.processes.ptrace import NUMBERS
+from demi.interpose.processes.ptrace import NUMBERS, OWN, WALL, begin_process, reap
 
 LAYERED = "/run", "/var", "/dev/shm", "/tmp"
-_NEW_MOUNTS, _PRIVATE, _BIND = 0x20000, 0x44000, 0x5000
+_NEW_MOUNTS, _NEW_USERS = 0x20000, 0x10000000  # CLONE_NEWNS, CLONE_NEWUSER
+_PRIVATE, _BIND = 0x44000, 0x5000  # MS_PRIVATE and MS_BIND, each with MS_REC
 _MOUNT, _MKDIR, _CHMOD, _CHDIR = (NUMBERS[name] for name in ("mount", "mkdir", "chmod", "chdir"))
 MOUNTS = _MOUNT, _MKDIR, _CHMOD, NUMBERS["unshare"], NUMBERS["setns"]
 """The mount-related system calls, whose failure does not prevent a program from starting."""
@@ -52,6 +60,32 @@ def join(space: int) -> Calls:
     return [(NUMBERS["setns"], space, _NEW_MOUNTS)]
 
 
+def join_users(namespace: int) -> Calls:
+    """Return the system call that enters the user namespace with this descriptor, or none for -1."""
+    return [(NUMBERS["setns"], namespace, _NEW_USERS)] if namespace >= 0 else []
+
+
+def _make_user_namespace() -> int:
+    """Return a descriptor of a new user namespace in which this user keeps its ids, or -1 if it is refused.
+
+    A process may mount there until it calls `exec`, which takes its capabilities away again.
+    """
+    calls = [(NUMBERS["unshare"], _NEW_USERS), (NUMBERS["kill"], OWN, signal.SIGSTOP)]
+    pid, _kept_calls = begin_process(calls)
+    if not os.WIFSTOPPED(os.waitpid(pid, WALL | os.WUNTRACED)[1]):
+        return -1
+    try:
+        with suppress(OSError):
+            Path(f"/proc/{pid}/setgroups").write_text("deny", "ascii")  # required before `gid_map`
+            for name, own in (("uid_map", os.geteuid()), ("gid_map", os.getegid())):
+                Path(f"/proc/{pid}/{name}").write_text(f"{own} {own} 1", "ascii")
+            return os.open(f"/proc/{pid}/ns/user", os.O_RDONLY | os.O_CLOEXEC)
+        return -1
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        reap(pid)
+
+
 def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
     """Return the calls that mount overlays; their upper layers are on a tmpfs, which always qualifies."""
     made: Calls = [
@@ -71,9 +105,9 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
             (_MKDIR, text(work), 0o700),
             (_MOUNT, text("none"), text(folder), text("overlay"), 0, text(options)),
         ]
-    above = os.path.dirname(seen)
-    if above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
-        made.append((_CHMOD, text(above), 0o711))  # in the layer: servers of other users pass
+    for above in dict.fromkeys(map(os.path.dirname, (seen, place))):
+        if above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
+            made.append((_CHMOD, text(above), 0o711))  # in the layer: servers of other users pass
     return [*made, (_MOUNT, text("."), text(place), 0, _BIND)]
 
 
@@ -152,6 +186,14 @@ class Spaces:
 
     def __init__(self) -> None:
         self._kept: dict[str, _Space] = {}
+
+    @cached_property
+    def user_namespace(self) -> int:
+        """A descriptor of the user namespace in which an ordinary user may mount, or else -1."""
+        descriptor = _make_user_namespace() if os.geteuid() else -1
+        if descriptor >= 0:
+            finalize(self, os.close, descriptor)
+        return descriptor
 
     def of(self, node: str) -> int:
         """Return a descriptor of a node's mount namespace, or -1 if it has none yet."""

@@ -28,6 +28,7 @@ import sys
 import tempfile
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from pathlib import Path
@@ -514,6 +515,17 @@ for x in 1 2 3; do rm -rf -- "$0" 2>/dev/null && exit; chmod -R u+rwX "$0"; slee
 """What a shell does when the process that wrote to its input is gone, however that ended."""
 
 
+def _own_folder(parent: str) -> Path:
+    """Create and return this user's folder for runs. Raise TargetError if another user has taken it."""
+    folder = Path(parent) / f"demi-{os.getuid()}"
+    folder.mkdir(mode=0o700, exist_ok=True)
+    if folder.lstat().st_uid != os.getuid() or folder.stat().st_uid != os.getuid():
+        raise TargetError(
+            f"{folder} belongs to another user", remedy="set TMPDIR to another folder"
+        )
+    return folder
+
+
 class Workspace:
     """One place.  path: its folder.  seen_as: what programs see it as.
 
@@ -521,16 +533,16 @@ class Workspace:
     folders where what a node writes is its own, each with `/` behind it; listed: what it finds in some.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, follows_tmpdir: bool = False) -> None:
         self.spaces, self.layered = Spaces(), tuple[str, ...]()
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}
-        base = Path(tempfile.gettempdir()) / f"demi-{os.getuid()}"
-        base.mkdir(mode=0o700, exist_ok=True)
-        if base.stat().st_uid != os.getuid():
-            raise TargetError(
-                f"{base} belongs to another user", remedy="set TMPDIR to another folder"
-            )
+        base = shown = _own_folder(tempfile.gettempdir())
+        if not follows_tmpdir:
+            with suppress(OSError, TargetError):
+                shown = _own_folder("/tmp")  # It only gets an empty folder to mount on.
+        self.seen_as = shown / "run"
+        self.seen_as.mkdir(exist_ok=True)
         for place in range(PLACES):
             self._lock = os.open(
                 base / f"{place:02}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
@@ -541,8 +553,6 @@ class Workspace:
                 os.close(self._lock)
                 continue
             self.path = base / f"{place:02}"
-            self.seen_as = base / "run"
-            self.seen_as.mkdir(exist_ok=True)
             remove_tree(self.path)
             self.path.mkdir(0o711)  # servers of other users pass; the folder above keeps others out
             (self.path / LAYERS).mkdir()
@@ -585,6 +595,7 @@ class Workspace:
         self.listed = listed(str(self.path), found)
         if not self.layered and not os.getuid():  # then it cannot be opened for the node alone
             self.seen_as.parent.chmod(0o711)
+            self.path.parent.chmod(0o711)
 
     def _watch(self) -> None:
         """Have the folder removed when this process is killed; the place stays locked until that is done."""

@@ -169,7 +169,7 @@ class ProcessWorld(ProcessInspection):
         """Start a new run, and run every program until it waits."""
         self.seed = seed
         self.note_silent_ports()
-        self._place = self._place or Workspace()
+        self._place = self._place or Workspace(follows_tmpdir=self.rules.host_shows_through)
         self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
         self._set_start_date()

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -76,6 +78,20 @@ def test_inode_numbers_and_directory_order_are_the_same_on_another_file_system(m
     with tempfile.TemporaryDirectory(dir="/dev/shm") as in_memory:
         monkeypatch.setattr(tempfile, "tempdir", in_memory)
         assert evaluate(FILE_NUMBERS) == on_disk
+
+
+def test_a_node_has_the_same_folder_in_every_worker_and_with_any_tmpdir(monkeypatch):
+    unshare = ["unshare", "-m" if os.geteuid() == 0 else "-Urm", "mount", "--bind", "/tmp", "/tmp"]
+    if not shutil.which("unshare") or subprocess.run(unshare, check=False).returncode:
+        pytest.skip("this system allows no mounts")
+    source = "result = [os.path.realpath('.'), os.getuid()]"
+    expected = [f"{os.path.realpath('/tmp')}/demi-{os.getuid()}/run/n1", os.getuid()]
+    with closing(ProcessWorld({"n1": Server("sleep 9")})) as other_worker:
+        other_worker.reset(0)
+        assert evaluate(source) == expected
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as in_memory:
+        monkeypatch.setattr(tempfile, "tempdir", in_memory)
+        assert evaluate(source) == expected
 
 
 def test_a_new_file_at_the_path_of_a_deleted_one_has_another_inode():
