@@ -80,7 +80,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def demi_race(request: pytest.FixtureRequest) -> Callable[..., Any]:
+def demi_race(request: pytest.FixtureRequest) -> Callable[..., object]:
     """`demi_race(first, second)` calls functions in order. With --demi-races, they are also raced."""
     from demi.webapp.scenes.capture.functions import call_functions
 
@@ -136,7 +136,7 @@ def test(
             return function
 
         @functools.wraps(function)
-        def search(*args: Any, **kwargs: Any) -> None:
+        def search(*args: object, **kwargs: object) -> None:
             """Call the test function for its invariants, and search the target with them."""
             from demi.testing import HuntRequest
 
@@ -196,7 +196,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
         _running.pop()
 
 
-def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., Any]) -> None:
+def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., object]) -> None:
     """Run the search of a test that is decorated with `@demi.test`."""
     from demi.core.errors import DemiError, UsageError
     from demi.testing import PassedTest, error_text, hunt_for
@@ -216,7 +216,7 @@ def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., A
         _fail(item, report)
 
 
-def _target_spec(target: Any, function: Callable[..., Any], config: pytest.Config) -> str:
+def _target_spec(target: object, function: Callable[..., object], config: pytest.Config) -> str:
     """Return a name such as `tests/test_lock.py:TARGET` for a target object of the test's module."""
     names = [name for name, value in function.__globals__.items() if value is target]
     path = Path(inspect.getsourcefile(function) or "")
@@ -235,7 +235,7 @@ def demi_world(request: pytest.FixtureRequest) -> Iterator[Callable[..., HandDri
     """
     made: list[HandDriven] = []
 
-    def drive(target: str | Target, *, seed: int = 0, bug: str = "", **named: Any) -> HandDriven:
+    def drive(target: str | Target, *, seed: int = 0, bug: str = "", **named: object) -> HandDriven:
         """Start a run of a target that the test drives by hand."""
         from demi.testing import drive
 

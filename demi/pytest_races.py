@@ -59,7 +59,7 @@ class RacePlugin:
         return report
 
     @pytest.hookimpl(optionalhook=True)
-    def pytest_testnodedown(self, node: Any) -> None:
+    def pytest_testnodedown(self, node: object) -> None:
         """Merge the report of a finished pytest-xdist worker."""
         if data := getattr(node, "workeroutput", {}).get(PLUGIN_NAME):
             self._report.add(msgspec.msgpack.decode(data, type=SceneReport))

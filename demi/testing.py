@@ -69,9 +69,9 @@ class HuntRequest:
     set: Mapping[str, Any] = field(default_factory=dict)
     """Settings of the target."""
     expect: str = ""
-    given: Mapping[str, Any] = field(default_factory=dict)
+    given: Mapping[str, object] = field(default_factory=dict)
     """Settings of the search, by their names in `[tool.demi]`."""
-    arguments: Mapping[str, Any] = field(default_factory=dict)
+    arguments: Mapping[str, object] = field(default_factory=dict)
     """The test's arguments. One that has the name of a setting of the target sets it."""
 
 
@@ -81,7 +81,7 @@ class PytestOptions:
 
     root: Path
     profile: str = ""
-    given: Mapping[str, Any] = field(default_factory=dict)
+    given: Mapping[str, object] = field(default_factory=dict)
     """Settings of the search, which win over the test's own."""
     update: bool = False
     """Record a trace again if it no longer replays exactly but still shows its violation."""
@@ -274,7 +274,7 @@ class HandDriven:
         for event_id in event_ids:
             self._driver.take(event_id, args)
 
-    def state(self, node: str) -> Any:
+    def state(self, node: str) -> object:
         """Return the observed state of a node, or None while it is down."""
         names = list(self._world.names)
         if node not in names:
@@ -287,7 +287,11 @@ class HandDriven:
 
 
 def drive(
-    target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
+    target: str | Target,
+    options: PytestOptions,
+    seed: int,
+    bug: str,
+    settings: Mapping[str, object],
 ) -> HandDriven:
     """Start a run of a target that the test drives by hand. Raise DemiError."""
     start = partial(_drive_here, target, options, seed, bug, settings)
@@ -302,7 +306,7 @@ class _DrivenInWorker(HandDriven):
     """A run of a target that must be confined, and therefore takes place in another process."""
 
     def __init__(self, start: Callable[[], HandDriven]) -> None:
-        def begin() -> Callable[[Callable[[HandDriven], Any]], Any]:
+        def begin() -> Callable[[Callable[[HandDriven], Any]], object]:
             """Start the run in the worker process, and return the function that executes calls on it."""
             own_process()
             driven = start()
@@ -315,7 +319,7 @@ class _DrivenInWorker(HandDriven):
             self.close()
             raise
 
-    def _ask(self, question: Callable[[HandDriven], Any]) -> Any:
+    def _ask(self, question: Callable[[HandDriven], object]) -> Any:
         """Call a function on the run in the worker process, and return its result."""
         self._worker.submit(question)
         while not (answers := self._worker.answers(1.0)):
@@ -343,7 +347,7 @@ class _DrivenInWorker(HandDriven):
         """Execute events by id in the worker process."""
         self._ask(methodcaller("take", *event_ids, args=args))
 
-    def state(self, node: str) -> Any:
+    def state(self, node: str) -> object:
         """Return the observed state of a node, or None while it is down."""
         return self._ask(methodcaller("state", node))
 
@@ -353,7 +357,11 @@ class _DrivenInWorker(HandDriven):
 
 
 def _drive_here(
-    target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
+    target: str | Target,
+    options: PytestOptions,
+    seed: int,
+    bug: str,
+    settings: Mapping[str, object],
 ) -> HandDriven:
     """Load a target, and start a hand-driven run of it in this process."""
     with contextlib.chdir(options.root):

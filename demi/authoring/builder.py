@@ -630,7 +630,7 @@ def _constant_invariant(invariant: Invariant) -> Callable[[Config], Invariant]:
     return lambda config: invariant
 
 
-def _externals(made: Any, label: str, place: str) -> Sequence[External]:
+def _externals(made: object, label: str, place: str) -> Sequence[External]:
     """Return a user function's result as a list of external events. Raises TargetError if it is not one."""
     events = [made] if isinstance(made, External) else made
     if not isinstance(events, list | tuple) or not all(isinstance(e, External) for e in events):
@@ -647,7 +647,7 @@ def _check_premise(premise: Premise) -> None:
     bind(premise, (), "the premise", 1)
 
 
-def _states(function: Callable[..., Any], found: object) -> Iterator[State]:
+def _states(function: Callable[..., object], found: object) -> Iterator[State]:
     """Convert what the user's generator yields to `State` objects. Raises TargetError for anything else."""
     for item in found if isinstance(found, Iterable) else (found,):
         match item:

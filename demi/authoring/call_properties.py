@@ -249,7 +249,7 @@ class OneEffect:
 
     def _served_requests(
         self, calls: CallTree, working: Sequence[tuple[str, int]] | None, name: str, moment: int
-    ) -> dict[Served, tuple[Call, Any]]:
+    ) -> dict[Served, tuple[Call, object]]:
         """Return the requests, with their keys, that may have changed a server since `moment`.
 
         The result is empty if a request of another kind may have made the change.
@@ -274,8 +274,8 @@ class OneEffect:
         }
 
     def _record_effect(
-        self, effects: tuple[Any, ...], served: Mapping[Served, tuple[Call, Any]]
-    ) -> tuple[tuple[Any, ...], Detail | None]:
+        self, effects: tuple[Any, ...], served: Mapping[Served, tuple[Call, object]]
+    ) -> tuple[tuple[object, ...], Detail | None]:
         """Record one more effect, and return the new memory with any violation.
 
         With concurrent requests, each key keeps the set of requests that could have caused all of its
@@ -310,7 +310,7 @@ def one_effect(which: str, key: Key = KEY_HEADER) -> OneEffect:
 class Conserved:
     """The invariant that `law(view)` has its initial value whenever the system is quiescent."""
 
-    law: Callable[[View], Any]
+    law: Callable[[View], object]
     name: str
     doc: str
     local: bool = False

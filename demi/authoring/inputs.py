@@ -29,13 +29,13 @@ class InputCall:
     function: Callable[..., Any]
     names: tuple[str, ...]
 
-    def __call__(self, *positions: Any, given: Mapping[str, Any]) -> Any:
+    def __call__(self, *positions: object, given: Mapping[str, object]) -> Any:
         """Call the function with the positional arguments and those values of `given` that it takes."""
         return self.function(*positions, **{name: given[name] for name in self.names})
 
 
 def bind(
-    function: Callable[..., Any], offered: Iterable[str], what: str, positions: int = 0
+    function: Callable[..., object], offered: Iterable[str], what: str, positions: int = 0
 ) -> InputCall:
     """Determine which of the `offered` names a function takes. Raises TargetError if it needs others.
 
@@ -74,7 +74,7 @@ def bind(
     return InputCall(function, tuple(names))
 
 
-def _parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parameter]:
+def _parameters(function: Callable[..., object]) -> Mapping[str, inspect.Parameter]:
     """Return a function's parameters, or none if its signature cannot be inspected."""
     try:
         return inspect.signature(function).parameters
@@ -82,12 +82,12 @@ def _parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parameter]
         return {}
 
 
-def name_of(function: Callable[..., Any]) -> str:
+def name_of(function: Callable[..., object]) -> str:
     """Return the display name of a function or class."""
     return str(getattr(function, "__name__", "") or type(function).__name__)
 
 
-def place_of(function: Callable[..., Any]) -> str:
+def place_of(function: Callable[..., object]) -> str:
     """Return `file.py:12` for where a function is defined, or else for the line that passed it."""
     code = getattr(inspect.unwrap(function), "__code__", None)
     return line_of(code.co_filename, code.co_firstlineno) if code is not None else user_line()
@@ -159,7 +159,7 @@ class Domain:
         return draw.choice(self.source)
 
 
-def domain_of(argument: str, given: Any) -> Domain:
+def domain_of(argument: str, given: object) -> Domain:
     """Convert what the user gave for an argument to a `Domain`. Raises TargetError if it is invalid."""
     if isinstance(given, range) or callable(given):
         if isinstance(given, range) and not given:
@@ -179,7 +179,7 @@ def domain_of(argument: str, given: Any) -> Domain:
     )
 
 
-def _check_json(value: Any, what: str) -> None:
+def _check_json(value: object, what: str) -> None:
     """Raise TargetError unless a value is plain JSON, which a trace can store."""
     if to_json(value) != value or (isinstance(value, Mapping) and not isinstance(value, dict)):
         raise TargetError(
@@ -238,13 +238,13 @@ class Input:
             )
         return self.call(given={**self.settings, **given, **extras})
 
-    def _fits(self, args: Any) -> bool:
+    def _fits(self, args: object) -> bool:
         """Return whether `args` has exactly the declared argument names."""
         return isinstance(args, dict) and set(args) == set(self.domains)
 
 
 def declare_input(
-    function: Callable[..., Any],
+    function: Callable[..., object],
     nodes: tuple[str, ...],
     domains: Mapping[str, Domain],
     offered: Sequence[str],

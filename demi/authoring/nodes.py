@@ -71,7 +71,7 @@ class _Actors:
         self._nodes = {name: Node if made is None else made for name, made in nodes.items()}
         self._calls: dict[str, InputCall] = {}
         self._options = options
-        self._observe: Callable[[Any], Any] | None = None
+        self._observe: Callable[[Any], object] | None = None
 
     def prepare(self, settings: Iterable[str]) -> None:
         """Validate each node's class, and determine which settings its constructor takes."""
@@ -141,7 +141,7 @@ def _check_class(name: str, made: object) -> None:
             ) from None
 
 
-def _message(input: Input, args: Any) -> Any:
+def _message(input: Input, args: Any) -> object:
     """Run an input function, and return its message. Raises TargetError if it returns None."""
     message = input.run(args)
     if message is None:

@@ -86,7 +86,7 @@ def validate_options(options: TargetOptions) -> TargetOptions:
     return options
 
 
-def _check_values(option: str, name: str, values: Any, default: Any) -> None:
+def _check_values(option: str, name: str, values: object, default: object) -> None:
     """Raise TargetError unless `values` is a non-empty list of values with the type of the default."""
     if not isinstance(values, list | tuple | range) or not values:
         raise _option_error(
@@ -161,7 +161,7 @@ def _problem(name: str, value: Any) -> str:
     return ""
 
 
-def _problem_of_settings(value: Any) -> str:
+def _problem_of_settings(value: object) -> str:
     """Return a hint if the option `settings` is invalid, or "" if it is valid."""
     if not isinstance(value, Mapping):
         return 'give a dictionary of default values by name, as in {"atomic": False}'

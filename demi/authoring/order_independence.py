@@ -55,9 +55,9 @@ class Difference(Generic[M]):
 def _state_after(
     messages: Iterable[M],
     make: Callable[[], C],
-    feed: Callable[[C, M], Any],
-    observe: Callable[[C], Any],
-) -> Any:
+    feed: Callable[[C, M], object],
+    observe: Callable[[C], object],
+) -> object:
     """Feed the messages to a fresh consumer, and return its observed state as JSON."""
     consumer = make()
     for message in messages:
@@ -105,7 +105,7 @@ def order_dependence(
     """
     senders = [sender(message) if sender else index for index, message in enumerate(messages)]
 
-    def result_of(order: Order) -> Any:
+    def result_of(order: Order) -> object:
         """Return the result of feeding the messages in this order."""
         return _state_after([messages[index] for index in order], make, feed, observe)
 
@@ -140,7 +140,7 @@ def repeat_dependence(
 
 
 def one_swap(
-    senders: Sequence[Hashable], shown: Callable[[Order], Any], orders: int, seed: int
+    senders: Sequence[Hashable], shown: Callable[[Order], object], orders: int, seed: int
 ) -> tuple[Order, Order] | None:
     """Find two allowed orders that differ by one swap and in their result, or return None.
 
@@ -175,7 +175,7 @@ def _other_orders(senders: Sequence[Hashable], most: int, random: Random) -> lis
 
 
 def _swap(
-    start: Order, end: Order, usual: Any, shown: Callable[[Order], Any]
+    start: Order, end: Order, usual: object, shown: Callable[[Order], object]
 ) -> tuple[Order, Order]:
     """Binary-search the adjacent swaps from `start` to `end` for one that changes the result."""
     place = {index: number for number, index in enumerate(end)}
@@ -197,7 +197,7 @@ def _swap(
 
 
 def _minimize_orders(
-    first: Order, second: Order, shown: Callable[[Order], Any]
+    first: Order, second: Order, shown: Callable[[Order], object]
 ) -> tuple[Order, Order]:
     """Remove from both orders the messages that their difference does not depend on."""
     for index in reversed(first):

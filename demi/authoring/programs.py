@@ -130,7 +130,7 @@ class _Programs:
             else:
                 self._calls[name] = bind(main, known, f"the program of {name},")
 
-    def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+    def observe(self, nodes: Sequence[str], function: Callable[..., object]) -> None:
         """Register the function that observes these nodes."""
         call = bind(function, [*self.extras, "threads"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
@@ -172,7 +172,7 @@ class _Programs:
             program, switches = replace(program, tentative_switches=True), tuple(tried)
         return replace(program, switches=switches, free_threaded=is_free == "true")
 
-    def _program(self, name: str, main: Any) -> Program:
+    def _program(self, name: str, main: object) -> Program:
         """Resolve a node's main function to a `Program`, with its file relative to the target's."""
         program = Program(main) if isinstance(main, str) else main
         if not isinstance(program, Program) or program.main.count(":") != 1:
@@ -216,16 +216,16 @@ class _ModuleCopies:
     def adapt_input(self, input: Input) -> Callable[[Modules, Any], None]:
         """Adapt a declared input to the (modules, args) signature that the world calls."""
 
-        def run(modules: Modules, args: Any) -> None:
+        def run(modules: Modules, args: object) -> None:
             """Run the input function with the node's own modules."""
             input.run(args, {"program": self._find_node(modules)[1], "modules": modules})
 
         return run
 
-    def make_observer(self, observers: Mapping[str, InputCall]) -> Callable[[Any, Modules], Any]:
+    def make_observer(self, observers: Mapping[str, InputCall]) -> Callable[[Any, Modules], object]:
         """Return the world's observer, which dispatches to each node's `observe` function."""
 
-        def observe(threads: Any, modules: Modules) -> Any:
+        def observe(threads: Any, modules: Modules) -> object:
             """Return a node's observed state: by its observer or, without one, what its threads wait for."""
             node, program = self._find_node(modules)
             call = observers.get(node)
@@ -235,7 +235,7 @@ class _ModuleCopies:
 
         return observe
 
-    def _find_node(self, modules: Modules) -> tuple[str, Any]:
+    def _find_node(self, modules: Modules) -> tuple[str, object]:
         """Return the name and main module of the node that owns these modules."""
         for mine, node, main in self._known:
             if mine is modules:
@@ -383,7 +383,7 @@ class _Processes:
             else:
                 self._server(name, main, user_line())
 
-    def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+    def observe(self, nodes: Sequence[str], function: Callable[..., object]) -> None:
         """Register the function that observes these nodes."""
         call = bind(function, ["log", "fields", "history"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
@@ -459,7 +459,7 @@ class _Processes:
             world.notices.add(f"{why}; so programs run as black boxes, in real time")
         return world
 
-    def _observe_node(self, node: str, speech: NodeOutput) -> Any:
+    def _observe_node(self, node: str, speech: NodeOutput) -> object:
         """Return a node's observed state, from its observer or else from its output."""
         call = self._observers.get(node)
         if call is None:
@@ -494,7 +494,7 @@ class _Processes:
             )
         return server
 
-    def _run_input(self, input: Input, command: bool, args: Any) -> Any:
+    def _run_input(self, input: Input, command: bool, args: Any) -> object:
         """Run an input function, and return the command, line or operation for its node.
 
         Raises TargetError if it returns None, or a command with braces that name no node.

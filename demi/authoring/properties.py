@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, Protocol
+from typing import ClassVar, Protocol
 
 from demi.core.calls import CallTree
 from demi.core.errors import TargetError, raised_line
@@ -51,10 +51,10 @@ class Property:
 
     name: str
     doc: str
-    look: Callable[..., Any]
+    look: Callable[..., object]
     place: str
 
-    def evaluate(self, view: SupportsNodeNames, *subject: Any) -> Detail | None:
+    def evaluate(self, view: SupportsNodeNames, *subject: object) -> Detail | None:
         """Call the function, and return its result as a `Detail` or None.
 
         Raises TargetError for other types.
@@ -87,7 +87,7 @@ class Property:
         except NoField:  # It reads the final output, so it does not wait for the exit.
             return found
 
-    def _call_function(self, *subject: Any) -> Any:
+    def _call_function(self, *subject: object) -> object:
         """Call the function, turning a failed `assert` into a violation message."""
         try:
             return self.look(*subject)

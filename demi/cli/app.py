@@ -114,7 +114,7 @@ class GroupedCommands(TyperGroup):
                 formatter.write_dl([(name.ljust(width), entry[1]) for name, entry in group.items()])
         super().format_options(ctx, formatter)
 
-    def format_commands(self, ctx: Any, formatter: Any) -> None:
+    def format_commands(self, ctx: object, formatter: object) -> None:
         """Write nothing, since `format_options` has listed them."""
 
 

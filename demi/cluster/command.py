@@ -230,7 +230,7 @@ class Remote:
 
     name: str
     code: str
-    config: dict[str, Any]
+    config: dict[str, object]
     judged: tuple[str, ...] | None
     versions: dict[str, str]
     address: str
@@ -292,7 +292,7 @@ class RemoteExploration:
 
 
 def hunt_on(
-    address: str, loaded: LoadedTarget, config: dict[str, Any], plan: FuzzPlan, keep: int
+    address: str, loaded: LoadedTarget, config: dict[str, object], plan: FuzzPlan, keep: int
 ) -> Cluster[RunSpan, Block]:
     """Return the engine that makes the runs of a search on a cluster."""
     sent = RemoteHunt(
@@ -302,7 +302,7 @@ def hunt_on(
 
 
 def explore_on(
-    address: str, loaded: LoadedTarget, config: dict[str, Any], partition: Partition
+    address: str, loaded: LoadedTarget, config: dict[str, object], partition: Partition
 ) -> Cluster[SubtreeTask, Part]:
     """Return the engine that explores subtrees on a cluster."""
     return _cluster(
@@ -312,7 +312,7 @@ def explore_on(
     )
 
 
-def describe_target(address: str, loaded: LoadedTarget, config: dict[str, Any]) -> Remote:
+def describe_target(address: str, loaded: LoadedTarget, config: dict[str, object]) -> Remote:
     """Describe a loaded target as data for the workers."""
     target = loaded.target
     place, colon, attribute = loaded.source.rpartition(":")

@@ -232,7 +232,7 @@ class Processes(WorkerPlugin):
         while self._idle:
             self._idle.pop().__exit__(None, None, None)
 
-    def perform(self, task: Any) -> Any:
+    def perform(self, task: object) -> Any:
         """Run a task. Return `Killed` if it always crashes its process, and None if the search is over."""
         pool = self._idle.pop() if self._idle else self._start()
         pool.submit(task)
@@ -261,7 +261,7 @@ def versions() -> dict[str, str]:
     return {"demi": __version__, "python": platform.python_version()}
 
 
-def perform(name: str, task: Any) -> tuple[Exception | None, Any]:
+def perform(name: str, task: object) -> tuple[Exception | None, Any]:
     """Run a task of the search `name` on a worker, and return its error and its result."""
     processes = get_worker().plugins[name]
     assert isinstance(processes, Processes)

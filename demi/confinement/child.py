@@ -294,7 +294,7 @@ def allow_endpoint(endpoint: Endpoint) -> None:
     if isinstance(endpoint, tuple):
         host, resolve = endpoint[0], socket.getaddrinfo
 
-        def getaddrinfo(name: Any, *args: Any, **kwargs: Any) -> Any:
+        def getaddrinfo(name: Any, *args: Any, **kwargs: Any) -> object:
             """Have the supervisor look up this one name, since name servers are out of reach."""
             if name == host:
                 return channel.call_outside(_look_up, name, args, kwargs)
@@ -303,7 +303,7 @@ def allow_endpoint(endpoint: Endpoint) -> None:
         socket.getaddrinfo = getaddrinfo  # type: ignore[assignment]
 
 
-def _look_up(name: str, args: Any, kwargs: Any) -> Any:
+def _look_up(name: str, args: Any, kwargs: Any) -> object:
     """In the supervisor, resolve a host name for the confined child."""
     return socket.getaddrinfo(name, *args, **kwargs)
 

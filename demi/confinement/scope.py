@@ -122,7 +122,7 @@ class _Process:
 
 
 _process = _Process()
-REDUCERS: dict[type, Callable[[Any], Any]] = {}
+REDUCERS: dict[type, Callable[[Any], object]] = {}
 """How to pickle results of these types, if the child has made them and they hold functions."""
 
 
@@ -357,7 +357,7 @@ def _serve_caller() -> None:
         if getattr(sys, name) is not getattr(sys, f"__{name}__"):  # captured, perhaps in memory
             setattr(sys, name, _CallerStream(name))
 
-    def record(message: Any, category: type[Warning], file: str, line: int, *_: object) -> None:
+    def record(message: object, category: type[Warning], file: str, line: int, *_: object) -> None:
         """Collect a warning so that the parent can issue it again."""
         _process.warnings.append((str(message), category, file, line))
 
@@ -383,7 +383,7 @@ def _write_to_stream(name: str, text: str) -> None:
     getattr(sys, name).write(text)
 
 
-_callbacks: dict[int, Callable[..., Any]] = {}
+_callbacks: dict[int, Callable[..., object]] = {}
 
 
 @contextmanager

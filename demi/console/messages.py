@@ -73,7 +73,7 @@ def command_lines(commands: Sequence[str]) -> list[Line]:
     return lines
 
 
-def notice(head: str, text: str, style: str = "head", **data: Any) -> Message:
+def notice(head: str, text: str, style: str = "head", **data: object) -> Message:
     """Return a message of one line, whose JSON type is `note`."""
     return Message("note", {"about": head, "text": text, **data}, (Line(head, text, style),))
 
@@ -420,7 +420,7 @@ def summary(
     code: ExitCode,
     lines: Sequence[Line] = (),
     next_commands: Sequence[str] = (),
-    **data: Any,
+    **data: object,
 ) -> Message:
     """Return the last message of a command, with its verdict and exit code."""
     payload = {"verdict": verdict, "exit": int(code), **data, "next": list(next_commands)}

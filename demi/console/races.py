@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from demi.console.messages import command
 from demi.core.errors import DemiError, ExitCode
@@ -26,7 +26,7 @@ CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITr
 
 
 def report_races(
-    report: SceneReport, given: Mapping[str, Any], profile: str, verbose: bool
+    report: SceneReport, given: Mapping[str, object], profile: str, verbose: bool
 ) -> tuple[list[str], int]:
     """Keep the findings, and return the lines of the summary and the exit code."""
     try:

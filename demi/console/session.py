@@ -74,7 +74,7 @@ class CommandSession:
         """The `[tool.demi]` table of the nearest pyproject.toml."""
         return self.project.configuration
 
-    def settings(self, target: str, given: Mapping[str, Any]) -> Settings:
+    def settings(self, target: str, given: Mapping[str, object]) -> Settings:
         """Return the settings for a target. Options in `given` are None if they were not given."""
         return self.project.settings(target, given)
 

@@ -154,7 +154,7 @@ class Call:
         self.sent = self.broken = self.given = self.replied = self.refused = 0
         self.served: list[int] = []
         self.answers: list[tuple[int, int]] = []
-        self.reply: Any = None
+        self.reply: object = None
         self.faults: list[str] = []
         self._message, self._read = message, read
         self._said: Any = None
@@ -400,7 +400,7 @@ class CallTree(Calls):
         """Return the call with this id, if there is one."""
         return self._by_id.get(call)
 
-    def answer_of(self, message: Any) -> tuple[int, Any]:
+    def answer_of(self, message: object) -> tuple[int, object]:
         """Return the status and the body of a response. The body is None if it has none."""
         said = self._read(message)
         if not isinstance(said, dict):

@@ -215,7 +215,7 @@ def _wrong_type(external: External) -> UsageError:
 
 
 def parse_external(
-    event_id: str, args: Any = None, group: str = "", drawn: Drawn | None = None
+    event_id: str, args: object = None, group: str = "", drawn: Drawn | None = None
 ) -> External:
     """The inverse of `External.id`.  Raises TraceError when the id is not an external's."""
     match = _EXTERNAL_ID.fullmatch(event_id)

@@ -165,7 +165,7 @@ class Verdict(StrEnum):
         return "no violation" if self is Verdict.NOT_FOUND else self.value
 
 
-def violation_to_json(violation: Violation) -> dict[str, Any]:
+def violation_to_json(violation: Violation) -> dict[str, object]:
     """Convert a violation to its form in a trace's footer; see docs/trace-format.md."""
     detail = violation.detail
     loop = {"loop": detail.loop} if detail.loop else {}
@@ -283,7 +283,7 @@ class NodeView:
     def __repr__(self) -> str:
         return f"<{self._name} {self._state!r}>" if self else f"<{self._name} down>"
 
-    def _require_state(self, field: object) -> Any:
+    def _require_state(self, field: object) -> object:
         """Return the node's observed state, or raise NoField if the node is down."""
         if self._state is None:
             raise NoField(
@@ -294,7 +294,7 @@ class NodeView:
             )
         return self._state
 
-    def _unknown_field_error(self, field: object, state: Any) -> NoField:
+    def _unknown_field_error(self, field: object, state: object) -> NoField:
         """Build the error for a field that the node does not expose, with a suggestion."""
         known = _fields(state)
         remedy = (
@@ -477,11 +477,11 @@ class _ReadNode(NodeView):
 
     __slots__ = ("_read",)
 
-    def __init__(self, name: str, state: Any, read: dict[tuple[str, str], None]) -> None:
+    def __init__(self, name: str, state: object, read: dict[tuple[str, str], None]) -> None:
         super().__init__(name, state)
         self._read = read
 
-    def _require_state(self, field: object) -> Any:
+    def _require_state(self, field: object) -> object:
         """Record that a field is read, and return the node's state."""
         key = self._name, str(field)
         self._read.pop(key, None)  # move it to the end

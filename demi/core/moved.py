@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any
 
 MODULES: dict[str, str] = {
     "demi.authoring.applications": "demi.webapp.inprocess.target",
@@ -822,10 +821,10 @@ NAMES: dict[str, dict[str, str]] = {
 }
 
 
-def forwarder(module: str) -> Callable[[str], Any]:
+def forwarder(module: str) -> Callable[[str], object]:
     """Return a module-level `__getattr__` that finds the definitions that have left `module`."""
 
-    def find(name: str) -> Any:
+    def find(name: str) -> object:
         """Import and return a definition that has moved out of this module."""
         if name not in NAMES.get(module, ()):
             raise AttributeError(f"module {module!r} has no attribute {name!r}")

@@ -14,7 +14,6 @@ import re
 import unicodedata
 from functools import lru_cache
 from html import escape
-from typing import Any
 
 LETTER, MARK, JOINER, HIDDEN = range(4)
 MARKS_MAX = 8  # per letter; more would overlap the neighbouring lines
@@ -67,7 +66,7 @@ _LENGTH_PREFIX_SIZES = (4, 2, 8, 1)  # common sizes of a length prefix, in bytes
 _HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})+")
 
 
-def decode_length_prefixed(message: Any) -> Any:
+def decode_length_prefixed(message: object) -> object:
     """Decode a length-prefixed message, which a trace stores as hexadecimal, into its text or JSON.
 
     Any other message is returned unchanged.

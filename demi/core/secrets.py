@@ -101,7 +101,7 @@ class Masker:
         config: The configuration of a target, whose `login` and `header` settings are secret.
     """
 
-    def __init__(self, config: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, config: Mapping[str, object] | None = None) -> None:
         self._secrets: set[str] = set()
         self._short_passwords: set[str] = set()
         self._headers = set(SECRET_HEADERS)
@@ -114,7 +114,7 @@ class Masker:
         """Whether any secret value or any header of the user's is known."""
         return bool(self._secrets or self._short_passwords or self._headers - set(SECRET_HEADERS))
 
-    def learn_config(self, config: Mapping[str, Any]) -> None:
+    def learn_config(self, config: Mapping[str, object]) -> None:
         """Remember the secrets of a target's configuration."""
         for name in SECRET_SETTINGS:
             value = config.get(name)

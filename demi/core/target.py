@@ -436,7 +436,7 @@ def restrict_invariants(
     return replace(target, judged=kept)
 
 
-def _coerce(target: str, key: str, value: Any, default: Any) -> Any:
+def _coerce(target: str, key: str, value: object, default: object) -> Any:
     """Convert a setting's value, which may be a string from the command line, to the type of its default."""
     try:
         if isinstance(value, str) and isinstance(default, bool):

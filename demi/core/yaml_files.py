@@ -62,13 +62,13 @@ def _loader(compose: bool) -> Any:
     return Loader
 
 
-def _construct_int(loader: Any, node: Any) -> int:
+def _construct_int(loader: Any, node: object) -> int:
     """Parse a YAML 1.2 integer, in which a leading zero does not mean octal."""
     text = loader.construct_scalar(node)
     return int(text, 0) if text[:2] in ("0o", "0x") else int(text)
 
 
-def _construct_compose_int(loader: Any, node: Any) -> int:
+def _construct_compose_int(loader: Any, node: object) -> int:
     """Parse an integer as Compose does, with underscores and with a leading zero for octal."""
     text = loader.construct_scalar(node).replace("_", "")
     octal = re.fullmatch(r"([-+]?)0([0-7]+)", text)

@@ -84,7 +84,7 @@ class Site:
         with open_store(self.store) as store:
             yield store
 
-    def page(self, name: str, **values: Any) -> HTMLResponse:
+    def page(self, name: str, **values: object) -> HTMLResponse:
         """Render a template, which escapes every value."""
         text = self.pages.get_template(f"{name}.html").render(project=self.root.name, **values)
         return HTMLResponse(text)
@@ -345,7 +345,7 @@ def instead(site: Site, request: Request, given: Form) -> Response:
         raise UsageError(f"there is no step {step!r}", remedy="give a number from 1")
     seed = load(path).header.hash_seed
     answer = site.asker.ask(path, int(step[:9]), target, seed, event)
-    data: dict[str, Any] = {"events": answer.events, "problem": answer.problem}
+    data: dict[str, object] = {"events": answer.events, "problem": answer.problem}
     if answer.path:
         other = f"instead-{len(site.asker.runs)}"
         data["compare"] = "/compare?" + urlencode([("run", name), ("run", other)])
@@ -391,7 +391,7 @@ async def news(site: Site, request: Request) -> AsyncIterator[bytes]:
         await asyncio.sleep(POLL_SECONDS)
 
 
-def current_state(site: Site) -> dict[str, Any]:
+def current_state(site: Site) -> dict[str, object]:
     """Return the state that `news` sends to the pages."""
     count = 0
     if exists(site.store):

@@ -17,7 +17,6 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -63,7 +62,7 @@ class SearchMonitor:
         self._folder = folder
         self._curves: dict[int, Curve] = {}
 
-    def now(self) -> list[dict[str, Any]]:
+    def now(self) -> list[dict[str, object]]:
         """Return the data that the page draws for each running search."""
         rows = []
         for search in list_running_searches(self._folder):

@@ -57,7 +57,7 @@ class _Finding(NamedTuple):
 class _Watch(NamedTuple):
     """A variable, or an attribute of one. It is looked up anew each time, so it keeps nothing alive."""
 
-    variables: Mapping[str, Any]
+    variables: Mapping[str, object]
     path: tuple[str, ...]
     user: FrameType | None = None
     """The suspended frame that uses the variable."""
@@ -72,7 +72,7 @@ class _Watch(NamedTuple):
         return {label: _identity(value), **parts}
 
 
-def _attributes(value: object) -> Mapping[str, Any]:
+def _attributes(value: object) -> Mapping[str, object]:
     """Return an object's own attributes without running any of its code."""
     kind = type(value)
     if issubclass(kind, (type, ModuleType, FunctionType)) or kind.__module__.startswith(
@@ -98,7 +98,7 @@ def _identity(value: Any) -> object:
 
 
 def _watches_of(
-    variables: Mapping[str, Any], names: Iterable[str], user: FrameType | None = None
+    variables: Mapping[str, object], names: Iterable[str], user: FrameType | None = None
 ) -> Iterator[_Watch]:
     """Yield a watch for each named variable, and for each of its attributes that is itself an object."""
     for name in filter(variables.__contains__, names):
@@ -217,7 +217,7 @@ class _ChangeTracer:
         """Remove the tracer."""
         self._tracing.end()
 
-    def _on_trace_event(self, frame: FrameType, event: str, argument: object) -> Any:
+    def _on_trace_event(self, frame: FrameType, event: str, argument: object) -> object:
         """Handle a `sys.settrace` event in the user's code: check what the previous line has changed."""
         if self._checks > CHECKS_MAX:
             self._line = None

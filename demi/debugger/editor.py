@@ -70,7 +70,7 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
     pydevd: Any = import_module("pydevd")
     wait = pydevd.PyDB.do_wait_suspend
 
-    def do_wait_suspend(*args: Any, **options: Any) -> Any:
+    def do_wait_suspend(*args: object, **options: object) -> object:
         """Let debugpy wait for the editor, with all interception suspended meanwhile."""
         with asleep():
             return wait(*args, **options)
@@ -86,7 +86,7 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
     leave_out_demi(debugger)
     watch_this_thread()
 
-    def trace_function(frame: FrameType, event: str, arg: Any) -> Any:
+    def trace_function(frame: FrameType, event: str, arg: object) -> object:
         """Pass trace events to debugpy, and make it stop at the program's first line in the chosen step."""
         nonlocal stopped
         if event == "call" and not nodes.running():  # an invariant, or what observes a node

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import io
 from http.client import HTTPException, HTTPResponse
-from typing import Any
 from urllib.parse import urlsplit
 
 from demi.core.errors import UsageError
@@ -39,7 +38,7 @@ class HttpQuestion:
         self._sent = f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
         self.status, self.body = 0, ""
 
-    async def __call__(self, host: Any, args: Any) -> None:
+    async def __call__(self, host: object, args: object) -> None:
         """Send the request and read the response. This runs as an input of an asyncio node."""
         try:
             reader, writer = await asyncio.open_connection(self.host, self._port)

@@ -19,7 +19,7 @@ _settrace = sys.settrace  # the real one: debuggers of others warn of whoever ca
 Trace = Callable[[FrameType, str, Any], Any]
 
 
-def _ignore_event(frame: FrameType, event: str, arg: Any) -> None:
+def _ignore_event(frame: FrameType, event: str, arg: object) -> None:
     """Ignore a trace event."""
 
 
@@ -51,7 +51,7 @@ class Tracing:
         greenlet.settrace(None)
         _settrace(None)
 
-    def _on_greenlet_switch(self, event: str, greenlets: Any) -> None:
+    def _on_greenlet_switch(self, event: str, greenlets: object) -> None:
         """Install the trace function in the greenlet that has just been switched to, and in its frames."""
         if not self._on:
             return
@@ -88,7 +88,7 @@ class LineTracing:
             self._known[code] = found
         return found
 
-    def _on_trace_event(self, frame: FrameType, event: str, arg: Any) -> Any:
+    def _on_trace_event(self, frame: FrameType, event: str, arg: object) -> object:
         """Handle a `sys.settrace` event, and call `reached` if a node is at the watched line."""
         if not self._contains_line(frame.f_code):
             return None

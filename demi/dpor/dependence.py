@@ -340,7 +340,7 @@ class Relation:
         return commute
 
 
-def _freeze(args: Any) -> object:
+def _freeze(args: object) -> object:
     """Convert nested dictionaries and lists to hashable tuples."""
     if isinstance(args, dict):
         return tuple(sorted((key, _freeze(value)) for key, value in args.items()))

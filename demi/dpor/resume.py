@@ -31,7 +31,7 @@ VERSION = 2
 Searches = Walk | OptimalWalk | DelayWalk
 
 
-def header(space: Space, algorithm: str) -> dict[str, Any]:
+def header(space: Space, algorithm: str) -> dict[str, object]:
     """Describe the target, program, algorithm and bounds, for the header of a saved search."""
     setup = space.setup
     target = setup.subject.target
@@ -60,10 +60,10 @@ def can_resume(walk: object) -> bool:
     return not isinstance(walk, OptimalWalk) or walk.space.relation.hook is None
 
 
-def save(walk: Searches, algorithm: str) -> dict[str, Any]:
+def save(walk: Searches, algorithm: str) -> dict[str, object]:
     """Return the state of an interrupted depth-first search as JSON."""
     space, tally = walk.space, walk.tally
-    place: dict[str, Any]
+    place: dict[str, object]
     if isinstance(walk, DelayWalk):
         place = {"last": walk.last, "classes": sorted(walk.classes)}
     elif isinstance(walk, Walk):
@@ -80,7 +80,7 @@ def save(walk: Searches, algorithm: str) -> dict[str, Any]:
     }
 
 
-def save_tasks(space: Space, part: Part, left: RemainingTasks) -> dict[str, Any]:
+def save_tasks(space: Space, part: Part, left: RemainingTasks) -> dict[str, object]:
     """Return the state of an interrupted parallel search as JSON."""
     tasks = [
         [
@@ -100,7 +100,7 @@ def save_tasks(space: Space, part: Part, left: RemainingTasks) -> dict[str, Any]
     }
 
 
-def save_states(search: StateSearch, algorithm: str) -> dict[str, Any]:
+def save_states(search: StateSearch, algorithm: str) -> dict[str, object]:
     """Return the state of an interrupted stateful search as JSON."""
     space, (expanded, states, _, _) = search.space, search.done
     edges = [] if search.graph is None else search.graph.steps[:expanded]
@@ -143,7 +143,9 @@ def load_states(saved: Saved, search: StateSearch) -> None:
         search.graph.steps[: len(edges)] = edges
 
 
-def _encode_violations(violations: Mapping[str, tuple[Violation, tuple[Taken, ...]]]) -> list[Any]:
+def _encode_violations(
+    violations: Mapping[str, tuple[Violation, tuple[Taken, ...]]],
+) -> list[object]:
     """Encode violations and their schedules as JSON."""
     return [
         [violation_to_json(violation), [_encode_choice(choice) for choice in choices]]
@@ -297,7 +299,7 @@ def _read_event(numbers: Any) -> Event:
     return kind, node, peer, n
 
 
-def _encode_node(node: Node) -> list[Any]:
+def _encode_node(node: Node) -> list[object]:
     """Encode a node of a depth-first search as JSON."""
     event, asleep, planned = node
     return [list(event), _encode_asleep(asleep), [list(event) for event in planned]]
@@ -313,7 +315,7 @@ def _read_node(node: Any) -> Node:
     )
 
 
-def _encode_optimal_node(node: OptimalNode) -> list[Any]:
+def _encode_optimal_node(node: OptimalNode) -> list[object]:
     """Encode a node of an optimal-DPOR search as JSON."""
     event, asleep, tree, broke = node
     return [
@@ -331,7 +333,7 @@ def _read_optimal_node(node: Any) -> OptimalNode:
     return _read_event(event), _read_asleep(asleep), _read_tree(tree), broke
 
 
-def _encode_tree(tree: tuple[Planned, ...]) -> list[Any]:
+def _encode_tree(tree: tuple[Planned, ...]) -> list[object]:
     """Encode a wakeup tree as JSON."""
     return [
         [list(event), _encode_footprint(footprint), _encode_tree(below)]
@@ -349,7 +351,7 @@ def _read_tree(tree: Any) -> tuple[Planned, ...]:
     )
 
 
-def _encode_asleep(asleep: Mapping[Event, Footprint]) -> list[Any]:
+def _encode_asleep(asleep: Mapping[Event, Footprint]) -> list[object]:
     """Encode a sleep set as JSON."""
     return [[list(event), *_encode_footprint(footprint)] for event, footprint in asleep.items()]
 
@@ -359,7 +361,7 @@ def _read_asleep(asleep: Any) -> dict[Event, Footprint]:
     return {_read_event(event): _read_footprint(footprint) for event, *footprint in asleep}
 
 
-def _encode_footprint(footprint: Footprint) -> list[Any]:
+def _encode_footprint(footprint: Footprint) -> list[object]:
     """Encode a footprint as JSON, with its bit sets in hexadecimal."""
     return [
         hex(footprint.writes),
@@ -378,12 +380,12 @@ def _read_footprint(footprint: Any) -> Footprint:
     )
 
 
-def _encode_choice(choice: Event | External) -> Any:
+def _encode_choice(choice: Event | External) -> object:
     """Encode one choice of a schedule: an external event by its id, and any other as four numbers."""
     return choice.id if isinstance(choice, External) else list(choice)
 
 
-def _read_choice(choice: Any, known: Sequence[External]) -> Event | External:
+def _read_choice(choice: object, known: Sequence[External]) -> Event | External:
     """Decode one choice of a schedule, looking up external events in `known`."""
     if not isinstance(choice, str):
         return _read_event(choice)

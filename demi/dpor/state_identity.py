@@ -263,11 +263,11 @@ class ActorKey:
         moved = watcher.permuted(self._space.memory[invariant], where)
         return renamed(moved, self._names(where))
 
-    def _order(self, order: Any, where: Where) -> tuple[Any, ...]:
+    def _order(self, order: Any, where: Where) -> tuple[object, ...]:
         """Return the order of senders in each node's mailbox, with the nodes renamed."""
         if not order:
             return ()
-        moved: list[Any] = [()] * len(where)
+        moved: list[object] = [()] * len(where)
         for dst, sources in enumerate(order):
             moved[where[dst]] = tuple([where[src] for src in sources])
         return tuple(moved)
@@ -325,7 +325,7 @@ class ActorKey:
         return where
 
 
-def _packet_text(packet: Any, names: Mapping[str, str] | None = None) -> str:
+def _packet_text(packet: object, names: Mapping[str, str] | None = None) -> str:
     """Return the canonical text of a message, optionally with node names replaced."""
     value = packet.open() if type(packet) is Serialized else packet
     return canonical(value) if names is None else renamed(value, names)

@@ -379,7 +379,7 @@ def _load(target: Targets) -> tuple[Project, LoadedTarget]:
     return project, loaded
 
 
-def _build_subject(target: Target, config: dict[str, Any]) -> Subject:
+def _build_subject(target: Target, config: dict[str, object]) -> Subject:
     """Build a target's world, after checking that this process has the hash seed it needs."""
     from demi.scheduler.execute import Subject
 
@@ -388,7 +388,7 @@ def _build_subject(target: Target, config: dict[str, Any]) -> Subject:
 
 
 def _build_recorded_subject(
-    target: Target, trace: Trace, settings: Mapping[str, Any] | None = None
+    target: Target, trace: Trace, settings: Mapping[str, object] | None = None
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
     if settings is None:

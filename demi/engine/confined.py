@@ -75,7 +75,7 @@ class _LazyTargetFunction:
     field: str
     key: str | None = None
 
-    def __call__(self, *args: object, **kwargs: object) -> Any:
+    def __call__(self, *args: object, **kwargs: object) -> object:
         """Reload the target if necessary, and call the real function."""
         return self._original()(*args, **kwargs)
 
@@ -102,7 +102,7 @@ def _portable(value: object, stand_in: _LazyTargetFunction) -> object:
     return stand_in if callable(value) else value
 
 
-def _reduce_target(target: Target) -> Any:
+def _reduce_target(target: Target) -> object:
     """Pickle a target, replacing its functions with stand-ins that reload them on demand."""
     origin = _origins.get(target.name)
     values: list[object] = []

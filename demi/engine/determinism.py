@@ -257,7 +257,7 @@ def first_program(profile: Profile, names: Sequence[str], seed: int) -> tuple[in
     return found
 
 
-def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
+def _run_in_this_process(request: dict[str, Any]) -> dict[str, object]:
     """Do the work of a child process: write the trace, and return the result as JSON data."""
     from demi.fuzzer.warm_up import execute_from_start, start_of
     from demi.scheduler.execute import Recording

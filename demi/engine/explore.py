@@ -53,7 +53,7 @@ class ExplorationJob:
     missing_inputs: int = 0
     """How many more inputs the shortest run of the target has."""
 
-    def limitations(self, chosen: Mapping[str, Any]) -> list[str]:
+    def limitations(self, chosen: Mapping[str, object]) -> list[str]:
         """Describe what the exploration leaves out, given the settings that the user chose."""
         notes = []
         for name, values in variable_settings(
@@ -172,7 +172,7 @@ class Procedure:
     """The time limit of all rounds together, or 0 for none."""
     all_states: bool = False
     """Cover invariants that compare several nodes at one moment."""
-    checkpoint: dict[str, Any] | None = None
+    checkpoint: dict[str, object] | None = None
     """What an earlier exploration left unexplored."""
     keep: int = 1
     """The number of different violations that end the exploration, or 0 to find all."""
@@ -305,7 +305,7 @@ def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
     return raised, stats.always_rejected or stats.unanswered
 
 
-def load_checkpoint(path: Path | None) -> dict[str, Any] | None:
+def load_checkpoint(path: Path | None) -> dict[str, object] | None:
     """Read what an earlier exploration left, if the file exists. Raise UsageError if it is none."""
     import msgspec
 

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from demi.core.atomic_write import remove, write
 from demi.core.errors import DemiError, UsageError
@@ -200,13 +200,13 @@ class HuntStore:
 
         return self._use(add)
 
-    def failing_seeds(self) -> list[tuple[int, Mapping[str, Any]]]:
+    def failing_seeds(self) -> list[tuple[int, Mapping[str, object]]]:
         """Return the seeds that failed with this target and configuration, with their plans."""
         if not self._exists:
             return []
         from demi.store.database import failing_seeds
 
-        def read(store: Store) -> list[tuple[int, Mapping[str, Any]]]:
+        def read(store: Store) -> list[tuple[int, Mapping[str, object]]]:
             """Query the store for the failing seeds, each with the plan's fields that select its run."""
             found = failing_seeds(store, self._purpose)
             return [(seed, {key: plan[key] for key in _RUN_SELECTORS}) for seed, plan in found]

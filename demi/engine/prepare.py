@@ -49,7 +49,7 @@ class ViolationFilter:
             *(["--each"] if self.each else []),
         ]
 
-    def apply(self, loaded: LoadedTarget, config: Mapping[str, Any]) -> LoadedTarget:
+    def apply(self, loaded: LoadedTarget, config: Mapping[str, object]) -> LoadedTarget:
         """Return the target with only the selected invariants."""
         return replace(
             loaded, target=restrict_invariants(loaded.target, config, self.only, self.ignored)
@@ -132,7 +132,7 @@ def prepare_hunt(
     settings: Settings,
     *,
     bug: str = "",
-    chosen: Mapping[str, Any] | None = None,
+    chosen: Mapping[str, object] | None = None,
     wanted: ViolationFilter = ANY_VIOLATION,
     mode: HuntMode | None = None,
 ) -> PreparedHunt:

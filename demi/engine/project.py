@@ -62,7 +62,7 @@ class Project:
             self._configuration = read_configuration(Path.cwd())
         return self._configuration
 
-    def settings(self, target: str = "", given: Mapping[str, Any] | None = None) -> Settings:
+    def settings(self, target: str = "", given: Mapping[str, object] | None = None) -> Settings:
         """Return the settings for a target. Values in `given` win, unless they are None."""
         return self.configuration.settings(target, given or {}, self.profile)
 
@@ -91,8 +91,8 @@ class Project:
         return loaded
 
     def configure(
-        self, loaded: LoadedTarget, bug: str, chosen: Mapping[str, Any]
-    ) -> dict[str, Any]:
+        self, loaded: LoadedTarget, bug: str, chosen: Mapping[str, object]
+    ) -> dict[str, object]:
         """Return a target's configuration: its defaults, the bug's, pyproject.toml's, `chosen`."""
         for name, value in chosen.items():
             if is_masked(name, value):
@@ -135,7 +135,7 @@ def find_bug(target: Target, name: str) -> Bug | None:
     return target.bugs.get(name) or target.bugs.get(f"{target.name}-{name}")
 
 
-def make_subject(target: Target, config: dict[str, Any]) -> Subject:
+def make_subject(target: Target, config: dict[str, object]) -> Subject:
     """Build a target's world. Raise TargetError if the target's own code fails."""
     from demi.scheduler.execute import Subject
 
@@ -155,7 +155,7 @@ def make_subject(target: Target, config: dict[str, Any]) -> Subject:
 
 
 def make_recorded_subject(
-    target: Target, trace: Trace, chosen: Mapping[str, Any], location: str = ""
+    target: Target, trace: Trace, chosen: Mapping[str, object], location: str = ""
 ) -> Subject:
     """Build the world of a trace. Raise TargetError if the trace does not fit the target.
 
@@ -197,9 +197,9 @@ def load_entry_point(group: str, name: str) -> Callable[..., Any]:
     return found
 
 
-def parse_sets(target: Target, assignments: Sequence[str]) -> dict[str, Any]:
+def parse_sets(target: Target, assignments: Sequence[str]) -> dict[str, object]:
     """Parse `KEY=VALUE` arguments into settings of a target. A list is written as JSON."""
-    chosen: dict[str, Any] = {}
+    chosen: dict[str, object] = {}
     for assignment in assignments:
         key, equals, value = assignment.partition("=")
         if not equals:

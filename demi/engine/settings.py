@@ -81,7 +81,7 @@ def _integer_parser(low: int, high: int = 2**31) -> Callable[[Any], int]:
     return parse
 
 
-def seconds(value: Any) -> float:
+def seconds(value: object) -> float:
     """Parse a duration such as `90`, `1.5`, `"60s"`, `"2m"` or `"1h"` into seconds."""
     match = re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*([smh]?)\s*", str(value), re.ASCII)
     if match is None or isinstance(value, bool):
@@ -89,7 +89,7 @@ def seconds(value: Any) -> float:
     return float(match[1]) * {"": 1, "s": 1, "m": 60, "h": 3600}[match[2]]
 
 
-def _parse_seed(value: Any) -> int:
+def _parse_seed(value: object) -> int:
     """Parse a seed, which is a non-negative integer or "random". Raise ValueError otherwise."""
     if value == "random":
         return RANDOM
@@ -99,7 +99,7 @@ def _parse_seed(value: Any) -> int:
         raise ValueError('a whole number from 0, or "random"') from None
 
 
-def _parse_workers(value: Any) -> int:
+def _parse_workers(value: object) -> int:
     """Parse a number of workers, which may be "auto". Raise ValueError if it is out of range."""
     try:
         return AUTO if value == "auto" else _integer_parser(1, WORKERS_MAX)(value)
@@ -107,7 +107,7 @@ def _parse_workers(value: Any) -> int:
         raise ValueError(f'a number from 1 to {WORKERS_MAX}, or "auto"') from None
 
 
-def _parse_bool(value: Any) -> bool:
+def _parse_bool(value: object) -> bool:
     """Parse `true`, `false`, `1` or `0` in any letter case. Raise ValueError otherwise."""
     words = {"true": True, "1": True, "false": False, "0": False}
     if str(value).lower() not in words:
@@ -115,14 +115,14 @@ def _parse_bool(value: Any) -> bool:
     return words[str(value).lower()]
 
 
-def _parse_string(value: Any) -> str:
+def _parse_string(value: object) -> str:
     """Return a non-empty string as it is, and raise ValueError for anything else."""
     if not isinstance(value, str) or not value:
         raise ValueError("a non-empty string")
     return value
 
 
-_PARSERS: dict[str, Callable[[Any], Any]] = {
+_PARSERS: dict[str, Callable[[Any], object]] = {
     "runs": _integer_parser(0),
     "max_time": seconds,
     "strategy": _parse_string,
@@ -141,7 +141,7 @@ _PARSERS: dict[str, Callable[[Any], Any]] = {
 }
 
 
-def parse(key: str, value: Any, where: str) -> Any:
+def parse(key: str, value: object, where: str) -> Any:
     """Parse the value of a setting from any source. Raise a UsageError that names `where`."""
     try:
         return _PARSERS[key](value)
@@ -187,7 +187,7 @@ class Configuration:
     paths: Mapping[str, str] = field(default_factory=lambda: _EMPTY)
     sets: Mapping[str, Mapping[str, Any]] = field(default_factory=lambda: _EMPTY)
 
-    def settings(self, target: str, given: Mapping[str, Any], profile: str = "") -> Settings:
+    def settings(self, target: str, given: Mapping[str, object], profile: str = "") -> Settings:
         """Return the settings for a target. Options in `given` are None if they were not given."""
         chosen: dict[str, Any] = {}
         for _, values in self.layers(target, given, profile):
@@ -202,8 +202,8 @@ class Configuration:
         return inside / settings.store
 
     def layers(
-        self, target: str, given: Mapping[str, Any], profile: str = ""
-    ) -> list[tuple[str, dict[str, Any]]]:
+        self, target: str, given: Mapping[str, object], profile: str = ""
+    ) -> list[tuple[str, dict[str, object]]]:
         """Return the name and the settings of each source, from the weakest to the strongest.
 
         Raise UsageError for an unknown profile or an invalid value.
@@ -229,9 +229,9 @@ class Configuration:
         ]
 
 
-def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
+def from_environment(environ: Mapping[str, str]) -> dict[str, object]:
     """Read the `DEMI_*` variables. A misspelled name is an error; an unrelated one is ignored."""
-    chosen: dict[str, Any] = {}
+    chosen: dict[str, object] = {}
     for name in sorted(environ):
         if not name.startswith(ENV):
             continue
@@ -302,7 +302,7 @@ def _read_profiles(profiles: Any, lines: _LineFinder, folder: Path) -> dict[str,
 
 
 def _read_table(
-    table: Mapping[str, Any], known: tuple[str, ...], head: str, lines: _LineFinder, folder: Path
+    table: Mapping[str, object], known: tuple[str, ...], head: str, lines: _LineFinder, folder: Path
 ) -> dict[str, Any]:
     """Validate one table, and return its parsed values under their current names."""
     chosen: dict[str, Any] = {}

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from demi.export.steps import ExportedStep, Source, lanes, steps, title, violation_line
@@ -18,7 +16,7 @@ def write_chrome(source: Source) -> str:
     names = lanes(source.trace)
     thread = {name: index + 1 for index, name in enumerate(names)}
     process = f"{title(source)} (logical time: 1 ms is 1 step)"
-    events: list[dict[str, Any]] = [_meta("process_name", 0, process)]
+    events: list[dict[str, object]] = [_meta("process_name", 0, process)]
     events += [_meta("thread_name", thread[name], name) for name in names]
     shown = steps(source.trace)
     for step in shown:
@@ -29,12 +27,12 @@ def write_chrome(source: Source) -> str:
     return msgspec.json.encode(data).decode() + "\n"
 
 
-def _meta(name: str, thread: int, value: str) -> dict[str, Any]:
+def _meta(name: str, thread: int, value: str) -> dict[str, object]:
     """Return a metadata event that names the process or a thread."""
     return {"name": name, "ph": "M", "pid": 1, "tid": thread, "args": {"name": value}}
 
 
-def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[str, Any]:
+def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[str, object]:
     """Return the duration event for one step."""
     args = {"id": step.id, "changes": list(step.changes), "payload": step.payload}
     args.update({key: value for key in ("trouble", "why") if (value := getattr(step, key))})
@@ -52,7 +50,9 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
     }
 
 
-def _flow(sent: ExportedStep, step: ExportedStep, thread: dict[str, int]) -> list[dict[str, Any]]:
+def _flow(
+    sent: ExportedStep, step: ExportedStep, thread: dict[str, int]
+) -> list[dict[str, object]]:
     """Return the pair of flow events that draws an arrow from a step's cause to the step."""
     common = {"name": step.label, "cat": "cause", "id": step.number, "pid": 1}
     start = (sent.number - 1) * STEP_US

@@ -161,12 +161,12 @@ def _end(call: Call, trace_id: str, kind: int, status: int, start: int, end: int
     return span
 
 
-def _attributes(facts: dict[str, Any]) -> list[dict[str, Any]]:
+def _attributes(facts: dict[str, Any]) -> list[dict[str, object]]:
     """Convert a dict to OTLP attributes, leaving out empty values."""
     return [{"key": key, "value": _value(value)} for key, value in facts.items() if value]
 
 
-def _value(value: str | int | list[str]) -> dict[str, Any]:
+def _value(value: str | int | list[str]) -> dict[str, object]:
     """Convert a value to an OTLP AnyValue."""
     if isinstance(value, list):
         return {"arrayValue": {"values": [_value(item) for item in value]}}

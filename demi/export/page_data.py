@@ -110,7 +110,7 @@ def _row(
     }
 
 
-def _step_details(step: ExportedStep, message: Any) -> Data:
+def _step_details(step: ExportedStep, message: object) -> Data:
     """Return the details of a step that the page shows only when it is selected."""
     more: Data = {
         name: value
@@ -148,7 +148,7 @@ def _fields(fold: Fold, node: str, since: int = 0) -> Data:
     }
 
 
-def _value(value: Any) -> Any:
+def _value(value: object) -> object:
     """Convert a value to one that JavaScript reads exactly, falling back to a short text."""
     if isinstance(value, AbbreviatedValue):
         return str(value)

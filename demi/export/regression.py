@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 import msgspec
 
@@ -61,7 +60,7 @@ def minimal_trace_lines(trace: Trace) -> list[str]:
     return encode(Trace(header, entries)).decode().splitlines()
 
 
-def _dict(config: Mapping[str, Any]) -> str:
+def _dict(config: Mapping[str, object]) -> str:
     """Format a configuration as a Python dict literal."""
     plain = msgspec.json.decode(msgspec.json.encode(dict(config)))
     rows = "".join(f"    {key!r}: {value!r},\n" for key, value in plain.items())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -20,8 +19,8 @@ def write_sarif(source: Source) -> str:
     The events form a code flow, so that code scanning tools show the whole counterexample.
     """
     found = source.trace.violation
-    rules: list[dict[str, Any]] = []
-    results: list[dict[str, Any]] = []
+    rules: list[dict[str, object]] = []
+    results: list[dict[str, object]] = []
     if found is not None:
         rule = safe(found.fingerprint)
         rules.append({"id": rule, "shortDescription": {"text": f"The invariant {rule} holds."}})
@@ -33,7 +32,7 @@ def write_sarif(source: Source) -> str:
     return msgspec.json.format(msgspec.json.encode(log), indent=1).decode() + "\n"
 
 
-def _result(source: Source, rule: str) -> dict[str, Any]:
+def _result(source: Source, rule: str) -> dict[str, object]:
     """Return the SARIF result for a trace's violation, with its source locations and code flow."""
     trace = source.trace
     # Services demand a line, so the trace file stands in where no line of the project is known.
@@ -58,7 +57,7 @@ def _result(source: Source, rule: str) -> dict[str, Any]:
     }
 
 
-def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
+def _event(step: ExportedStep, place: dict[str, object]) -> dict[str, object]:
     """Return the SARIF thread flow location for one step."""
     text = f"{step.node}: {step.text}"
     return {
@@ -68,7 +67,7 @@ def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _place(file: str, line: int) -> dict[str, Any]:
+def _place(file: str, line: int) -> dict[str, object]:
     """Return a SARIF physical location."""
     artifact = {"uri": quote(safe(file))}
     return {"physicalLocation": {"artifactLocation": artifact, "region": {"startLine": line}}}

@@ -11,7 +11,6 @@ import re
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
@@ -223,7 +222,7 @@ def reversals(trace: Trace) -> list[Reversal]:
     return [race for race in found if race is not None][:RACES_MAX]
 
 
-def _read(race: Any) -> Reversal | None:
+def _read(race: object) -> Reversal | None:
     """Parse one race of a trace's explanation, or return None if it is malformed."""
     if not isinstance(race, dict):
         return None

@@ -220,7 +220,7 @@ def describe_response(result: HttpResult) -> str:
     )
 
 
-def describe_value(value: Any) -> str:
+def describe_value(value: object) -> str:
     """Return JSON data or text in one line."""
     if value is None:
         return ""

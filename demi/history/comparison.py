@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.history.generated import (
     TIMESTAMP,
@@ -129,15 +129,15 @@ class Comparison:
         )
         return seen == expected
 
-    def changed_rows(self, name: str) -> tuple[list[Any], list[Any]]:
+    def changed_rows(self, name: str) -> tuple[list[object], list[object]]:
         """Return the elements of a list that were compared, for each of the two outcomes."""
         seen, expected = (document.get(name) or [] for document in self._documents)
         return (seen, expected) if isinstance(seen, list) else ([seen], [expected])
 
-    def unmatched_rows(self, name: str) -> tuple[list[Any], list[Any]]:
+    def unmatched_rows(self, name: str) -> tuple[list[object], list[object]]:
         """Return the elements of a list that have no counterpart, for each of the two outcomes."""
         shapes = [[self._render(row, {}) for row in self._rows(tree, name)] for tree in self._trees]
-        unmatched: tuple[list[Any], list[Any]] = [], []
+        unmatched: tuple[list[object], list[object]] = [], []
         for side, document in enumerate(self._documents):
             available = Counter(shapes[1 - side])
             for shape, row in zip(shapes[side], document.get(name) or (), strict=False):
@@ -181,7 +181,7 @@ class Comparison:
                     literal[path].update(set(split_words(leaf)) - generated.words[path])
         return literal
 
-    def _parse(self, value: Any, path: str) -> _Node:
+    def _parse(self, value: object, path: str) -> _Node:
         """Parse a JSON value into a tree in which ids, tokens and times are marked for lenient comparison."""
         value, generated = decode_json(value), self._allowed.generated
         if isinstance(value, Mapping):

@@ -120,13 +120,13 @@ class Edge:
     """
 
     kind: str
-    key: Any = None
+    key: object = None
     value: Any = None
     real_time: bool = False
 
 
 def add_missed_writes(
-    graph: Graph[Edge], readers: Sequence[int], writers: Sequence[tuple[int, Any]], key: Any
+    graph: Graph[Edge], readers: Sequence[int], writers: Sequence[tuple[int, object]], key: object
 ) -> None:
     """Add an rw dependency from each reader to each other writer, using a linear number of edges.
 

@@ -21,7 +21,7 @@ _TOKEN = re.compile(
 )
 _PAIRS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 ATOMS_MAX = 10_000  # the size of the cache of parsed atoms
-_WORDS: dict[str, Any] = {"nil": None, "true": True, "false": False}
+_WORDS: dict[str, object] = {"nil": None, "true": True, "false": False}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[0-3]?[0-7]{1,2}|.)", re.S)
 _CHARACTERS = {
@@ -49,13 +49,13 @@ class _Reader:
     def __init__(self, text: str) -> None:
         self._text = text
         self._line, self._counted = 1, 0
-        self._atoms: dict[str, Any] = dict(_WORDS)  # histories repeat the same few atoms
+        self._atoms: dict[str, object] = dict(_WORDS)  # histories repeat the same few atoms
 
-    def forms(self, limit: int) -> list[tuple[int, Any]]:
+    def forms(self, limit: int) -> list[tuple[int, object]]:
         """Parse with an explicit stack, so that deep nesting cannot overflow Python's."""
-        top: list[Any] = []
+        top: list[object] = []
         line_numbers: list[int] = []
-        stack: list[tuple[str, list[Any], int]] = []
+        stack: list[tuple[str, list[object], int]] = []
         parts, atoms = top, self._atoms
         for match in _TOKEN.finditer(self._text):
             kind = match.lastgroup or ""
@@ -85,15 +85,19 @@ class _Reader:
         return [(line_numbers[index], top[index]) for index in _kept_indices(top)]
 
     def _close_collection(
-        self, mark: str, stack: list[tuple[str, list[Any], int]], parts: list[Any], offset: int
-    ) -> tuple[Any, list[Any], int]:
+        self,
+        mark: str,
+        stack: list[tuple[str, list[object], int]],
+        parts: list[object],
+        offset: int,
+    ) -> tuple[object, list[object], int]:
         """Close a collection, and return its value, its parent's items and its start position."""
         if not stack or _PAIRS[stack[-1][0]] != mark:
             raise self.syntax_error(f"{mark!r} closes nothing", offset)
         kind, parent, start = stack.pop()
         return self._build_collection(kind, parts, offset), parent, start
 
-    def _parse_rare_token(self, kind: str, text: str, offset: int) -> Any:
+    def _parse_rare_token(self, kind: str, text: str, offset: int) -> object:
         """Return the value of a string, character or discard token. These are rare in histories."""
         if kind == "wrong":
             raise self.syntax_error("this is not EDN", offset)
@@ -109,7 +113,7 @@ class _Reader:
         self._counted = position
         return self._line
 
-    def _build_collection(self, kind: str, parts: list[Any], position: int) -> Any:
+    def _build_collection(self, kind: str, parts: list[object], position: int) -> object:
         """Build a set, tuple or dictionary from the parsed items of a collection."""
         parts = _without_skipped(parts)
         if kind == "#{":
@@ -125,7 +129,7 @@ class _Reader:
                 hashable(key): value for key, value in zip(parts[::2], parts[1::2], strict=True)
             }
 
-    def _parse_atom(self, text: str) -> Any:
+    def _parse_atom(self, text: str) -> object:
         """Convert an atom to an integer, a float or a name, and cache the result."""
         if re.fullmatch(r"[+-]?\d{1,400}N?", text):
             value: Any = int(text.removesuffix("N"))
@@ -151,12 +155,12 @@ def _unescape(match: re.Match[str]) -> str:
     return chr(int(escape, 8)) if escape[0] in "01234567" else _ESCAPES.get(escape, escape)
 
 
-def _without_skipped(values: list[Any]) -> list[Any]:
+def _without_skipped(values: list[object]) -> list[object]:
     """Return the values without each `#_` marker and the form that follows it."""
     return [values[index] for index in _kept_indices(values)] if _SKIP in values else values
 
 
-def _kept_indices(values: list[Any]) -> list[int]:
+def _kept_indices(values: list[object]) -> list[int]:
     """Return the indices of the values that no `#_` discards."""
     kept: list[int] = []
     skip = 0

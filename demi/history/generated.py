@@ -43,7 +43,7 @@ class GeneratedValues:
     maps: set[str] = field(default_factory=set)
     """The paths of dictionaries whose keys are generated."""
 
-    def is_map(self, value: Mapping[str, Any], path: str) -> bool:
+    def is_map(self, value: Mapping[str, object], path: str) -> bool:
         """Tell whether the keys of a dictionary are data rather than field names."""
         return path in self.maps or (bool(value) and all(str(key).isdecimal() for key in value))
 
@@ -122,7 +122,7 @@ def as_unix_time(number: float) -> float | None:
     return next((number / scale for scale in scales if low * scale <= number <= high * scale), None)
 
 
-def decode_json(value: Any) -> Any:
+def decode_json(value: object) -> object:
     """Return the data in a string that holds a JSON object or array, and any other value unchanged."""
     if isinstance(value, str) and value[:1] in ("{", "["):
         try:
@@ -144,7 +144,7 @@ def _collect(document: Document, learned: GeneratedValues) -> dict[str, Counter[
     return bags
 
 
-def walk_leaves(value: Any, path: str, learned: GeneratedValues) -> Iterator[tuple[str, Any]]:
+def walk_leaves(value: object, path: str, learned: GeneratedValues) -> Iterator[tuple[str, object]]:
     """Yield each scalar and each dictionary key below a value, with its path."""
     value = decode_json(value)
     if isinstance(value, Mapping):

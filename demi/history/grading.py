@@ -74,7 +74,7 @@ class GradedChecker:
     def __init__(
         self,
         run: SerialRun | None,
-        recorded: Mapping[str, Any] | None = None,
+        recorded: Mapping[str, object] | None = None,
         *,
         accepts: Acceptance = lambda difference, operations: False,
         seeded: bool = False,
@@ -113,7 +113,7 @@ class GradedChecker:
         """Tell whether a scenario was left unchecked because its statuses depend on randomness or time."""
         return bool(self.unsteady) and program_key(scenario) in self.unsteady
 
-    def evidence(self, scenario: Scenario) -> dict[str, Any]:
+    def evidence(self, scenario: Scenario) -> dict[str, object]:
         """Return the sequential runs of a scenario as JSON data, so that a replay needs no backend."""
         return self.runs.evidence(scenario)
 
@@ -411,7 +411,7 @@ def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, 
     return {field: value == others[field] for field, value in own.items() if field in others}
 
 
-def _identifiers(body: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+def _identifiers(body: object, prefix: str = "") -> Iterator[tuple[str, object]]:
     """Yield the name and value of each identifying field in a response body, up to one level deep."""
     for name, value in body.items() if isinstance(body, Mapping) else ():
         if isinstance(value, Mapping) and not prefix:
@@ -420,7 +420,7 @@ def _identifiers(body: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
             yield prefix + name, value
 
 
-def _outline(result: HttpResult | None) -> Any:
+def _outline(result: HttpResult | None) -> object:
     """Return the parts of a response that say how the request went, without its data."""
     if result is None:
         return None
@@ -448,6 +448,6 @@ def _read_statuses(run: ServiceRun) -> list[int]:
     return [result.status for result in run.then if not result.is_state]
 
 
-def _content(run: ServiceRun, name: str) -> Any:
+def _content(run: ServiceRun, name: str) -> object:
     """Return the final content of the named piece of state, or None."""
     return next((result.body for result in run.then if result.operation == name), None)

@@ -82,9 +82,9 @@ class Database:
     name: str = "database"
     functions: frozenset[str] = frozenset({"txn"})
     pure: frozenset[str] = frozenset()
-    initial: Any = frozenset()
+    initial: object = frozenset()
 
-    def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+    def apply(self, state: Any, f: str, argument: Any) -> tuple[object, object]:
         """Apply a transaction. Its result lists the value that each step read, or None for a write."""
         values, answer = dict(state), []
         for step, key, value in argument or ():
@@ -102,10 +102,10 @@ class Database:
             for (step, _, value), found in zip(told, answer, strict=True)
         )
 
-    def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+    def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, object]]:
         """Return the transactions that the search may leave out, because none of their writes were read."""
         known = list(operations)
-        read: set[tuple[Any, Any]] = set()
+        read: set[tuple[object, object]] = set()
         for operation in known:
             for f, key, value in steps_of(operation) if has_result(operation) else ():
                 if f == READ:
@@ -187,7 +187,7 @@ Read = Callable[[Any], Sequence[ClientEvent]]
 """A function that extracts the journal's events from a node's observed state."""
 
 
-def history_of(state: Any) -> Sequence[ClientEvent]:
+def history_of(state: object) -> Sequence[ClientEvent]:
     """Return the events in a node's field `history`, which may hold a journal or its events."""
     found = state.get("history", ()) if isinstance(state, dict) else getattr(state, "history", ())
     return found.events if isinstance(found, Journal) else found
@@ -266,7 +266,7 @@ def _with_progress(
 class _Key(NamedTuple):
     """The checker's state for one key: its configurations, and each client's pending operation and slot."""
 
-    key: Any
+    key: object
     sweep: Sweep
     open: tuple[tuple[str, int, ClientEvent], ...] = ()
 
@@ -281,7 +281,7 @@ class _HistoryInvariant:
         """Return whether there is anything to check yet; see `demi.core.invariant.Conditional`."""
         return has_completed_operation(view, self.read)
 
-    def start(self) -> Any:
+    def start(self) -> object:
         """Return the initial memory: no events read, and no checker state."""
         return (), ()
 

@@ -89,9 +89,9 @@ class PendingOperation(NamedTuple):
 
     slot: int
     f: str
-    argument: Any
+    argument: object
     result_known: bool = False
-    result: Any = None
+    result: object = None
     back: int = 0
 
 
@@ -116,11 +116,11 @@ class Sweep:
     model: Model
     configurations: tuple[Configuration, ...]
     pending: tuple[PendingOperation, ...] = ()
-    unknown: tuple[tuple[str, Any, int], ...] = ()
+    unknown: tuple[tuple[str, object, int], ...] = ()
     lost: bool = False
 
     @property
-    def states(self) -> list[Any]:
+    def states(self) -> list[object]:
         """The distinct states that the object may currently be in."""
         return list(dict.fromkeys(configuration[0] for configuration in self.configurations))
 
@@ -135,7 +135,7 @@ class Sweep:
             return self
         return Sweep(self.model, self.configurations, (*self.pending, operation), self.unknown)
 
-    def after_return(self, slot: int, result: Any, cap: int = CONFIGURATIONS_MAX) -> Sweep:
+    def after_return(self, slot: int, result: object, cap: int = CONFIGURATIONS_MAX) -> Sweep:
         """Return the sweep after an operation succeeded with this result."""
         return self.advance(slot, result, cap)[0]
 
@@ -182,7 +182,7 @@ class Sweep:
         kept = tuple([entry for entry in found if visited.is_new(entry[:3], entry[3])])
         return Sweep(self.model, kept, self._pending_without(slot), unknown)
 
-    def advance(self, slot: int, result: Any, cap: int) -> tuple[Sweep, int]:
+    def advance(self, slot: int, result: object, cap: int) -> tuple[Sweep, int]:
         """Do the work of `after_return`, and also return the number of configurations visited.
 
         If that would exceed `cap`, the resulting sweep is `lost`. Configurations that have used
@@ -230,7 +230,7 @@ class Sweep:
         return tuple([operation for operation in self.pending if operation.slot != slot])
 
     def _matches_prediction(
-        self, predictions: tuple[tuple[int, Any], ...], ended: PendingOperation
+        self, predictions: tuple[tuple[int, object], ...], ended: PendingOperation
     ) -> bool:
         """Return whether the result predicted for an operation that took effect early is its real one."""
         return all(
@@ -250,7 +250,7 @@ class Sweep:
         state, done, predictions, used = configuration
         model = self.model
         branches: list[Configuration] = []
-        seen: set[tuple[str, Any, Any]] = set()
+        seen: set[tuple[str, object, object]] = set()
         for operation in pending:
             slot = operation.slot
             if done >> slot & 1:
@@ -286,8 +286,8 @@ class Sweep:
 
 
 def _without_slot(
-    predictions: tuple[tuple[int, Any], ...], slot: int
-) -> tuple[tuple[int, Any], ...]:
+    predictions: tuple[tuple[int, object], ...], slot: int
+) -> tuple[tuple[int, object], ...]:
     """Return the predicted results except the one for `slot`."""
     return (
         tuple([prediction for prediction in predictions if prediction[0] != slot])

@@ -105,7 +105,7 @@ class _Search:
         visited = VisitedStates(len(self._kinds))
         state, base, window, used = self._model.initial, 0, 0, 0
         visited.is_new((state, base, window), used)
-        trail: list[tuple[int, Any, int, int, int, list[_Move]]] = []
+        trail: list[tuple[int, object, int, int, int, list[_Move]]] = []
         moves = self._moves(state, used)
         while base < size:
             if not moves:
@@ -136,7 +136,7 @@ class _Search:
             moves = self._moves(state, used)
         return SearchedOrders(True, steps - left)
 
-    def _moves(self, state: Any, used: int) -> list[_Move]:
+    def _moves(self, state: object, used: int) -> list[_Move]:
         """Return the operations that can take effect next, with the most promising one last."""
         following, position, operations, alike = (
             self._next,
@@ -232,7 +232,7 @@ class PartFinding:
     """
 
     answer: Judgement
-    key: Any = None
+    key: object = None
     operations: int = 0
     last: Operation | None = None
     text: str = ""
@@ -273,7 +273,7 @@ def combine_verdicts(findings: Sequence[PartFinding]) -> Judgement:
 
 def infer_initial_value(
     model: Model, operations: Sequence[Operation], findings: Sequence[PartFinding], seconds: float
-) -> Any:
+) -> object:
     """Return an initial value for all keys that would make the history linearizable, or None.
 
     A history does not record initial values, and Jepsen's registers often start at 0. `findings`
@@ -297,7 +297,7 @@ def infer_initial_value(
 
 
 def _check_key(
-    model: Model, key: Any, operations: list[Operation], steps: int
+    model: Model, key: object, operations: list[Operation], steps: int
 ) -> tuple[PartFinding, int]:
     """Check one key, allowing each algorithm `steps` steps. Return the verdict and the steps used."""
     counted = relevant_operations(model, operations)

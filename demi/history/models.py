@@ -60,10 +60,10 @@ class Model(Protocol):
 
 def _unobserved_writes(
     f: str, operations: Iterable[Operation], reads: frozenset[str]
-) -> frozenset[tuple[str, Any]]:
+) -> frozenset[tuple[str, object]]:
     """Return (f, argument) for each operation `f` whose value no read or compare-and-set observed."""
     known = list(operations)
-    seen: set[Any] = set()
+    seen: set[object] = set()
     for operation in known:
         if operation.f in reads:
             seen.add(operation.result)

@@ -30,7 +30,7 @@ class ClientEvent(NamedTuple):
     type: str
     f: str
     value: Any = None
-    key: Any = None
+    key: object = None
     at: int = 0
 
 
@@ -38,7 +38,7 @@ CLIENT_EVENT = frozenset(ClientEvent._fields)
 """The keys that identify a client event in a trace."""
 
 
-def describe_client_event(event: Mapping[str, Any]) -> str:
+def describe_client_event(event: Mapping[str, object]) -> str:
     """Format a recorded client event for display, as in `write(x, 1) begins` or `read(x) ok 1`."""
     is_invocation = event["type"] == INVOKE
     arguments = [event["key"], event["value"] if is_invocation else None]
@@ -100,7 +100,7 @@ READS = frozenset({"read", "get", "dequeue", "txn"})
 _MAX_VALUE_LENGTH = 60
 
 
-def _format_steps(steps: Any) -> str:
+def _format_steps(steps: object) -> str:
     """Format the steps of a transaction, as in `r x [1], append y 2`."""
     if not isinstance(steps, tuple) or not all(isinstance(step, tuple) for step in steps):
         return brief(steps)
@@ -108,7 +108,7 @@ def _format_steps(steps: Any) -> str:
     return ", ".join(" ".join(brief(part) for part in step) for step in shown)
 
 
-def brief(value: Any) -> str:
+def brief(value: object) -> str:
     """Format a value for a message, shortened if it is long."""
     if isinstance(value, frozenset):
         text = "{" + ", ".join(sorted(brief(part) for part in value)) + "}"
@@ -117,7 +117,7 @@ def brief(value: Any) -> str:
     return text if len(text) <= _MAX_VALUE_LENGTH else text[: _MAX_VALUE_LENGTH - 3] + "..."
 
 
-def hashable(value: Any) -> Any:
+def hashable(value: object) -> object:
     """Convert lists, sets and dicts recursively into tuples and frozensets, for use in a model's state."""
     if isinstance(value, (list, tuple)):
         return tuple(hashable(part) for part in value)
@@ -171,7 +171,7 @@ class Journal:
         """Whether an operation is in progress."""
         return bool(self._open)
 
-    def _end(self, kind: str, value: Any, process: str) -> None:
+    def _end(self, kind: str, value: object, process: str) -> None:
         """Record the completion of a client's open operation. Raises ContractError if it has none."""
         begun = next((pending for pending in self._open if pending.process == process), None)
         if begun is None:

@@ -121,7 +121,7 @@ class ScenarioRuns:
         span = max(first.clock[1], second.clock[1]) - min(first.clock[0], second.clock[0])
         return span + (1.0 if self._seeded else UNSEEDED_TOLERANCE_SECONDS)
 
-    def _documents(self, *runs: ServiceRun) -> list[dict[str, Any]]:
+    def _documents(self, *runs: ServiceRun) -> list[dict[str, object]]:
         """Return the comparable parts of each run, without the rows that all of them have."""
         documents = []
         for run in runs:

@@ -86,7 +86,7 @@ def recorded_history(trace: Trace) -> list[ClientEvent]:
     return found
 
 
-def _event_from_trace(event: Mapping[str, Any], node: str, line: int) -> ClientEvent:
+def _event_from_trace(event: Mapping[str, object], node: str, line: int) -> ClientEvent:
     """Convert a journal entry of a trace to a client event, naming the client after its node."""
     process = str(event["process"] or "")
     return ClientEvent(
@@ -200,7 +200,7 @@ FORMS: dict[str, Callable[[str], Iterable[ClientEvent]]] = {
 }
 
 
-def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEvent:
+def _event_from_mapping(data: Mapping[Any, object], line_number: int) -> ClientEvent:
     """Convert a parsed map or object to a client event. Raises TraceError if a field is missing."""
     value = hashable(data.get("value"))
     f = data.get("f")
@@ -223,12 +223,12 @@ def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEven
     )
 
 
-def _normalize_name(process: Any) -> str:
+def _normalize_name(process: object) -> str:
     """Normalize a client's name, so that composed and decomposed accents compare equal."""
     return unicodedata.normalize("NFC", str(process)).strip()
 
 
-def _is_transaction(value: Any) -> bool:
+def _is_transaction(value: object) -> bool:
     """Return whether a value is a transaction, such as [["append", "x", 1], ["r", "x", [1]]]."""
     return isinstance(value, tuple) and all(
         isinstance(step, tuple) and len(step) == 3 and isinstance(step[0], str) for step in value

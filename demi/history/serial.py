@@ -49,7 +49,7 @@ class Scenario:
     then: tuple[ServiceRequest, ...] = ()
     """The final reads, which are sent when the application is idle again."""
 
-    def as_data(self) -> dict[str, Any]:
+    def as_data(self) -> dict[str, object]:
         """Return the scenario as JSON data."""
         return {name: [dict(request) for request in getattr(self, name)] for name in self.__slots__}
 
@@ -144,7 +144,7 @@ class ServiceRun:
         return cls(tuple(first), tuple(at_once), tuple(then), clock=clock)
 
 
-def _fields(result: HttpResult | None) -> list[Any] | None:
+def _fields(result: HttpResult | None) -> list[object] | None:
     """Return the fields of a result as a list, for JSON."""
     return None if result is None else [getattr(result, name) for name in result.__slots__]
 

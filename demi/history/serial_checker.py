@@ -20,7 +20,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
-from typing import Any
 
 from demi.core.invariant import Detail
 from demi.history.serial import (
@@ -59,7 +58,7 @@ class SerialChecker:
             statuses.
     """
 
-    def __init__(self, run: SerialRun | None, known: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, run: SerialRun | None, known: Mapping[str, object] | None = None) -> None:
         self.run = run
         self.runs = SequentialRuns(run, known)
         self._generated: dict[str, set[str]] = {}

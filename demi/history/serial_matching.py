@@ -16,7 +16,7 @@ _NUMBERED = re.compile(r"(^|_)(id|pk)s?$|[a-z]I[dD]$")
 _LINK = re.compile(r"(https?://[^/\s]+)?(/[\w.~%-]*)+(\?\S*)?")
 
 
-def find_differences(value: Any, other: Any, place: str, found: set[str]) -> None:
+def find_differences(value: object, other: object, place: str, found: set[str]) -> None:
     """Add to `found` the paths at which two JSON values differ. Differing keys are recorded as `PATH{}`."""
     if isinstance(value, dict) and isinstance(other, dict):
         if value.keys() != other.keys():
@@ -46,10 +46,10 @@ class RunMatcher:
 
     def __init__(self, generated: set[str]) -> None:
         self._generated = generated
-        self._goals: list[tuple[Any, Any, str]] = []
-        self._there: dict[tuple[str, Any], Any] = {}
-        self._back: dict[tuple[str, Any], Any] = {}
-        self._bound: list[tuple[tuple[str, Any], tuple[str, Any]]] = []
+        self._goals: list[tuple[object, object, str]] = []
+        self._there: dict[tuple[str, Any], object] = {}
+        self._back: dict[tuple[str, Any], object] = {}
+        self._bound: list[tuple[tuple[str, object], tuple[str, object]]] = []
         self._tries = 0
 
     def add_pair(self, seen: HttpResult, serial: HttpResult) -> bool:
@@ -74,7 +74,7 @@ class RunMatcher:
         except _TooManyWaysError:
             return True
 
-    def _matches_alone(self, seen: Any, serial: Any, place: str) -> bool:
+    def _matches_alone(self, seen: object, serial: object, place: str) -> bool:
         """Return whether two values match when no other renamings constrain them."""
         other = RunMatcher(self._generated)
         other._tries = self._tries
@@ -115,7 +115,7 @@ class RunMatcher:
         return True
 
     def _match_unordered(
-        self, seen: list[Any], serial: list[Any], place: str, goals: Goals
+        self, seen: list[object], serial: list[object], place: str, goals: Goals
     ) -> bool:
         """Return whether two lists match in some order, such that the remaining goals also match."""
         if len(seen) != len(serial):
@@ -152,7 +152,7 @@ class RunMatcher:
             del self._there[there], self._back[back]
         del self._bound[begin:]
 
-    def _bind(self, kind: str, seen: Any, serial: Any) -> bool:
+    def _bind(self, kind: str, seen: object, serial: object) -> bool:
         """Map an id of one run to an id of the other, and return whether that is consistent."""
         there, back = (kind, seen), (kind, serial)
         if there in self._there or back in self._back:
@@ -161,7 +161,7 @@ class RunMatcher:
         self._bound.append((there, back))
         return True
 
-    def _same(self, seen: Any, serial: Any, place: str) -> bool:
+    def _same(self, seen: object, serial: object, place: str) -> bool:
         """Return whether two scalar values match, allowing for generated values and renumbered rows."""
         field = place.rpartition(".")[2]
         if place in self._generated:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.core.invariant import as_columns
 from demi.history.anomaly import CONCURRENT, SETUP
@@ -139,7 +139,7 @@ def _format_response(answer: HttpResult, other: HttpResult | None) -> str:
     return f"{answer.status} {said}".rstrip() if answer.status else "no answer"
 
 
-def _differing_parts(part: Any, other: Any) -> Any:
+def _differing_parts(part: object, other: object) -> object:
     """Return the rows and fields of `part` that differ from `other`, or all of it if none do."""
     if isinstance(part, dict) and isinstance(other, dict):
         differ = {

@@ -40,7 +40,7 @@ class SequentialRuns:
         self.count = 0
         """How many runs the backend has made."""
         self._rows: dict[str, Any] = {}
-        self._latest_tables: dict[str, list[Any]] = {}
+        self._latest_tables: dict[str, list[object]] = {}
         self._latest_variables: dict[str, HttpResult] = {}
         self._runs = {
             key: {name: self.share_rows(ServiceRun.of(data)) for name, data in runs.items()}
@@ -65,7 +65,7 @@ class SequentialRuns:
             self._rows.clear()
             self._latest_tables.clear()
 
-    def evidence(self, scenario: Scenario) -> dict[str, Any]:
+    def evidence(self, scenario: Scenario) -> dict[str, object]:
         """Return the runs of a scenario as JSON data, from which its check can be repeated."""
         key = program_key(scenario)
         return {key: {name: run.as_data() for name, run in self._runs.get(key, {}).items()}}

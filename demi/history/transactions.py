@@ -84,7 +84,7 @@ class Writers:
         self._operations = operations
         self._past_tense = {APPEND: "appended", WRITE: "wrote"}[verb]
         self.writer: dict[tuple[Any, Any], int] = {}
-        self.last: dict[tuple[int, Any], Any] = {}
+        self.last: dict[tuple[int, Any], object] = {}
         for index, operation in enumerate(operations):
             for f, key, value in steps_of(operation):
                 if f == verb:
@@ -98,7 +98,9 @@ class Writers:
                     self.writer[(key, value)] = index
                     self.last[(index, key)] = value
 
-    def fault(self, reader: int, key: Any, value: Any, *, newest: bool = True) -> Anomaly | None:
+    def fault(
+        self, reader: int, key: object, value: object, *, newest: bool = True
+    ) -> Anomaly | None:
         """Return the anomaly that reading this value is in any order of transactions, if there is one.
 
         `newest` says that the value was the key's current one, in which case it must also be the
@@ -122,7 +124,7 @@ class Writers:
         return None
 
     def _describe_read(
-        self, name: str, reader: int, writer: int | None, key: Any, value: Any, what: str
+        self, name: str, reader: int, writer: int | None, key: object, value: object, what: str
     ) -> Anomaly:
         """Build the anomaly for a transaction that read an impossible value."""
         operation = self._operations[reader]

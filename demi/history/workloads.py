@@ -69,16 +69,16 @@ class ListAppend:
         self._writers = Writers(operations, APPEND)
         self._faults: list[Anomaly] = []
         self.order: dict[Any, List] = {}
-        self._complete_reads: list[tuple[int, Any, List]] = []
+        self._complete_reads: list[tuple[int, object, List]] = []
         self.reads = [list(self._external_reads(index)) for index in range(len(operations))]
         read = {(key, value) for key, values in self.order.items() for value in values}
         self._seen = happened = {self._writers.writer.get(pair) for pair in read}
-        self._unread: dict[Any, list[tuple[int, Any]]] = {}
+        self._unread: dict[Any, list[tuple[int, object]]] = {}
         for (key, value), index in self._writers.writer.items():
             if (key, value) not in read and (operations[index].status == OK or index in happened):
                 self._unread.setdefault(key, []).append((index, value))
 
-    def _external_reads(self, index: int) -> Iterator[tuple[Any, List]]:
+    def _external_reads(self, index: int) -> Iterator[tuple[object, List]]:
         """Yield what a transaction read from other transactions, and record its internal anomalies."""
         transaction = self._operations[index]
         if not has_result(transaction):
@@ -162,7 +162,9 @@ class ListAppend:
         writer = self._writers.writer
         up_to_date: dict[Any, dict[int, None]] = {}
 
-        def link(source: int | None, target: int | None, kind: str, key: Any, value: Any) -> None:
+        def link(
+            source: int | None, target: int | None, kind: str, key: object, value: object
+        ) -> None:
             """Add a dependency edge between two distinct, known transactions."""
             if source is not None and target is not None and source != target:
                 graph.add(source, target, Edge(kind, key, value))
@@ -189,7 +191,7 @@ class ListAppend:
         return graph
 
 
-def lost_update(first: Operation, second: Operation, key: Any, value: Any) -> Anomaly:
+def lost_update(first: Operation, second: Operation, key: object, value: object) -> Anomaly:
     """Describe two transactions that both read the same value and replaced it."""
     text = f"{first.text} and {second.text} both replaced {brief(value)} in {brief(key)}"
     return Anomaly("lost-update", (first, second), text)
@@ -216,8 +218,8 @@ class RwRegister:
         self._operations = operations
         self._writers = Writers(operations, WRITE)
         self._internal: list[tuple[bool, Anomaly]] = []
-        self.reads: list[dict[Any, Any]] = []
-        self.writes: list[dict[Any, Any]] = []
+        self.reads: list[dict[Any, object]] = []
+        self.writes: list[dict[Any, object]] = []
         for transaction in operations:
             self._add_transaction(transaction)
         seen = {pair for reads in self.reads for pair in reads.items()}
@@ -228,9 +230,9 @@ class RwRegister:
 
     def _add_transaction(self, transaction: Operation) -> None:
         """Record a transaction's external reads and final writes, and any internal inconsistency."""
-        found: dict[Any, Any] = {}
-        reads: dict[Any, Any] = {}
-        writes: dict[Any, Any] = {}
+        found: dict[Any, object] = {}
+        reads: dict[Any, object] = {}
+        writes: dict[Any, object] = {}
         for f, key, value in steps_of(transaction):
             if f == WRITE:
                 writes[key] = found[key] = value
@@ -293,12 +295,12 @@ class RwRegister:
             add_real_time(self._operations, graph)
         return graph
 
-    def _version_orders(self, level: str) -> dict[Any, tuple[list[Any], Graph[bool]]]:
+    def _version_orders(self, level: str) -> dict[Any, tuple[list[object], Graph[bool]]]:
         """Return, for each key, its values (None first) and a graph of which is known to precede which.
 
         An edge is labelled True if it follows from real time alone.
         """
-        found: dict[Any, tuple[list[Any], Graph[bool]]] = {}
+        found: dict[Any, tuple[list[object], Graph[bool]]] = {}
         numbers: dict[tuple[Any, Any], int] = {}
         for writes in self.writes:
             for key, value in writes.items():
@@ -322,7 +324,9 @@ class RwRegister:
         return found
 
     def _add_real_time_order(
-        self, found: dict[Any, tuple[list[Any], Graph[bool]]], numbers: dict[tuple[Any, Any], int]
+        self,
+        found: dict[Any, tuple[list[object], Graph[bool]]],
+        numbers: dict[tuple[Any, Any], int],
     ) -> None:
         """Order the versions that a finished transaction used before those that a later one uses."""
         frontiers: dict[Any, dict[int, None]] = {}

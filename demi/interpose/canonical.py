@@ -27,7 +27,7 @@ _REFUSED = ("builtins", "_thread", "_io", "threading", "socket", "weakref")
 _REMEDY = "define snapshot() and restore(saved) on the node, or keep it out of its state"
 
 
-def copy_state(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
+def copy_state(value: object, freezer: Freezer, memo: Memo, path: str) -> object:
     """Deep-copy a state value, sharing its immutable parts.
 
     Raises ContractError, naming `path`, for a value that cannot be copied.
@@ -59,13 +59,13 @@ def copy_state(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
     return copied
 
 
-def _rebuild_immutable(kind: type, parts: list[Any]) -> Any:
+def _rebuild_immutable(kind: type, parts: list[object]) -> object:
     """Create a tuple or frozenset of the class `kind` from copied parts."""
     base: Any = tuple if issubclass(kind, tuple) else frozenset
     return base.__new__(kind, parts)
 
 
-def _empty_instance(value: Any, kind: type, path: str) -> Any:
+def _empty_instance(value: Any, kind: type, path: str) -> object:
     """Create an empty object of the same class as `value`. Raises ContractError if that is impossible."""
     for base in _CONTAINERS:
         if issubclass(kind, base):
@@ -87,7 +87,7 @@ def _empty_instance(value: Any, kind: type, path: str) -> Any:
 def _fill(copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, path: str) -> None:
     """Copy a value's contents and fields into an empty instance, bypassing overridden methods."""
 
-    def copy(part: Any, where: str) -> Any:
+    def copy(part: object, where: str) -> object:
         """Copy one part, extending the path for error messages."""
         return part if type(part) in ATOMS else copy_state(part, freezer, memo, path + where)
 
@@ -110,7 +110,7 @@ def _fill(copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, pat
 
 
 def _fill_fields(
-    copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, path: str
+    copied: object, value: object, kind: type, freezer: Freezer, memo: Memo, path: str
 ) -> None:
     """Copy an object's attributes and slots into another instance."""
     fields = getattr(value, "__dict__", None)
@@ -126,7 +126,7 @@ def _fill_fields(
             object.__setattr__(copied, name, part)
 
 
-def _copy_function(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
+def _copy_function(value: Any, freezer: Freezer, memo: Memo, path: str) -> object:
     """Rebind a method to the copy of its object, or share a function whose closure is immutable."""
     owner = getattr(value, "__self__", None)
     if owner is not None and not isinstance(owner, ModuleType):
@@ -154,7 +154,7 @@ class Saved:
     """A snapshot of a node: a private copy of it or, if `hooked`, the result of its `snapshot()`."""
 
     cls: type
-    state: Any
+    state: object
     hooked: bool = False
 
 
@@ -180,7 +180,7 @@ def load_object(saved: Saved, freezer: Freezer) -> Any:
     return _copy_node(saved.state, saved.cls, freezer)
 
 
-def _copy_node(node: Any, cls: type, freezer: Freezer) -> Any:
+def _copy_node(node: object, cls: type, freezer: Freezer) -> object:
     """Copy a node object field by field, without calling its constructor."""
     copied: Any = object.__new__(cls)
     _fill_fields(copied, node, cls, freezer, {id(node): copied}, cls.__qualname__)
@@ -226,11 +226,11 @@ class Canon:
 
     def __init__(self, freezer: Freezer) -> None:
         self._freezer = freezer
-        self._kept: dict[int, tuple[Any, str]] = {}  # id -> the part itself and its text
+        self._kept: dict[int, tuple[object, str]] = {}  # id -> the part itself and its text
         self._nodes: dict[int, Written] = {}
         self._layouts: dict[tuple[Any, ...], tuple[str, tuple[str, ...]]] = {}
 
-    def node(self, actor: Any, node: int) -> Written:
+    def node(self, actor: object, node: int) -> Written:
         """Serialize the node with this index, reusing the text of its unchanged parts."""
         last, parts = self.snapshot(actor, node)
         if parts is None:
@@ -239,7 +239,7 @@ class Canon:
                 last.head, last.parts = head, ()
         return self.update_text(last, parts)
 
-    def snapshot(self, actor: Any, node: int) -> tuple[Written, tuple[Any, ...] | None]:
+    def snapshot(self, actor: Any, node: int) -> tuple[Written, tuple[object, ...] | None]:
         """Return a node's cache entry and its `snapshot()` parts, or None for those if it has no
         such method.
         """
@@ -252,7 +252,7 @@ class Canon:
         parts = actor.snapshot()
         return last, parts if type(parts) is tuple else (parts,)
 
-    def update_text(self, last: Written, parts: tuple[Any, ...]) -> Written:
+    def update_text(self, last: Written, parts: tuple[object, ...]) -> Written:
         """Update a node's cached text for its current parts, and return the cache entry."""
         before = last.parts
         if len(parts) != len(before):
@@ -268,7 +268,7 @@ class Canon:
             raise
         return last
 
-    def _fields(self, actor: Any, kind: type) -> tuple[str, tuple[Any, ...]]:
+    def _fields(self, actor: object, kind: type) -> tuple[str, tuple[object, ...]]:
         """Return the text that names a node's class and fields, and the values sorted by field name."""
         if slots_of(kind):
             fields = fields_of(actor)
@@ -284,7 +284,7 @@ class Canon:
             known = self._layouts[layout] = f"{kind.__qualname__}<{','.join(names)}=", names
         return known[0], tuple([values[name] for name in known[1]])
 
-    def _write(self, last: Written, before: tuple[Any, ...]) -> None:
+    def _write(self, last: Written, before: tuple[object, ...]) -> None:
         """Serialize the parts that differ from `before`, and rebuild the whole text."""
         texts, fluid, place = last.texts, [], -1
         for part in last.parts:
@@ -310,14 +310,14 @@ class Canon:
         last.whole = f"{last.head}{'|'.join(texts)}>"
         last.digest = ""
 
-    def _keep(self, part: Any, text: str) -> None:
+    def _keep(self, part: object, text: str) -> None:
         """Cache the text of an immutable part by its identity."""
         if len(self._kept) >= _KEPT_MAX:
             self._kept.clear()
         self._kept[id(part)] = (part, text)
 
 
-def canonical(value: Any) -> str:
+def canonical(value: object) -> str:
     """Return a text that is equal for equal values in every process.
 
     A cyclic reference is written as the number of levels up, such as `^2`.
@@ -374,7 +374,7 @@ def _compound(value: Any, kind: type, text: Callable[[Any], str]) -> str:
     return f"{kind.__qualname__}<{','.join([f'{k}={text(part)}' for k, part in fields_of(value)])}>"
 
 
-def renamed(value: Any, names: Mapping[str, str]) -> str:
+def renamed(value: object, names: Mapping[str, str]) -> str:
     """Return the canonical text of a value, with each string in `names` replaced."""
 
     def text(part: Any) -> str:
@@ -396,7 +396,7 @@ class _CycleSafeSerializer:
     def __init__(self) -> None:
         self._left = _PARTS_MAX
 
-    def text(self, value: Any, path: tuple[int, ...]) -> str:
+    def text(self, value: object, path: tuple[int, ...]) -> str:
         """Return the canonical text of a value that is nested inside the objects with the ids in `path`."""
         if type(value) is int:
             return repr(value) if value.bit_length() < 10_000 else hex(value)
@@ -412,7 +412,7 @@ class _CycleSafeSerializer:
         return _compound(value, type(value), lambda part: self.text(part, inner))
 
 
-def fields_of(value: Any) -> list[tuple[str, Any]]:
+def fields_of(value: object) -> list[tuple[str, object]]:
     """The instance fields of an object by name, sorted: `__dict__` and slots."""
     found = dict(getattr(value, "__dict__", {}))
     for name in slots_of(type(value)):

@@ -45,7 +45,7 @@ class CachingView(View):
         self,
         names: Sequence[str],
         nodes: Sequence[object | None],
-        observe: Callable[[Any], Any],
+        observe: Callable[[Any], object],
         enabled: Callable[[], Sequence[Event]],
         moment: Callable[[bool], Moment | None] = lambda whole: None,
         immutable: Callable[[Any], bool] = lambda seen: False,
@@ -58,10 +58,10 @@ class CachingView(View):
         self.touched: Sequence[int] = ()
         self._nodes = nodes
         self._observe = observe
-        self._cache: list[Any] = [UNREAD] * len(names)
-        self._fixed: list[Any] = [UNREAD] * len(names)
+        self._cache: list[object] = [UNREAD] * len(names)
+        self._fixed: list[object] = [UNREAD] * len(names)
 
-    def state(self, node: int) -> Any:
+    def state(self, node: int) -> object:
         """Return a node's observed state, from the cache if it is unchanged, or None while it is down."""
         try:
             seen = self._cache[node]
@@ -94,7 +94,7 @@ class CachingView(View):
             cache[node] = now
             self.touched = (node,)
 
-    def shows(self, node: int, seen: Any, always: bool) -> None:
+    def shows(self, node: int, seen: object, always: bool) -> None:
         """Update the view after a cached step, whose resulting state is known or `UNREAD`.
 
         always: mark the node as touched even if its state is the same as before.
@@ -106,7 +106,7 @@ class CachingView(View):
             self._cache[node] = seen
             self.touched = (node,)
 
-    def _is_fixed(self, node: int, seen: Any) -> bool:
+    def _is_fixed(self, node: int, seen: object) -> bool:
         """Return whether a comparison can tell if the node still has this observed state."""
         if self._always or not isinstance(seen, tuple) or not self._immutable(seen):
             return False

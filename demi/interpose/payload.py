@@ -55,7 +55,7 @@ class Freezer:
         self._last = value
         return True
 
-    def _is_immutable_cached(self, value: Any) -> bool:
+    def _is_immutable_cached(self, value: object) -> bool:
         """Return whether a value is deeply immutable, using and updating the cache."""
         verified = self._verified
         key = id(value)
@@ -107,7 +107,7 @@ class Serialized:
         return pickle.dumps(self.original, 5) == self.data
 
 
-def serialize(value: Any, what: str) -> Serialized:
+def serialize(value: object, what: str) -> Serialized:
     """Pickle a mutable message; raise ContractError if that is impossible."""
     try:
         return Serialized(pickle.dumps(value, 5), value)
@@ -125,7 +125,7 @@ RECORDS: dict[type, tuple[str, ...]] = {}  # NamedTuple classes met, with their 
 _NEVER_NAN = frozenset(ATOMS - {float, complex})
 
 
-def holds_nan(value: Any) -> bool:
+def holds_nan(value: object) -> bool:
     """Return whether an immutable message contains a NaN, which makes it unequal to a copy of itself."""
     kind = type(value)
     if kind in _NEVER_NAN:
@@ -139,7 +139,7 @@ def holds_nan(value: Any) -> bool:
     return False
 
 
-def label_of(message: Any) -> str:
+def label_of(message: object) -> str:
     """Return a message's type for event ids: a tuple's leading string, a `type` key, or its class name."""
     if type(message) is tuple and message and isinstance(message[0], str):
         return _clean(message[0])
@@ -217,7 +217,7 @@ def to_json(value: Any, path: tuple[int, ...] = ()) -> Any:
     return _compound_json(value, inside)
 
 
-def _record(names: tuple[str, ...], value: tuple[Any, ...]) -> dict[str, Any]:
+def _record(names: tuple[str, ...], value: tuple[object, ...]) -> dict[str, Any]:
     """Convert a NamedTuple to a JSON object, with a fast path for plain fields."""
     for part in value:
         if type(part) is int:
@@ -235,7 +235,7 @@ def _int_text(value: int) -> str:
     return str(value) if value.bit_length() < 10_000 else hex(value)
 
 
-def _compound_json(value: Any, path: tuple[int, ...]) -> Any:
+def _compound_json(value: object, path: tuple[int, ...]) -> Any:
     """Convert an enum, record, collection or subclass of a basic type to JSON."""
     if isinstance(value, Enum):
         return value.name
@@ -267,6 +267,6 @@ def _compound_json(value: Any, path: tuple[int, ...]) -> Any:
     return f"<{kind_name(value)}>"
 
 
-def kind_name(value: Any) -> str:
+def kind_name(value: object) -> str:
     """Return the qualified class name of a value, which unlike `repr` contains no address."""
     return type(value).__qualname__

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from functools import lru_cache
-from typing import Any
 from zlib import crc32
 
 from demi.interpose.payload import Opaque
@@ -25,7 +24,7 @@ class Stream(Opaque, random.Random):
         self.state = seed & self._MASK
         self.gauss_next = None  # all that `random.Random` does here, besides seeding itself
 
-    def seed(self, *_args: Any, **_kwargs: Any) -> None:
+    def seed(self, *_args: object, **_kwargs: object) -> None:
         """Do nothing: demi sets the seed, and reseeding would break determinism."""
 
     def getrandbits(self, k: int) -> int:

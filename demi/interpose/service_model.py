@@ -52,7 +52,7 @@ def some(example: Any) -> Any:
     return Some(example)
 
 
-def _plain(body: Any, any_value: Any = None) -> Any:
+def _plain(body: object, any_value: object = None) -> Any:
     """Replace each wildcard in a body with `any_value`, or with its example if that is None."""
     if isinstance(body, Some):
         return body.example if any_value is None else any_value
@@ -143,7 +143,7 @@ class ServiceModel:
                 )
         return None
 
-    def _call_handler(self, handler: Handler, state: Any, call: Call) -> list[ModelOutcome]:
+    def _call_handler(self, handler: Handler, state: object, call: Call) -> list[ModelOutcome]:
         """Call a handler and return its distinct outcomes; raise TargetError if it fails."""
         try:
             made = handler(state, call)
@@ -240,7 +240,7 @@ class ModelCovers:
         opened: Open,
         call: Call,
         calls: CallTree,
-        answer: Any,
+        answer: object,
     ) -> frozenset[Configuration]:
         """Return the configurations that are consistent with the response `answer` to `call`."""
         status, body = calls.answer_of(answer)
@@ -302,7 +302,7 @@ def _without(opened: Open, call: str) -> Open:
 ANY = "any value"
 
 
-def _text(body: Any) -> str:
+def _text(body: object) -> str:
     """Encode a body as JSON for comparison; None becomes "", which in a model matches any body."""
     return "" if body is None else msgspec.json.encode(to_json(_plain(body, {ANY: ANY}))).decode()
 
@@ -322,7 +322,7 @@ def _fits(allowed: str, real: str) -> bool:
     )
 
 
-def _matches_with_wildcards(allowed: Any, real: Any) -> bool:
+def _matches_with_wildcards(allowed: object, real: object) -> bool:
     """Return whether two JSON values are equal, treating wildcards in `allowed` as matching anything."""
     if allowed == {ANY: ANY}:
         return True
@@ -352,6 +352,6 @@ def select_models(models: Mapping[str, ServiceModel], named: str) -> Mapping[str
     return {name: models[name] for name in names}
 
 
-def without_models(config: Mapping[str, Any]) -> Mapping[str, Any] | None:
+def without_models(config: Mapping[str, object]) -> Mapping[str, Any] | None:
     """Return the configuration with real services instead of models, or None if it has no models."""
     return {**config, MODELED: ""} if config.get(MODELED) else None

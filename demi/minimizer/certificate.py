@@ -58,7 +58,7 @@ class RemovalResult:
     fingerprint: str = ""
     absent: tuple[int, ...] = ()
     by_type: bool = False
-    ends: Mapping[str, Mapping[str, tuple[Any, Any]]] = field(default_factory=dict)
+    ends: Mapping[str, Mapping[str, tuple[object, object]]] = field(default_factory=dict)
 
 
 def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
@@ -184,7 +184,7 @@ def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any
 
     Long values are left out.
     """
-    found: dict[str, dict[str, tuple[Any, Any]]] = {}
+    found: dict[str, dict[str, tuple[object, object]]] = {}
     for node, fields in end.items():
         other = seen.get(node, {})
         for name in [*fields, *(name for name in other if name not in fields)]:
@@ -194,7 +194,7 @@ def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any
     return found
 
 
-def _is_short(value: Any) -> bool:
+def _is_short(value: object) -> bool:
     """Return whether a value's JSON form is short enough to show."""
     try:
         return len(msgspec.json.encode(value)) <= VALUE_LENGTH_MAX
@@ -241,9 +241,9 @@ def add_certificate(
     return replace(trace, entries=entries, footer=footer)
 
 
-def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, Any]:
+def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, object]:
     """Convert a `RemovalResult` to the JSON of an entry's `why` key."""
-    data: dict[str, Any] = {"result": why.result}
+    data: dict[str, object] = {"result": why.result}
     if why.fingerprint:
         data["fingerprint"] = why.fingerprint
     if why.absent:
@@ -303,7 +303,7 @@ def explanation(trace: Trace, position: int) -> str:
     return f"without {entry.id}: " + "; ".join(parts)
 
 
-def _describe_final_states(trace: Trace, ends: Any) -> str:
+def _describe_final_states(trace: Trace, ends: object) -> str:
     """Describe how the final states differ, as in `n2 ends with role candidate (not leader)`."""
     if not isinstance(ends, dict):
         return ""
@@ -323,7 +323,7 @@ def _describe_final_states(trace: Trace, ends: Any) -> str:
     return "; ".join(texts)
 
 
-def _format_value(value: Any) -> str:
+def _format_value(value: object) -> str:
     """Format a value for a sentence: non-empty strings as they are, anything else as JSON."""
     return value if isinstance(value, str) and value else msgspec.json.encode(value).decode()
 
@@ -347,7 +347,7 @@ def chains(run: ShorterRun, homes: Sequence[str]) -> list[tuple[str, tuple[int, 
 
 def build_explanation(
     run: ShorterRun, homes: Sequence[str], found: Sequence[DecidingRace], entries: Sequence[Entry]
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """Build the `explanation` key of a trace's footer from causal chains and deciding races."""
     ids = [entry.id for entry in entries]
     lines = [
@@ -415,7 +415,7 @@ def summarize_changes(entry: Entry) -> list[str]:
     return texts[:FIELDS_MAX]
 
 
-def _format_short_value(value: Any) -> str:
+def _format_short_value(value: object) -> str:
     """Format a short value, with booleans in lower case and an empty string as `""`."""
     return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value) or '""'
 

@@ -267,7 +267,7 @@ def ddmin(atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> lis
 def fewest(
     run: ShorterRun,
     parts: Parts[Atom],
-    plan_of: Callable[[Sequence[Atom]], Any],
+    plan_of: Callable[[Sequence[Atom]], object],
     follow: Callable[[Any], Lenient] | None = None,
 ) -> Asking:
     """Replay the sublists that a proposer yields, and return the smallest failing run, or `run`."""

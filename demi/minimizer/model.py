@@ -298,7 +298,7 @@ class ReplayAnswer(NamedTuple):
     """
 
     run: ShorterRun | None
-    fields: dict[str, Any]
+    fields: dict[str, object]
     refusal: str
     states: States
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from demi.core.world import World
 from demi.minimizer.model import (
@@ -97,7 +97,7 @@ class Problem:
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
         self.known = KnownRun()
-        self.notes: dict[str, Any] = {}
+        self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
         self.bound: Bound | None = None

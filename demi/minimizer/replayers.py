@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pickle import PickleError
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.core.branching import shared_start_of
 from demi.core.errors import DemiError
@@ -39,7 +39,7 @@ class ReplayQuestion(NamedTuple):
     """
 
     kind: type[Lenient]
-    fields: dict[str, Any]
+    fields: dict[str, object]
     masked: bool
 
 

@@ -38,14 +38,14 @@ class RecordedCall:
     label: str
     call: str
     kind: str
-    said: Any
+    said: object
 
 
 class NotRecordedError(TraceError):
     """A query about calls needs the content of a message, which the recording lacks."""
 
 
-def _require_content(message: RecordedCall) -> Any:
+def _require_content(message: RecordedCall) -> object:
     """Return the content of a recorded message. Raise NotRecordedError if the trace lacks it."""
     if not isinstance(message.said, dict) or message.said.keys() <= {"call"}:
         what = f"the recording does not have the content of {message.label} ({message.call})"

@@ -265,7 +265,7 @@ def clip_label(label: str, cells: int, more: str) -> str:
     return clip(stem, room, more) + mark + nth
 
 
-def brief(value: Any, budget: int = 40, more: str = "…", ascii_only: bool = False) -> str:
+def brief(value: object, budget: int = 40, more: str = "…", ascii_only: bool = False) -> str:
     """Format a JSON value in about `budget` characters, as in `{term: 2, log: [a, b]}`."""
     parts: list[str] = []
     _brief(value, parts, [budget], 0, more, ascii_only)
@@ -302,7 +302,7 @@ def _brief(
     put("}" if named else "]")
 
 
-def _format_scalar(value: Any, ascii_only: bool) -> str:
+def _format_scalar(value: object, ascii_only: bool) -> str:
     """Format a JSON scalar for display, with very large integers in hexadecimal."""
     if value is None:
         return "none"

@@ -21,7 +21,7 @@ from demi.trace.model import Entry, Trace
 def describe_changes(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]:
     """Return changes as phrases such as `role follower→leader`, those of scalars first."""
 
-    def format_value(value: Any) -> str:
+    def format_value(value: object) -> str:
         """Format a state value briefly."""
         return brief(value, VALUE_MAX, glyphs.more, plain)
 
@@ -53,7 +53,7 @@ def _is_client_bookkeeping(change: Change) -> bool:
     )
 
 
-def _appended_items(old: Any, new: Any) -> list[Any]:
+def _appended_items(old: Any, new: Any) -> list[object]:
     """Return the items that were appended to a list. Abbreviated, the old and the new list would look
     alike.
     """

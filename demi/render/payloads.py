@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from demi.core.quoting import decode_length_prefixed
 
@@ -15,7 +14,7 @@ _BINARY = re.compile(r"(?:[0-9a-f]{2}){33,}")  # longer than a SHA-256, which ma
 _TEXT = re.compile(rb"[ -~]{6,}")
 
 
-def sql_of(message: Any) -> str:
+def sql_of(message: object) -> str:
     """Return the SQL statement that a message carries, or ""."""
     sql = message.get("sql") if isinstance(message, dict) else None
     return sql[:SCAN_MAX] if isinstance(sql, str) else ""
@@ -30,7 +29,7 @@ def shorten_sql(sql: str) -> str:
     return f"{match[1]}...{match[3]}{line[match.end() :]}"
 
 
-def summarize(message: Any) -> Any:
+def summarize(message: object) -> object:
     """Return what a row shows of a message: a shorter text where there is one, or else the message."""
     if sql := sql_of(message):
         return shorten_sql(sql)

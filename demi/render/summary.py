@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any
 
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
@@ -216,7 +215,7 @@ def mentioned_fields(found: Violation, seen: ObservedState) -> list[str]:
     return sorted(fields, key=lambda field: not isinstance(seen.fields[field], str))[:FIELDS_MAX]
 
 
-def _format_field(field: str, value: Any, plain: bool) -> str:
+def _format_field(field: str, value: object, plain: bool) -> str:
     """Format a state field briefly. A string value usually stands without the field's name."""
     said = brief(value, 16, "~" if plain else "…", plain)
     alone = isinstance(value, str) and " " not in field

@@ -40,7 +40,7 @@ def is_crash(name: EventName) -> bool:
     return name.kind == Kind.CRASH or (name.kind == Kind.INJECT and name.label in CRASHES)
 
 
-UNKNOWN: Any = object()
+UNKNOWN: object = object()
 """The prior value of a field that had none."""
 
 
@@ -56,8 +56,8 @@ class Change:
     """
 
     field: str
-    old: Any
-    new: Any
+    old: object
+    new: object
     grown: bool = False
 
 
@@ -164,7 +164,7 @@ class Fold:
             )
         return StepDiff(changes, down, cut, self._find_duplicate(entry, name), paused)
 
-    def _apply_delta(self, node: str, delta: dict[str, Any]) -> tuple[Change, ...]:
+    def _apply_delta(self, node: str, delta: dict[str, object]) -> tuple[Change, ...]:
         """Apply a step's state delta to a node, and return the fields that really changed."""
         if delta == {"up": False}:
             return ()  # the crash mark says it; what the node knew stays, to compare a restart with
@@ -201,7 +201,7 @@ class Fold:
         seen.heard[key] = self.steps, content
         return step if before == content else 0
 
-    def _hash_content(self, message: Any) -> int:
+    def _hash_content(self, message: object) -> int:
         """Hash a message's content. One that cannot be encoded gets a value that matches no other."""
         try:
             return hash(msgspec.json.encode(message))
@@ -218,7 +218,7 @@ def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
     return FoldMark(0, nodes, _initially_down_nodes(first), frozenset())
 
 
-def abbreviate_if_large(value: Any) -> Any:
+def abbreviate_if_large(value: object) -> object:
     """Return a value, or its short form if it is large, so that memory stays bounded."""
     if value is None or isinstance(value, (bool, int, float)):
         return value
@@ -236,7 +236,7 @@ def abbreviate_if_large(value: Any) -> Any:
     return AbbreviatedValue(brief(value, 4 * VALUE_MAX), count)
 
 
-def _weigh(value: Any, left: list[int]) -> None:
+def _weigh(value: object, left: list[int]) -> None:
     """Subtract the size of a value from `left[0]`, and stop as soon as that is negative."""
     left[0] -= len(value) if isinstance(value, str) else 1
     if left[0] < 0 or not isinstance(value, (dict, list, tuple)):
@@ -247,7 +247,7 @@ def _weigh(value: Any, left: list[int]) -> None:
             return
 
 
-def _extend_list(old: Any, items: list[Any]) -> Any:
+def _extend_list(old: object, items: list[object]) -> object:
     """Return a list with items appended. Of an abbreviated list, only the end and the count remain."""
     from demi.render.cells import (
         AbbreviatedValue,
@@ -259,10 +259,10 @@ def _extend_list(old: Any, items: list[Any]) -> Any:
     return abbreviate_if_large([*old, *items] if isinstance(old, (list, tuple)) else items)
 
 
-def _appended_items(value: Any) -> list[Any] | None:
+def _appended_items(value: object) -> list[object] | None:
     """Return the items of a delta `{"+": [items]}`, or None for any other value."""
     if isinstance(value, dict) and len(value) == 1 and isinstance(value.get("+"), list):
-        items: list[Any] = value["+"]
+        items: list[object] = value["+"]
         return items
     return None
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
 import msgspec
 
@@ -240,8 +240,8 @@ class Purpose:
 
     command: str
     target: str
-    config: Mapping[str, Any]
-    plan: Mapping[str, Any]
+    config: Mapping[str, object]
+    plan: Mapping[str, object]
     spec: str = ""
     code: str = ""
     place: str = ""
@@ -252,7 +252,7 @@ class Purpose:
         return self.command, self.target, _canonical_json(self.config), _canonical_json(self.plan)
 
 
-def _canonical_json(values: Mapping[str, Any]) -> str:
+def _canonical_json(values: Mapping[str, object]) -> str:
     """Encode a mapping as JSON with sorted keys, so that equal values give equal text."""
     return msgspec.json.encode(dict(values), order="deterministic").decode()
 
@@ -310,7 +310,7 @@ def find_unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinis
     )
 
 
-def failing_seeds(store: Store, purpose: Purpose) -> list[tuple[int, Mapping[str, Any]]]:
+def failing_seeds(store: Store, purpose: Purpose) -> list[tuple[int, Mapping[str, object]]]:
     """Return the seeds that failed with this target and configuration, with their plans.
 
     The latest come first. Seeds of findings that are marked as known are left out.

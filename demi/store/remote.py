@@ -22,10 +22,10 @@ class _Row:
     names: tuple[str, ...]
     values: tuple[Any, ...]
 
-    def __getitem__(self, key: int | str) -> Any:
+    def __getitem__(self, key: int | str) -> object:
         return self.values[self.names.index(key) if isinstance(key, str) else key]
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[object]:
         return iter(self.values)
 
     def keys(self) -> list[str]:

@@ -21,7 +21,7 @@ from itertools import chain
 from operator import attrgetter
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Any
+from typing import IO
 
 import msgspec
 
@@ -65,7 +65,7 @@ _encode = _encoder.encode
 _extra = attrgetter("extra")
 
 
-def _line(data: dict[str, Any] | Entry) -> bytes:
+def _line(data: dict[str, object] | Entry) -> bytes:
     """Encode a value as one line of JSON, escaping lone surrogates if necessary."""
     try:
         return _encode(data) + b"\n"
@@ -75,7 +75,7 @@ def _line(data: dict[str, Any] | Entry) -> bytes:
         return _encode(_escape_surrogates(plain)) + b"\n"
 
 
-def _escape_surrogates(value: Any) -> Any:
+def _escape_surrogates(value: object) -> object:
     """Return the value with lone surrogates written as `\\udc80`, because UTF-8 cannot encode them."""
     if isinstance(value, str):
         return value.encode("utf-8", "backslashreplace").decode()
@@ -88,7 +88,7 @@ def _escape_surrogates(value: Any) -> Any:
 
 def header_line(header: RunHeader) -> bytes:
     """Encode a trace's header as its first line."""
-    data: dict[str, Any] = {"demi": "trace", "version": VERSION}
+    data: dict[str, object] = {"demi": "trace", "version": VERSION}
     data.update((key, getattr(header, key)) for key in HEADER_KEYS)
     # Older traces lack these keys. Omitting them when empty keeps the digests of those traces.
     for later in ("original", "versions", "code"):
@@ -129,7 +129,7 @@ def entry_lines(entries: Sequence[Entry]) -> bytes:
 def footer_line(footer: Footer) -> bytes:
     """Encode a trace's footer as its last line."""
     violation = footer.violation
-    data: dict[str, Any] = {
+    data: dict[str, object] = {
         "verdict": footer.verdict.value,
         "reason": footer.reason,
         "steps": footer.steps,
@@ -147,7 +147,7 @@ def encode(trace: Trace) -> bytes:
     return b"".join(lines)
 
 
-def _without_commentary(extra: dict[str, Any]) -> dict[str, Any]:
+def _without_commentary(extra: dict[str, object]) -> dict[str, object]:
     """Return the extra keys without the annotations that do not affect a trace's identity."""
     return {key: value for key, value in extra.items() if key not in (DECIDES, LOCATIONS)}
 

@@ -66,7 +66,7 @@ class ExactComparison:
         """Return a recorded event's id unchanged, since the same code made the trace."""
         return event_id
 
-    def start(self, boot: Mapping[str, Any]) -> Difference | None:
+    def start(self, boot: Mapping[str, object]) -> Difference | None:
         """Return the first difference in the initial state, or None."""
         for part, got in boot.items():
             if self._boot.get(part, got) != got:
@@ -111,7 +111,7 @@ class Comparison:
                 found.setdefault(node, set()).update(delta)
         return found
 
-    def start(self, boot: Mapping[str, Any]) -> Difference | None:
+    def start(self, boot: Mapping[str, object]) -> Difference | None:
         """Return the first difference in the initial state, which has the form of `RunHeader.boot`."""
         for part, got in boot.items():
             want = self._boot.get(part, got)
@@ -170,7 +170,9 @@ class Comparison:
             self._report_addition(f"the timer {old.rpartition('#')[0]} is {now.rpartition('#')[0]}")
         return True
 
-    def _fields_match(self, node: str, want: Mapping[str, Any], got: Mapping[str, Any]) -> bool:
+    def _fields_match(
+        self, node: str, want: Mapping[str, object], got: Mapping[str, object]
+    ) -> bool:
         """Return whether the fields that the trace records have their recorded values."""
         if DOWN in (want, got):
             return want == got
@@ -184,7 +186,7 @@ class Comparison:
         self._extended_nodes.add(node)
         return True
 
-    def _note_fields(self, node: str, delta: Mapping[str, Any]) -> None:
+    def _note_fields(self, node: str, delta: Mapping[str, object]) -> None:
         """Report the observed fields of a node that the trace never recorded."""
         if delta == DOWN:
             return
@@ -217,7 +219,7 @@ class Comparison:
 
 def _deltas(entry: Entry) -> list[tuple[str, Mapping[str, Any]]]:
     """Return (node, changed fields) for each node that an event changed."""
-    found: list[tuple[str, Mapping[str, Any]]] = []
+    found: list[tuple[str, Mapping[str, object]]] = []
     if entry.delta:
         found.append((entry.name.node, entry.delta))
     if entry.extra:

@@ -11,7 +11,6 @@ import tokenize
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -56,7 +55,7 @@ class Location(msgspec.Struct, frozen=True, omit_defaults=True):
     count: int = 1
 
 
-def locations_in(extra: Mapping[str, Any]) -> list[Location]:
+def locations_in(extra: Mapping[str, object]) -> list[Location]:
     """Return the locations among the extra keys of an entry or footer. Malformed ones count as none."""
     if LOCATIONS not in extra:
         return []
@@ -74,7 +73,7 @@ class SourceFiles:
         self._lines: dict[Path, list[str] | None] = {}
         self._names: dict[str, tuple[str, bool]] = {}
 
-    def encode(self, suspensions: Iterable[Suspension], nodes: Sequence[str]) -> list[Any]:
+    def encode(self, suspensions: Iterable[Suspension], nodes: Sequence[str]) -> list[object]:
         """Return suspensions as a trace stores them. Tasks with the same stack become one location."""
         counts = Counter[Suspension]()
         first_names: dict[Suspension, str] = {}
@@ -88,7 +87,7 @@ class SourceFiles:
             for key, count in [*counts.items()][:LOCATIONS_MAX]
         ]
         # The detour through JSON makes the data equal to what a reader of the file gets.
-        encoded: list[Any] = msgspec.json.decode(msgspec.json.encode(locations))
+        encoded: list[object] = msgspec.json.decode(msgspec.json.encode(locations))
         return encoded
 
     def _without_plumbing(self, suspension: Suspension) -> Suspension:

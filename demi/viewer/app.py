@@ -195,7 +195,7 @@ class Viewer(ThemedApp[int]):
 
     # ---- actions; names as in the table of keys
 
-    def _run_action(self, what: Any, *words: Any) -> None:
+    def _run_action(self, what: Any, *words: object) -> None:
         """Call a model action, do a slice of any work that it started, and redraw."""
         what(*words)
         self._pump()

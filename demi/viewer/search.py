@@ -90,7 +90,7 @@ def _compare(field: str, sign: str, value: str) -> Test:
     return holds
 
 
-def _evaluate_comparison(value: Any, sign: str, wanted: Any) -> bool:
+def _evaluate_comparison(value: object, sign: str, wanted: object) -> bool:
     """Evaluate `value sign wanted`; an ordering holds only between numbers."""
     if sign == "=":
         return bool(value == wanted)

@@ -56,7 +56,7 @@ PAYMENTS = ServiceModel(SeenPayment(()))
 
 
 @PAYMENTS.answers("POST /charge")
-def _charge(paid: SeenPayment, request: Call) -> Iterator[tuple[int, Any, SeenPayment]]:
+def _charge(paid: SeenPayment, request: Call) -> Iterator[tuple[int, object, SeenPayment]]:
     """Model `POST /charge`: charge the order, unless it has an idempotency key and was already charged."""
     order = request["order"]
     known = request["Idempotency-Key"] is not None and order in paid.charged

@@ -13,7 +13,6 @@ Needs the programs `etcd` and `etcdctl` (Debian: etcd-server, etcd-client).
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from demi.authoring.faults import cut
 from demi.authoring.faults import input as put
@@ -83,7 +82,7 @@ def lock(ttl: int, writes: str) -> str:
 
 
 @target.observe("c1", "c2")
-def holds(log: list[str]) -> dict[str, Any]:
+def holds(log: list[str]) -> dict[str, object]:
     """Parse a client's output into the lock key that it holds and the (old, new) values that it wrote."""
     wrote = [tuple(map(int, re.findall(r"\d+", line))) for line in log if line.startswith("x was")]
     return {"holds": next((line for line in log if line.startswith("it/")), ""), "wrote": wrote}

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any
 
 from demi.interpose.framing import http1
 from demi.interpose.framing.base import Frame, FramedMessage, Pair, WireProtocol
@@ -108,10 +107,10 @@ def _split_chunk(piece: bytes, appends: bool) -> tuple[int, list[bytes]]:
     return kind, found
 
 
-def _reader(appends: bool) -> Callable[[bytes], Any]:
+def _reader(appends: bool) -> Callable[[bytes], object]:
     """Return the function that decodes a stream's chunks for display."""
 
-    def read(data: bytes) -> Any:
+    def read(data: bytes) -> object:
         """Decode a chunk's protobuf messages, keyed by field number."""
         found = [read_protobuf(message) for message in _split_chunk(data, appends)[1]]
         return found[0] if len(found) == 1 else found

@@ -89,13 +89,13 @@ broadcast = workload("broadcast", items=(2, 6), steps=600, postfix=[Wait(), *_RE
 
 
 @broadcast.input(*CLIENTS, weight=2, message=lambda draw: draw.number)
-def tell(message: int) -> dict[str, Any]:
+def tell(message: int) -> dict[str, object]:
     """Ask a node to broadcast a message to all nodes."""
     return {"body": {"type": "broadcast", "message": message}}
 
 
 @broadcast.input(*CLIENTS, last=[False])
-def read(last: bool) -> dict[str, Any]:
+def read(last: bool) -> dict[str, object]:
     """Read the messages that a node has. `last` marks the final read, after quiescence."""
     return {"body": {"type": "read"}, "gives": "messages"}
 
@@ -117,18 +117,18 @@ KEYS = range(2)
 
 
 @kv.input(*CLIENTS, key=KEYS, value=range(5))
-def write(key: int, value: int) -> dict[str, Any]:
+def write(key: int, value: int) -> dict[str, object]:
     """Write a value under a key."""
     return {"body": {"type": "write", "key": key, "value": value}}
 
 
 @kv.input(*CLIENTS, key=KEYS, old=range(5), new=range(5))
-def cas(key: int, old: int, new: int) -> dict[str, Any]:
+def cas(key: int, old: int, new: int) -> dict[str, object]:
     """Set a key to `new` if its value is `old`."""
     return {"body": {"type": "cas", "key": key, "from": old, "to": new}}
 
 
-def _read_key(key: int) -> dict[str, Any]:
+def _read_key(key: int) -> dict[str, object]:
     """Read the value of a key."""
     return {"body": {"type": "read", "key": key}, "gives": "value"}
 
@@ -139,7 +139,7 @@ kv.input(*CLIENTS, weight=2, key=KEYS)(_read_key)
 WORKLOADS = {"echo": echo.target, "broadcast": broadcast.target, "lin-kv": kv.target}
 
 
-def _workload_target(config: Config) -> Any:
+def _workload_target(config: Config) -> object:
     """Return the target of the configured workload. Raises TargetError for an unknown one."""
     name = str(config["workload"])
     if name not in WORKLOADS:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import Any
 
 from demi.authoring.faults import cut
 from demi.authoring.inputs import Draw
@@ -23,7 +22,7 @@ _NO_SOCKET = ("--nounixsocket",)  # it would replace that of a real server in /t
 _SHOWS = {"ready": "Waiting for connections"}
 
 
-def _client(**concern: Any) -> Server:
+def _client(**concern: object) -> Server:
     """Describe a client node that uses the given write concern."""
     return Server(environment={"WRITE_CONCERN": json.dumps(concern)})
 

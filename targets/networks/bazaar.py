@@ -135,7 +135,7 @@ class Seller(Claimant):
         self.sold: Claim | None = None
         self.fails = False
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Handle a withdrawal, a vote, a new contract, a probe packet or a failure."""
         if msg == "withdraw":
             if self.sold:
@@ -182,7 +182,7 @@ class Buyer(Claimant):
         self.ready: tuple[str, ...] = ()
         self.paid = False
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Advance the purchase: claim the offers, seal the contract, probe the path and pay."""
         path = NEEDS[ctx.name]
         if msg == "buy":

@@ -15,7 +15,7 @@ function does to a packet, and whether its code can be trusted.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.authoring.faults import input as put
 from demi.authoring.nodes import actors
@@ -78,7 +78,7 @@ class Carrier(Node):
         self.free = addresses
         self.changes: tuple[Change, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Queue a change of owner, or advance the current one when a step is acknowledged."""
         if isinstance(msg, Change):
             if msg.address in self.slots:
@@ -122,7 +122,7 @@ class Edge(Node):
             address: (slot, PARTIES[0]) for slot, address in enumerate(ADDRESSES[:addresses])
         }
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Update a steering rule, or forward a packet to its slot in the box."""
         if isinstance(msg, Steer):
             self.rules[msg.address] = (msg.slot, msg.party)
@@ -147,7 +147,7 @@ class Box(Node):
         self.strays: tuple[tuple[str, str], ...] = ()
         self.bare: tuple[str, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Install or remove a function, process a packet, or acknowledge a marker."""
         if isinstance(msg, Install):
             self.functions[msg.slot] = msg.party

@@ -222,7 +222,7 @@ ddc = actors(
 
 
 @ddc.observe
-def switch(node: Switch) -> dict[str, Any]:
+def switch(node: Switch) -> dict[str, object]:
     """Return the fields of a switch that traces show: its outgoing links and packet counts."""
     out = "".join(to[1:] for to, link in node.links.items() if link.out)
     ended = {"begun": node.begun, "arrived": node.arrived, "lost": node.lost}

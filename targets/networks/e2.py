@@ -12,7 +12,7 @@ arrives, the old half lists its flows.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.authoring.nodes import actors
 from demi.core.invariant import View
@@ -68,7 +68,7 @@ class Switch(Node):
         self.exceptions: tuple[str, ...] = ()
         self.held: tuple[Packet, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Take a packet, a new default rule or a list of exceptions, and forward what can be forwarded."""
         if isinstance(msg, Packet):
             self.held = (*self.held, msg)
@@ -105,7 +105,7 @@ class Firewall(Node):
         self.flows: tuple[str, ...] = ()
         self.strays: tuple[str, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Track a packet's flow, or report the known flows to the controller."""
         if not isinstance(msg, Packet):
             ctx.send("controller", Flows(self.flows))
@@ -127,7 +127,7 @@ class Controller(Node):
         self.exceptions_first, self.marks = exceptions_first, marks
         self.begun = False
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Start the split or, once the old instance has listed its flows, reprogram the switch."""
         if isinstance(msg, Flows):
             steps = [Exceptions(msg.names), Rule(NEW)]

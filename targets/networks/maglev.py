@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.authoring.nodes import actors
 from demi.core.invariant import View
@@ -74,7 +74,7 @@ class Router(Node):
         self.turn = 0
         self.opened: tuple[int, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Forward a connection's packet to its balancer, or change the assignment."""
         if msg == "rehash":
             self.turn += 1
@@ -106,7 +106,7 @@ class Balancer(Node):
         """Build the lookup table for these servers."""
         self.table = populate(sorted(names) if self.sorts else names, self.size)
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Add the spare server to the table, or forward a packet."""
         if msg == "join":
             self.fill(list(SERVERS))

@@ -21,10 +21,10 @@ class Count(Node):
 
     def __init__(self, keeps: bool) -> None:
         self.keeps = keeps
-        self.last: dict[str, Any] = {}
+        self.last: dict[str, object] = {}
         self.seen = 0
 
-    def on_message(self, ctx: Context, sender: str, msg: dict[str, Any]) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: dict[str, object]) -> None:
         """Number a packet, and pass it to the log stage."""
         self.seen += 1
         if self.keeps and self.last:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import Command, processes_in
@@ -44,7 +43,7 @@ def _proxy(retry: bool) -> Server:
 _SERVICE = Server([sys.executable, "-S", "service.py"], shows={"paid": r"paid (\d+)"})
 
 
-def paying(name: str, proxy: Command, **options: Any) -> TargetBuilder:
+def paying(name: str, proxy: Command, **options: object) -> TargetBuilder:
     """Build a target with this proxy in front of the services `a` and `b`, and a paying client."""
     target = processes_in(
         Path(__file__).parent,

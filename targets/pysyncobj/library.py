@@ -126,11 +126,11 @@ class _Meta:
     def __init__(self, path: str) -> None:
         self._path = path
 
-    def getMeta(self) -> dict[str, Any]:
+    def getMeta(self) -> dict[str, object]:
         """Return a copy of the stored metadata."""
         return dict(HOST.files.get(self._path, ()))
 
-    def storeMeta(self, meta: dict[str, Any]) -> None:
+    def storeMeta(self, meta: dict[str, object]) -> None:
         """Replace the stored metadata."""
         HOST.files[self._path] = dict(meta)
 
@@ -179,7 +179,7 @@ def release() -> None:
         _LOGGER.propagate = True
 
 
-def _rebind(old: tuple[Any, ...], new: tuple[Any, ...]) -> None:
+def _rebind(old: tuple[object, ...], new: tuple[object, ...]) -> None:
     """Replace each object of `old` by its counterpart in `new`, in all loaded pysyncobj modules."""
     for name, module in sorted(sys.modules.copy().items()):
         if name == "pysyncobj" or name.startswith("pysyncobj."):

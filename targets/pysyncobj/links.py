@@ -8,7 +8,6 @@ direction only delays them.
 from __future__ import annotations
 
 from bisect import insort
-from typing import Any
 
 from demi.core.events import Event, remove_sorted
 from demi.core.world import Step
@@ -76,7 +75,7 @@ class Connections:
             for event in self.network.channel(dst, src)[:1]:
                 insort(self._enabled, event)
 
-    def post(self, src: int, dst: int, message: dict[str, Any]) -> None:
+    def post(self, src: int, dst: int, message: dict[str, object]) -> None:
         """Send a library message, or drop it if the sender's connection no longer exists."""
         if (src, dst) in self.open:
             self.push(src, dst, pack(message))
@@ -132,7 +131,7 @@ class Connections:
             self.unhold(b, a)
             self.cut.discard((min(a, b), max(a, b)))
 
-    def save(self) -> list[Any]:
+    def save(self) -> list[object]:
         """Return the connection state as sorted lists, for the world's digest."""
         return [
             sorted(self.up),

@@ -55,7 +55,7 @@ class Machine(pysyncobj.SyncObj):  # type: ignore[misc]
         return _REPLICATED
 
     @pysyncobj.replicated  # type: ignore[untyped-decorator, unused-ignore]
-    def command(self, value: Any, more: bytes = b"") -> Any:
+    def command(self, value: object, more: bytes = b"") -> Any:
         """Return `value`, when applied in log order on each node. `more` only pads the log entry."""
         return value
 
@@ -70,7 +70,7 @@ class Door(Transport):  # type: ignore[misc]
         self.connected: Callable[[Peer], None] = self._onNodeConnected
         self.disconnected: Callable[[Peer], None] = self._onNodeDisconnected
 
-    def send(self, peer: Peer, message: dict[str, Any]) -> bool:
+    def send(self, peer: Peer, message: dict[str, object]) -> bool:
         """Put a message to a peer in flight, and report success to the library."""
         self._post(self._node, peer.index, message)
         return True

@@ -71,13 +71,13 @@ class ClusterView(View):
 
     __slots__ = ("_logs", "_machines", "_match", "_raw", "_seen", "names", "touched")
 
-    def __init__(self, names: Sequence[str], machines: list[Any]) -> None:
+    def __init__(self, names: Sequence[str], machines: list[object]) -> None:
         self.names = names
         self.touched: Sequence[int] = ()
         self._machines = machines
         self._raw: list[Any] = [None] * len(names)
         self._seen: list[Seen | None] = [None] * len(names)
-        self._logs: list[tuple[list[Any], tuple[Entry, ...]]] = [([], ())] * len(names)
+        self._logs: list[tuple[list[object], tuple[Entry, ...]]] = [([], ())] * len(names)
         self._match = _record("Match", names)  # a field for each node
 
     def state(self, node: int) -> Seen | None:
@@ -160,7 +160,7 @@ def entry_of(command: bytes, idx: int, term: int) -> Entry:
     return entry
 
 
-def value_of(command: bytes) -> Any:
+def value_of(command: bytes) -> object:
     """Decode a log command into the client's value, or a word for one of the library's own commands."""
     word = {1: "no-op", 2: "membership", 3: "version"}.get(command[0])
     if word is not None:
@@ -169,7 +169,7 @@ def value_of(command: bytes) -> Any:
     return call[1][0] if isinstance(call, tuple) and call[1] else "call"
 
 
-def readable(message: dict[str, Any]) -> dict[str, Any]:
+def readable(message: dict[str, Any]) -> dict[str, object]:
     """Return a message for display, with its log entries decoded and without its type."""
     shown = {key: part for key, part in message.items() if key != "type"}
     if "entries" in shown:
@@ -179,7 +179,7 @@ def readable(message: dict[str, Any]) -> dict[str, Any]:
     return shown
 
 
-def digest_text(machine: Any) -> str:
+def digest_text(machine: object) -> str:
     """Return a node's state as text for hashing, without clocks and timestamps."""
     if machine is None:
         return "down"

@@ -58,11 +58,11 @@ class _Meta:
     def __init__(self, path: str) -> None:
         self._path = path
 
-    def getMeta(self) -> dict[str, Any]:
+    def getMeta(self) -> dict[str, object]:
         """Return a copy of the stored metadata."""
         return dict(here().durable.get(self._path, ()))
 
-    def storeMeta(self, meta: dict[str, Any]) -> None:
+    def storeMeta(self, meta: dict[str, object]) -> None:
         """Replace the stored metadata."""
         here().durable[self._path] = dict(meta)
 
@@ -82,7 +82,7 @@ def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
     node: Any = modules["pysyncobj.node"]
     plain = node.Node.__init__
 
-    def init(self: Any, id: str, **kwargs: Any) -> None:
+    def init(self: Any, id: str, **kwargs: object) -> None:
         """Initialize a pysyncobj node identity, and give it a hash that is the same in every process."""
         plain(self, id, **kwargs)
         self._hash = zlib.crc32(id.encode()).__hash__
@@ -100,7 +100,7 @@ _compress = lru_cache(maxsize=4096)(zlib.compress)
 _decompress = lru_cache(maxsize=4096)(zlib.decompress)
 
 
-def _read(body: bytes) -> Any:
+def _read(body: bytes) -> object:
     """Decompress and unpickle a message that one of the simulated nodes has sent."""
     return pickle.loads(_decompress(body))  # made by a node of this process
 
@@ -111,7 +111,7 @@ def _label(body: bytes) -> str:
     return str(message["type"]) if isinstance(message, dict) and "type" in message else "hello"
 
 
-def _show(data: bytes) -> Any:
+def _show(data: bytes) -> object:
     """Decode a length-prefixed message for display."""
     from demi.targets.pysyncobj.observe import readable
 
@@ -139,7 +139,7 @@ def _make(config: Config) -> World:
     )
     view = ClusterView(names, [None] * count)
 
-    def observe(threads: Mapping[str, str], modules: Mapping[str, Any]) -> Any:
+    def observe(threads: Mapping[str, str], modules: Mapping[str, Any]) -> object:
         """Return the observed Raft state of the current node."""
         kept = modules[_NODE].NODE
         return view.look(here().index, kept[0] if kept else None)

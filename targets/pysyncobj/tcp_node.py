@@ -22,7 +22,7 @@ class Machine(pysyncobj.SyncObj):  # type: ignore[misc]
         return ["command", "command_v0"]  # the library looks for replicated methods; this is faster
 
     @pysyncobj.replicated  # type: ignore[untyped-decorator, unused-ignore]
-    def command(self, value: Any) -> Any:
+    def command(self, value: object) -> Any:
         """Return `value`, when applied in log order on each node."""
         return value
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any
 
 from demi.core.errors import TargetError, nearest
 from demi.core.events import Event, Kind
@@ -89,7 +88,7 @@ def portrait(config: Config) -> Portrait | None:
     return picture if VARIANTS[config["variant"]].commit == "order" else None
 
 
-def picture(node: RaftNode) -> Any:
+def picture(node: RaftNode) -> object:
     """Return a node's whole state, ignoring the order of members and voters, for symmetry reduction."""
     return (
         node.role,
@@ -105,7 +104,7 @@ def picture(node: RaftNode) -> Any:
     )
 
 
-def _command(args: Any) -> ClientMessage:
+def _command(args: object) -> ClientMessage:
     """Convert the arguments of a `client` input to its message. Raises TargetError if they are invalid."""
     if not isinstance(args, dict) or not isinstance(args.get("cmd"), str):
         raise TargetError('input "client" needs {"cmd": "text"}')

@@ -19,7 +19,7 @@ class LogEntry(Protocol):
     """The protocol of a Raft log entry. Comparison is fastest if equal entries are the same object."""
 
     @property
-    def command(self) -> Any:
+    def command(self) -> object:
         """The client command that the entry holds."""
         ...
 
@@ -157,7 +157,7 @@ class Completeness(NamedTuple):
 
     commits: tuple[int, ...]
     committed: dict[Any, int]
-    leaders: dict[int, tuple[int, tuple[Any, ...], int]]
+    leaders: dict[int, tuple[int, tuple[object, ...], int]]
 
 
 class LeaderCompleteness:

@@ -6,7 +6,7 @@ involve them.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 
 class Entry(NamedTuple):
@@ -86,7 +86,7 @@ class AppendRejected(NamedTuple):
     last_index: int
 
 
-def without_terms(label: str, message: Any) -> Any:
+def without_terms(label: str, message: object) -> object:
     """Return a message without its terms, so that it still matches after minimization removes an election."""
     if isinstance(message, AppendEntries):
         entries = tuple([entry.command for entry in message.entries])
@@ -100,7 +100,7 @@ def without_terms(label: str, message: Any) -> Any:
     return message
 
 
-def term_of(label: str, message: Any) -> int | None:
+def term_of(label: str, message: object) -> int | None:
     """Return a message's term as its logical clock, or None if it has none."""
     term = getattr(message, "term", None)
     return term if isinstance(term, int) else None

@@ -71,7 +71,7 @@ class RaftNode(Replica):
 
     rows: ClassVar[dict[str, dict[type, Handler]]] = {}
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Dispatch a message to its handler for the current role, if there is one."""
         handle = self.rows[self.role].get(type(msg))
         if handle is not None:

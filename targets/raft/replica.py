@@ -56,7 +56,7 @@ class Replica(Node):
         self.match: dict[str, int] = {}
         self.leader = ""
 
-    def snapshot(self) -> Any:
+    def snapshot(self) -> object:
         """Return all fields as a tuple, in the order of `__init__`."""
         return (
             self.rules,

@@ -50,7 +50,7 @@ def label(data: bytes) -> str:
     return str(json.loads(data)["type"])
 
 
-def read(data: bytes) -> Any:
+def read(data: bytes) -> object:
     """Decode a datagram for display, without its type."""
     return {key: value for key, value in json.loads(data).items() if key != "type"}
 

@@ -82,7 +82,7 @@ class Reading(Flight):
             return readable.datagram(item.data, item.port)
         return {"packet": brief_frame(item.packet.data, self.hosts), "port": item.port}
 
-    def _read(self, message: bytes) -> dict[str, Any]:
+    def _read(self, message: bytes) -> dict[str, object]:
         """Return the JSON form of an OpenFlow message, with host names for addresses."""
         return readable.readable(message, self.hosts)
 

@@ -7,7 +7,7 @@ Each port and flow entry of a switch is one field, so a trace shows which entry 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from demi.core.events import Event
 from demi.core.invariant import View, is_quiescent
@@ -31,7 +31,7 @@ class NetworkView(View):
         self.names: Sequence[str] = world.names
         self.touched: Sequence[int] = range(len(world.names))
         self.settled = False
-        self._seen: dict[int, dict[str, Any]] = {}
+        self._seen: dict[int, dict[str, object]] = {}
 
     def update(self, events: Sequence[Event]) -> None:
         """Recompute `settled` after a step."""
@@ -59,7 +59,7 @@ class NetworkView(View):
             for name, switch in world.wiring.switches.items()
         )
 
-    def state(self, node: int) -> Any:
+    def state(self, node: int) -> object:
         """Return a node's fields, or None while it is down.
 
         A switch's removed entries are shown as `gone`.
@@ -71,7 +71,7 @@ class NetworkView(View):
         self._seen[node] = state
         return state
 
-    def fields(self, node: int) -> dict[str, Any] | None:
+    def fields(self, node: int) -> dict[str, object] | None:
         """Return the current fields of a controller, host or switch, or None while it is down."""
         world, name = self.world, self.names[node]
         if node < len(world.controllers):
@@ -83,9 +83,9 @@ class NetworkView(View):
         return None if switch is None else _switch_fields(switch, world.hosts)
 
 
-def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, Any]:
+def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, object]:
     """Return a switch's ports, flow entries and groups as named fields."""
-    fields: dict[str, Any] = {}
+    fields: dict[str, object] = {}
     for number, up in sorted(switch.forwarding.ports.items()):
         fields[f"port {number}"] = "up" if up else "down"
     for index, table in enumerate(switch.forwarding.tables):

@@ -39,7 +39,7 @@ class Client:
         self.owes: list[str] = []
         self._tasks: list[asyncio.Task[None]] = []  # asyncio keeps no reference to them
 
-    async def ask(self, method: str, place: str, body: Any = None) -> tuple[int, Any]:
+    async def ask(self, method: str, place: str, body: object = None) -> tuple[int, Any]:
         """Call `service/path`, and return the status and JSON body. The status is 0 if no response came."""
         service, _, path = place.partition("/")
         url = f"http://{service}:{PORT}/{path}"
@@ -49,7 +49,7 @@ class Client:
         except (aiohttp.ClientError, TimeoutError):
             return 0, None
 
-    def surely(self, place: str, body: Any) -> None:
+    def surely(self, place: str, body: object) -> None:
         """POST in the background, retrying until it succeeds."""
 
         async def post() -> None:

@@ -51,7 +51,7 @@ class Orders:
             self._undo(name)
         raise web.HTTPConflict
 
-    async def _charge(self, order: dict[str, Any]) -> int:
+    async def _charge(self, order: dict[str, object]) -> int:
         """Ask the payments service to charge an order, with one retry, and return the last status."""
         status = 0
         for number in range(TRIES):
@@ -66,7 +66,7 @@ class Orders:
         self._client.surely("payments/refund", {"order": name})
         self._client.surely("stock/release", {"order": name})
 
-    def _tell(self, order: dict[str, Any], state: str, number: int) -> None:
+    def _tell(self, order: dict[str, object], state: str, number: int) -> None:
         """Send a numbered order event to shipping, retrying until it is accepted."""
         self._client.surely("shipping/events", {**order, "state": state, "number": number})
 

@@ -71,7 +71,7 @@ def make(config: Config) -> World:
     )
 
 
-def _job(args: Any) -> RunJob:
+def _job(args: object) -> RunJob:
     """Convert the arguments of a `job` input to its message. Raises TargetError if they are invalid."""
     if not isinstance(args, dict) or not isinstance(args.get("job"), int):
         raise TargetError('input "job" needs {"job": number}')

@@ -11,7 +11,7 @@ not count.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.interpose.actors.node import Context, Node
 from demi.targets.spark.messages import (
@@ -84,7 +84,7 @@ class Application(Node):
         self.finished: tuple[int, ...] = ()
         self.decisions: tuple[Decision, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Handle a new job, a confirmed registration, a new executor or a finished task."""
         if isinstance(msg, RunJob):
             self.jobs[msg.job] = Job(self.tasks + self.extra)

@@ -88,7 +88,7 @@ class Driver(Node):
         self.places[batch, half] = worker
         ctx.send(worker, Map(batch, half, self.places[batch, None]))
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Record a batch's total, or give up a worker and reassign its tasks."""
         if isinstance(msg, Total):
             self.totals.setdefault(msg.batch, msg.sum)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from demi.interpose.actors.node import Context, Node
 from demi.targets.spark.messages import (
     CreateWorker,
@@ -29,7 +27,7 @@ class Worker(Node):
         self.up = False
         self.drivers: tuple[str, ...] = ()
 
-    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+    def on_message(self, ctx: Context, sender: str, msg: object) -> None:
         """Register with the master, run an executor, task or driver, or report to a recovered master."""
         if isinstance(msg, CreateWorker):
             ctx.send(MASTER, RegisterWorker())

@@ -76,7 +76,7 @@ class SqlServer:
         schema: str,
         level: str = "",
         never: str = "",
-        **options: Any,
+        **options: object,
     ) -> TargetBuilder:
         """Begin a target with one server and the named sessions. See `__call__` for the arguments."""
         level = level or self.level
@@ -110,7 +110,7 @@ class SqlServer:
         never: str = "",
         level: str = "",
         clients: int = 3,
-        **options: Any,
+        **options: object,
     ) -> TargetBuilder:
         """Build a target with one server and `clients` sessions that run the given transactions.
 

@@ -25,11 +25,11 @@ _SCHEMA = ";".join(
 _READ = "select value from {table} where id = '{key}'"
 
 
-def _steps(draw: Draw) -> list[list[Any]]:
+def _steps(draw: Draw) -> list[list[object]]:
     """Generate the reads and the write of a random transaction, in Jepsen's format."""
     group = draw.number // SHARE
     read = [f"{table}{group}" for table in TABLES][:: draw.choice((1, -1))][: draw.integer(1, 2)]
-    steps: list[list[Any]] = [[READ, key, None] for key in read]
+    steps: list[list[object]] = [[READ, key, None] for key in read]
     written = draw.integer(0, len(read) - 1)
     steps.insert(draw.integer(written + 1, len(read)), [WRITE, read[written], draw.number])
     return steps
@@ -72,7 +72,7 @@ def random_transactions(name: str, server: SqlServer, what: str, skew: str) -> T
     target.check(Transactional("serializable"))
 
     @target.input(*SESSIONS, steps=_steps)
-    def txn(steps: list[list[Any]]) -> dict[str, Any]:
+    def txn(steps: list[list[Any]]) -> dict[str, object]:
         """Read one or two registers, and write one of them."""
         texts = {READ: _READ, WRITE: server.write}
         sql = [texts[f].format(table=key[0], key=key, value=value) for f, key, value in steps]

@@ -7,7 +7,6 @@ of ZooKeeper 3.8 (`zookeeper.jute` and `ZooDefs.OpCode`).
 from __future__ import annotations
 
 import struct
-from typing import Any
 
 from demi.interpose.framing.base import Pair, Readable, WireProtocol, length_prefixed, value_of
 
@@ -48,13 +47,13 @@ def _reply_label(body: bytes) -> str:
     return f"error {error}" if error else "ok"
 
 
-def _read_request(data: bytes) -> Any:
+def _read_request(data: bytes) -> object:
     """Return the znode path in a request, or "" if it has none."""
     number, kind, size = struct.unpack_from(">iii", data.ljust(16), 4)
     return value_of(data[16 : 16 + size]) if number and kind in _WITH_PATH else ""
 
 
-def _read_answer(data: bytes) -> Any:
+def _read_answer(data: bytes) -> object:
     """Return the body of a reply, for display."""
     return value_of(data[20:])
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -312,7 +312,7 @@ def _make_model(name: str, initial: str) -> Model:
 
 
 def _report_missing_initial(
-    session: CommandSession, file: Path, model: Model, begins: Any, count: int
+    session: CommandSession, file: Path, model: Model, begins: object, count: int
 ) -> ExitCode:
     """Report that the verdict depends on an initial value which the history does not state."""
     import msgspec
@@ -355,7 +355,7 @@ def _finding_message(finding: PartFinding, verbose: bool) -> Message:
             Line("", f"{_line_range(operation)}  {operation.text}", wrap=False)
             for operation in shown
         ]
-    data: dict[str, Any] = {
+    data: dict[str, object] = {
         "verdict": finding.answer.value,
         "key": finding.key,
         "operations": finding.operations,

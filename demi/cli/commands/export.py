@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -275,7 +275,7 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     from demi.render.differences import COMPARED, differences
 
     changed: list[str] = []
-    values: dict[str, Any] = {}
+    values: dict[str, object] = {}
     if pair.left is not None and pair.right is not None:
         first, second = left.entries[pair.left], right.entries[pair.right]
         changed = differences(first, second)
@@ -294,7 +294,7 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     style = {"-": "bad", "+": "good", "~": "warn"}.get(mark, "head")
     lines = [Line("", text, style, room=0, wrap=False)]
     lines += [Line("", " " * 18 + change, room=0, wrap=False) for change in changed]
-    data: dict[str, Any] = {
+    data: dict[str, object] = {
         "mark": mark,
         "event": pair.id,
         "left": _to_step_number(pair.left),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -164,7 +164,7 @@ def fuzz(
 def prepare_from_options(
     context: typer.Context,
     name: str,
-    given: Mapping[str, Any],
+    given: Mapping[str, object],
     bug: str,
     sets: Sequence[str],
     wanted: ViolationFilter,

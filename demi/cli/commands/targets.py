@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -81,7 +81,7 @@ def _list(session: CommandSession) -> None:
     session.writer.emit(summary("listed", ExitCode.OK, (), commands, targets=len(entries)))
 
 
-def _describe_setting(target: Target, key: str, value: Any) -> str:
+def _describe_setting(target: Target, key: str, value: object) -> str:
     """Show a setting's value, and the other values that a search tries."""
     text, tried = repr(mask_setting(key, value)), ", ".join(map(repr, target.vary.get(key, ())))
     return f"{text}; each run of a search uses one of {tried}" if tried else text

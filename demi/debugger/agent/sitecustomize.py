@@ -98,7 +98,7 @@ class Agent:
         file, pdb = frame.f_code.co_filename, self._pdb
         return self._is_goal_file(file) or (pdb is not None and pdb.canonic(file) in pdb.breaks)
 
-    def _trace(self, frame: FrameType, event: str, argument: Any) -> Any:
+    def _trace(self, frame: FrameType, event: str, argument: object) -> Any:
         """Handle a `sys.settrace` event: pass it to pdb while stepping, or stop at a goal or breakpoint."""
         if self._pdb is not None and self._stepping_thread == threading.get_ident():
             self._pdb.trace_dispatch(frame, event, argument)

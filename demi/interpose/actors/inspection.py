@@ -23,7 +23,7 @@ class ActorsInside(WithoutTasks):
     _saved: list[Any]
     _marks: list[bytes | None]
 
-    def inside(self, node: int) -> Any:
+    def inside(self, node: int) -> object:
         """Return a node's live object for a debugger, and invalidate its cached state."""
         self._saved[node] = self._marks[node] = None  # the debugger may change the node
         return self._nodes[node]

@@ -49,7 +49,7 @@ class Durable(Opaque, MutableMapping[str, Any]):
         kept = self.kept[key]
         return kept.open() if type(kept) is Serialized else kept
 
-    def __setitem__(self, key: str, value: Any) -> None:
+    def __setitem__(self, key: str, value: object) -> None:
         frozen = self._freezer.immutable(value)
         self.kept[key] = value if frozen else serialize(value, f"durable[{key!r}]")
 

@@ -37,7 +37,7 @@ from demi.interpose.payload import RECORDS, Freezer, Serialized, holds_nan, labe
 DELIVER = int(Kind.DELIVER)
 MAX_CACHED_MESSAGES = 256  # a broadcast sends one object several times, so its JSON is cached
 MAX_CACHED_DIGESTS = 50_000  # of saved nodes and of messages
-_NOTHING: list[Any] = []  # never written to
+_NOTHING: list[object] = []  # never written to
 _NO_LABELS: list[str] = []
 MAX_CACHED_RESTS = 1_000  # results of `_encode_rest`
 BOOT: Event = (int(Kind.START), -1, -1, 0)
@@ -109,14 +109,14 @@ class ActorState:
     seed: int
     current: Step
     reads_clock: bool
-    delivered: Any
+    delivered: object
     freezer: Freezer
     _canon: Canon
     _contexts: list[Context]
     _known_marks: dict[int, tuple[object, bytes]]
     _marks: list[bytes | None]  # digest of each node; None: changed since
     _rests: dict[tuple[object, ...], bytes]  # see `_encode_rest`
-    _shown: dict[int, tuple[object, Any]]  # id -> an immutable message in flight and its JSON
+    _shown: dict[int, tuple[object, object]]  # id -> an immutable message in flight and its JSON
     _prints: dict[int, tuple[object, object]]  # id -> the same, and its fingerprint
     _nodes: list[Node | None]
     _saved: list[NodeSaved | None]  # each node in the last checkpoint; None if it has changed
@@ -144,9 +144,9 @@ class ActorState:
         """Return a node's virtual time: its own under free timers, and otherwise the shared one."""
         return self._clocks[node] if self._free else max(self._clocks)
 
-    def _fields(self, node: Any) -> dict[str, Any]:
+    def _fields(self, node: object) -> dict[str, object]:
         """Observe a node whose target has no `observe`: return its fields, copied where possible."""
-        fields: dict[str, Any] = {}
+        fields: dict[str, object] = {}
         for name, value in vars(node).items():
             if isinstance(value, Journal):
                 fields[name] = value.events
@@ -192,7 +192,7 @@ class ActorState:
         newest = event is self.current.event
         return self._json(self.delivered if newest else self.network.peek(event))
 
-    def _json(self, packet: Any) -> Any:
+    def _json(self, packet: object) -> object:
         """Convert a message to JSON, with a cache for immutable ones."""
         shown = self._shown.get(id(packet))
         if shown is None:
@@ -271,7 +271,7 @@ class ActorState:
         self._marks[node] = known[1]
         return known[1]
 
-    def _mark_packet(self, packet: Any) -> bytes:
+    def _mark_packet(self, packet: object) -> bytes:
         """Return the (cached) digest of a message."""
         known = self._known_marks.get(id(packet))
         if known is None:
@@ -314,7 +314,7 @@ class ActorState:
         """Describe an enabled event for fairness checks; see `Moment`."""
         return self._duty(event, self.network.peek(event) if event[0] == DELIVER else None)
 
-    def _duty(self, event: Event, packet: Any) -> Duty:
+    def _duty(self, event: Event, packet: object) -> Duty:
         """Describe an event. In a bag any message can be starved, so its content counts too."""
         if event[0] != DELIVER:
             return (*event[:3], "")
@@ -429,7 +429,7 @@ class ActorState:
         self.current = Step(BOOT)  # the newest step may not have happened here
 
 
-def _label(packet: Any) -> str:
+def _label(packet: object) -> str:
     """Return a message's label for event ids, usually its type name."""
     if type(packet) in RECORDS:  # most messages; the rest costs a call
         return type(packet).__name__
@@ -453,13 +453,13 @@ def _mark(text: str) -> bytes:
     return hashlib.blake2b(text.encode(), digest_size=16).digest()
 
 
-def _fingerprint(packet: Any) -> object:
+def _fingerprint(packet: object) -> object:
     """Return a value that is equal for equal messages; see `World.fingerprint`."""
     if type(packet) is Serialized:
         return canonical(packet.open())
     return canonical(packet) if holds_nan(packet) else packet
 
 
-def _open_message(packet: Any) -> Any:
+def _open_message(packet: object) -> object:
     """Return a message's value, deserializing it if it was frozen when sent."""
     return packet.open() if type(packet) is Serialized else packet

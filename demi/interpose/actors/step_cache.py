@@ -65,8 +65,8 @@ class Effect(NamedTuple):
 
     kept: NodeSaved
     mark: bytes
-    seen: Any
-    sent: tuple[tuple[int, int, Any], ...]
+    seen: object
+    sent: tuple[tuple[int, int, object], ...]
     timers: tuple[TimerCall, ...]
     log: tuple[str, ...]
     external: External | None

@@ -15,7 +15,6 @@ import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import psutil
 
@@ -26,7 +25,7 @@ GONE_SECONDS = 1.0  # to wait for what was killed
 _PROC = Path("/proc")
 
 
-def sample_cpu_use(pid: int) -> Any:
+def sample_cpu_use(pid: int) -> object:
     """Return a snapshot of the CPU use of all threads in a process tree, or None while one is running."""
     if not _PROC.is_dir():
         time.sleep(QUIET_SECONDS)

@@ -72,7 +72,7 @@ class BlackBoxWorld(ProcessWorld):
         """Connect a node's input events to its main program's standard input."""
         host.stdin = BoxInput(main)
 
-    def input(self, external: External) -> Any:
+    def input(self, external: External) -> object:
         """Validate an input. Raises TargetError for faults that need interception."""
         if external.label in _IMPOSSIBLE:
             raise TargetError(

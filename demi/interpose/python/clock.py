@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any
 
 EPOCH_SECONDS = 1_700_000_000
 """What a wall clock shows when a run begins: 14 November 2023, 22:13:20 UTC."""
@@ -20,7 +19,7 @@ def check_sleep(seconds: float) -> None:
 
 def time_functions(
     wall: Callable[[], float], monotonic: Callable[[], float], to_int: Callable[[float], int]
-) -> dict[str, Callable[..., Any]]:
+) -> dict[str, Callable[..., object]]:
     """Return the functions of `time` that read a clock, by name. Every node's time zone is UTC.
 
     Args:

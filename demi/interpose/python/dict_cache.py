@@ -21,12 +21,12 @@ _VERSION_OFFSET = dict.__basicsize__ - 3 * ctypes.sizeof(
 _number_at = ctypes.c_uint64.from_address
 
 
-def has_dict_versions(mapping: dict[Any, Any]) -> bool:
+def has_dict_versions(mapping: dict[Any, object]) -> bool:
     """Return whether every change of a dictionary changes its version. Reordering does not."""
     return _HAS_VERSIONS and type(mapping) in (dict, defaultdict)
 
 
-def version_of(mapping: dict[Any, Any]) -> Any:
+def version_of(mapping: dict[Any, object]) -> object:
     """Return an object whose `value` is a dictionary's current version, as long as that exists."""
     return _number_at(id(mapping) + _VERSION_OFFSET)
 
@@ -40,7 +40,7 @@ def cache_by_version(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[s
         return compute
     known: dict[int, tuple[int, T]] = {}  # by address, which is safe because versions are unique
 
-    def cached(mapping: dict[str, Any]) -> T:
+    def cached(mapping: dict[str, object]) -> T:
         """Return the function's cached result for a dictionary, unless the dictionary has changed since."""
         if type(mapping) is not dict:
             return compute(mapping)

@@ -139,7 +139,7 @@ def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
     return host.disk, _path(path)
 
 
-def stat(host: FileHost, path: Any, **options: Any) -> Any:
+def stat(host: FileHost, path: object, **options: object) -> Any:
     """Implement `os.stat`, `os.lstat` and `os.fstat` on a node's simulated disk."""
     if isinstance(path, int):
         disk, opened_file = behind(path)
@@ -167,7 +167,7 @@ def _stat_result(disk: Disk, file: File | None) -> os.stat_result:
     return os.stat_result((*head, *dates))
 
 
-def remove(host: FileHost, path: Any, **options: Any) -> None:
+def remove(host: FileHost, path: object, **options: object) -> None:
     """Implement `os.remove` and `os.unlink` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
@@ -175,7 +175,7 @@ def remove(host: FileHost, path: Any, **options: Any) -> None:
     disk.remove(name)
 
 
-def rename(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
+def rename(host: FileHost, src: object, dst: object, **options: object) -> None:
     """Implement `os.rename` and `os.replace` on a node's simulated disk."""
     disk, name = on_disk(host, src)
     to = _path(dst)
@@ -220,7 +220,7 @@ def fsync(host: FileHost, fd: Any) -> None:
         disk.sync_dir(str(opened_file))
 
 
-def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options: Any) -> int:
+def low_open(host: FileHost, path: object, flags: int, mode: int = 0o777, **options: object) -> int:
     """Implement `os.open` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
@@ -287,7 +287,7 @@ def read(host: FileHost, fd: int, size: int) -> bytes:
     return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
 
 
-def _at_offset(raw: Any, offset: int, operation: Callable[[Any], Any], what: Any) -> Any:
+def _at_offset(raw: Any, offset: int, operation: Callable[[Any], object], what: object) -> Any:
     """Call `operation(what)` with the file positioned at `offset`, then restore the position."""
     before = raw.tell()
     raw.seek(offset)
@@ -327,7 +327,7 @@ def duplicate(host: FileHost, fd: int) -> int:
     return open_folder(disk, opened_file, opened_file.opened)
 
 
-def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
+def lock(host: FileHost, fd: Any, operation: int, *args: object) -> Any:
     """Implement `fcntl.flock` for a node that cannot block, so a lock that is taken is an error."""
     if not take_lock(fd, operation):
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
@@ -351,12 +351,12 @@ def lock_of(fd: Any) -> FileLock:
     return found
 
 
-def no_lock(host: FileHost, fd: Any, *args: Any) -> Any:
+def no_lock(host: FileHost, fd: object, *args: object) -> object:
     """Implement `fcntl.lockf` and `fcntl.fcntl`, whose locks exclude only other processes."""
     return 0
 
 
-def truncate(host: FileHost, path: Any, size: int) -> None:
+def truncate(host: FileHost, path: object, size: int) -> None:
     """Implement `os.truncate` and `os.ftruncate` on a node's simulated disk."""
     if size < 0:
         raise failed(errno.EINVAL)
@@ -382,26 +382,26 @@ def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
     return int(REAL["lseek"](fd, offset, whence) if raw is None else raw.seek(offset, whence))
 
 
-def access(host: FileHost, path: Any, mode: int, **options: Any) -> bool:
+def access(host: FileHost, path: object, mode: int, **options: object) -> bool:
     """Implement `os.access` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     own = name in disk.files or name in disk.dirs
     return own or (disk.is_real(name) and REAL["access"](path, mode, **options))
 
 
-def change(host: FileHost, path: Any, *args: Any, **options: Any) -> None:
+def change(host: FileHost, path: object, *args: object, **options: object) -> None:
     """Implement `os.chmod` and `os.utime`. Permissions and times are not stored."""
     if not isinstance(path, int):
         stat(host, path)
 
 
-def list_attributes(host: FileHost, path: Any = ".", **options: Any) -> list[str]:
+def list_attributes(host: FileHost, path: object = ".", **options: object) -> list[str]:
     """Replace os.listxattr, which `shutil.copy2` calls. Extended attributes are not kept."""
     change(host, path)
     return []
 
 
-def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
+def link(host: FileHost, src: object, dst: object, **options: object) -> None:
     """Implement `os.link` on a node's simulated disk."""
     disk, name = on_disk(host, src)
     kind, to = disk.find(name), _path(dst)
@@ -445,7 +445,7 @@ HELD = {
 }  # macOS lacks some
 
 
-def listdir(host: FileHost, path: Any = ".") -> Any:
+def listdir(host: FileHost, path: object = ".") -> Any:
     """Implement `os.listdir` on a node's simulated disk."""
     if isinstance(path, int):
         if path not in OPEN_FILES:
@@ -507,12 +507,12 @@ class Scan:
     close = __exit__
 
 
-def scandir(host: FileHost, path: Any = ".") -> Any:
+def scandir(host: FileHost, path: Any = ".") -> object:
     """Implement `os.scandir` on a node's simulated disk."""
     return Scan([FoundFile(host, os.fsdecode(path), name) for name in listdir(host, path)])
 
 
-def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
+def mkdir(host: FileHost, path: object, mode: int = 0o777, **options: object) -> None:
     """Implement `os.mkdir` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     disk.check_folder(name)
@@ -521,7 +521,7 @@ def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
     disk.dirs.add(name)
 
 
-def rmdir(host: FileHost, path: Any, **options: Any) -> None:
+def rmdir(host: FileHost, path: object, **options: object) -> None:
     """Implement `os.rmdir` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
@@ -536,7 +536,7 @@ REAL = {name: getattr(os, name) for name in (*HELD, *HELD_FOLDERS)}
 
 
 def remove_tree(
-    host: FileHost, path: Any, ignore_errors: bool = False, *args: Any, **options: Any
+    host: FileHost, path: object, ignore_errors: bool = False, *args: object, **options: object
 ) -> None:
     """Implement `shutil.rmtree` on a node's simulated disk."""
     disk, name = on_disk(host, path)
@@ -563,11 +563,11 @@ def _temporary_names(host: FileHost) -> Iterator[str]:
 
 
 def _dispatch(
-    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
+    name: str, real: Callable[..., object], simulated: Callable[..., object]
 ) -> Callable[..., Any]:
     """Return a function that calls `simulated(host, ...)` while a node runs, and `real` otherwise."""
 
-    def substitute(*args: Any, **kwargs: Any) -> Any:
+    def substitute(*args: object, **kwargs: object) -> object:
         """Call the simulated function while a node runs, and the real one otherwise."""
         host = running()
         return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
@@ -577,11 +577,11 @@ def _dispatch(
 
 
 def _for_node_files(
-    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
-) -> Callable[..., Any]:
+    name: str, real: Callable[..., object], simulated: Callable[..., object]
+) -> Callable[..., object]:
     """Return a function that calls `simulated(host, ...)` for a node's files, and `real` for others."""
 
-    def substitute(fd: Any, *args: Any) -> Any:
+    def substitute(fd: Any, *args: object) -> object:
         """Call the simulated function for a descriptor of a node's file, and the real one otherwise."""
         host, number = running(), fd if isinstance(fd, int) else fd.fileno()
         own = host is not None and number in OPEN_FILES
@@ -591,7 +591,7 @@ def _for_node_files(
     return substitute
 
 
-def _table() -> Iterator[tuple[Any, str, Any]]:
+def _table() -> Iterator[tuple[object, str, object]]:
     """Yield (module, name, replacement) for each file function that is patched."""
     held_os: dict[str, Any] = {**HELD, **HELD_FOLDERS}
     for name, simulated in held_os.items():

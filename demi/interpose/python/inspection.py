@@ -59,7 +59,7 @@ class Resting(NamedTuple):
 class Inside(Protocol):
     """A world whose nodes are Python code in this process."""
 
-    def inside(self, node: int) -> Any:
+    def inside(self, node: int) -> object:
         """Return the object that expressions see for a node, or None if the node is down."""
 
     def resting(self, node: int) -> Sequence[Resting]:
@@ -110,7 +110,7 @@ class ObservedNodes(WithoutTasks):
     def __init__(self, world: World) -> None:
         self._world = world
 
-    def inside(self, node: int) -> Any:
+    def inside(self, node: int) -> object:
         """Return the node's observed state, or None if it is down."""
         return self._world.observe().state(node)
 
@@ -168,7 +168,7 @@ def _is_step(frame: FrameType) -> bool:
     return frame.f_code.co_name == "take" and not is_user_file(frame.f_code.co_filename)
 
 
-def files_of(modules: Mapping[str, Any]) -> list[str]:
+def files_of(modules: Mapping[str, object]) -> list[str]:
     """Return the source files of modules."""
     found = [getattr(module, "__file__", None) for module in tuple(modules.values())]
     return [file for file in found if file]
@@ -180,7 +180,7 @@ class NodeNames:
     A name is looked up in each of `places` in turn. These are objects or mappings.
     """
 
-    def __init__(self, node: str, *places: Any) -> None:
+    def __init__(self, node: str, *places: object) -> None:
         self._node, self._places = node, places
 
     def __getattr__(self, name: str) -> Any:

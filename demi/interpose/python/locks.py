@@ -174,9 +174,9 @@ def _thread_key() -> int:
 class LocalStorage:
     """The arguments of a `Local`, and the attributes that it has for each thread."""
 
-    def __init__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def __init__(self, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
         self.args, self.kwargs = args, kwargs
-        self.by_thread: dict[int, dict[str, Any]] = {}
+        self.by_thread: dict[int, dict[str, object]] = {}
 
 
 class Local:
@@ -184,7 +184,7 @@ class Local:
 
     __slots__ = ("__dict__", "__weakref__", "_storage")
 
-    def __new__(cls, /, *args: Any, **kwargs: Any) -> Self:
+    def __new__(cls, /, *args: object, **kwargs: object) -> Self:
         if (args or kwargs) and cls.__init__ is object.__init__:
             raise TypeError("Initialization arguments are not supported")
         self = object.__new__(cls)
@@ -197,7 +197,7 @@ class Local:
         _install_attributes(self)
         return object.__getattribute__(self, name)
 
-    def __setattr__(self, name: str, value: Any) -> None:
+    def __setattr__(self, name: str, value: object) -> None:
         _install_attributes(self)
         if name == "__dict__":
             raise AttributeError(

@@ -13,11 +13,11 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 _STREAM_INDEXES = {"stdout": 0, "stderr": 1, "__stdout__": 0, "__stderr__": 1}
-_stream_finders: list[Callable[[], Sequence[Any] | None]] = []
+_stream_finders: list[Callable[[], Sequence[object] | None]] = []
 _holders: set[object] = set()
 
 
-def register_streams(find_streams: Callable[[], Sequence[Any] | None]) -> None:
+def register_streams(find_streams: Callable[[], Sequence[object] | None]) -> None:
     """Add a runtime's function that returns the running node's stdout and stderr, or None."""
     _stream_finders.append(find_streams)
 
@@ -33,7 +33,7 @@ class NodeStream(io.TextIOBase):
         """Make a stream with a name such as `stdout`, which passes its output to `receive`."""
         self.name, self._receive = f"<{name}>", receive
 
-    def reconfigure(self, **options: Any) -> None:
+    def reconfigure(self, **options: object) -> None:
         """Ignore the options: output is always collected line by line."""
 
     def close(self) -> None:
@@ -44,7 +44,7 @@ class NodeStream(io.TextIOBase):
         return 1 if self.name == "<stdout>" else 2
 
     @property
-    def buffer(self) -> Any:
+    def buffer(self) -> object:
         """A binary stream that writes to this one."""
         return NodeBytes(self)
 
@@ -81,7 +81,7 @@ class _RoutedStream:
 
     __slots__ = ("_index", "_original")
 
-    def __init__(self, original: Any, index: int) -> None:
+    def __init__(self, original: object, index: int) -> None:
         self._original, self._index = original, index
 
     def _target(self) -> Any:

@@ -44,7 +44,7 @@ class StubModule(types.ModuleType):
     def __init__(
         self,
         name: str,
-        offers: Mapping[str, Any],
+        offers: Mapping[str, object],
         real: types.ModuleType | None = None,
         absent: Iterable[str] = (),
         remedy: str = "",
@@ -72,7 +72,7 @@ class StubModule(types.ModuleType):
         if real is not None and not callable(real):
             raise self._refusal(name)
 
-        def refuse(*args: Any, **kwargs: Any) -> Any:
+        def refuse(*args: object, **kwargs: object) -> object:
             """Raise the error that names the unsupported function."""
             raise self._refusal(name)
 
@@ -93,7 +93,7 @@ class StubModule(types.ModuleType):
         return error
 
 
-def _is_inert(key: str, value: Any) -> bool:
+def _is_inert(key: str, value: object) -> bool:
     """Return whether an attribute is a constant, an enumeration or an exception class."""
     if key.startswith("__"):
         return False
@@ -137,7 +137,7 @@ def node_runs() -> bool:
     return _node_seconds() is not None
 
 
-def _now(cls: Any, tz: Any = None) -> Any:
+def _now(cls: Any, tz: object = None) -> object:
     """Return the running node's date and time, by default in its time zone, which is UTC."""
     seconds = _node_seconds()
     return (
@@ -147,7 +147,7 @@ def _now(cls: Any, tz: Any = None) -> Any:
     )
 
 
-def _utcnow(cls: Any) -> Any:
+def _utcnow(cls: Any) -> object:
     """Return the current date and time in UTC, without a time zone."""
     seconds = _node_seconds()
     return (
@@ -157,7 +157,7 @@ def _utcnow(cls: Any) -> Any:
     )
 
 
-def _today(cls: Any) -> Any:
+def _today(cls: Any) -> object:
     """Return the running node's date."""
     seconds = _node_seconds()
     return (
@@ -165,7 +165,7 @@ def _today(cls: Any) -> Any:
     )
 
 
-_METHODS: dict[tuple[type, str], Callable[..., Any]] = {
+_METHODS: dict[tuple[type, str], Callable[..., object]] = {
     (datetime, "now"): _now,
     (datetime, "utcnow"): _utcnow,
     (date, "today"): _today,
@@ -190,7 +190,7 @@ def remove_datetime() -> None:
             _set_type_attribute(kind, name, real)
 
 
-def _set_type_attribute(kind: type, name: str, method: Any) -> None:
+def _set_type_attribute(kind: type, name: str, method: object) -> None:
     """Set an attribute of a built-in type, which Python normally forbids."""
     (entries,) = gc.get_referents(vars(kind))  # the dict behind the read-only view
     entries[name] = method
@@ -229,7 +229,7 @@ class PatchTable:
     `real` holds the ids of the originals, and `holders` counts the nested installations.
     """
 
-    def __init__(self, rows: Iterable[tuple[Any, str, Any]]) -> None:
+    def __init__(self, rows: Iterable[tuple[object, str, object]]) -> None:
         self.rows = [
             (module, name, getattr(module, name), replacement) for module, name, replacement in rows
         ]
@@ -274,7 +274,7 @@ def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, Any]], bool]:
     )
 
 
-def _rebind(rows: list[tuple[Any, str, Any, Any]]) -> None:
+def _rebind(rows: list[tuple[object, str, object, object]]) -> None:
     """Apply (module, name, old, new) rows, also in every module that has imported an old value."""
     if not rows:
         return

@@ -207,7 +207,7 @@ class SilentFinalizers:
         _warnings.filters, sys.unraisablehook = [_IGNORE], _ignore_unraisable
         _warnings._filters_mutated()
 
-    def __exit__(self, *error: Any) -> None:
+    def __exit__(self, *error: object) -> None:
         _warnings.filters, sys.unraisablehook = self._before
         _warnings._filters_mutated()
 
@@ -216,7 +216,7 @@ _warnings: Any = warnings
 _IGNORE = ("ignore", None, Warning, None, 0)
 
 
-def _ignore_unraisable(unraisable: Any) -> None:
+def _ignore_unraisable(unraisable: object) -> None:
     """Ignore an exception that could not be raised."""
 
 

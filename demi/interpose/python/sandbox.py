@@ -208,10 +208,10 @@ _STARTERS = {
 }
 
 
-def _starter(real: Callable[..., Any]) -> Callable[..., Any]:
+def _starter(real: Callable[..., object]) -> Callable[..., object]:
     """Wrap a function that starts real threads, so that it is refused while a program runs."""
 
-    def start(function: Any, *args: Any, **kwargs: Any) -> Any:
+    def start(function: object, *args: object, **kwargs: object) -> Any:
         """Start a real thread, unless a program under test is asking and may not."""
         if _guards and not _in_unguarded_thread():
             _guards[-1].refuse("thread", getattr(function, "__qualname__", "a thread"))
@@ -235,7 +235,7 @@ IN_C = "use a client that is written in Python, or run the program with demi.pro
 def _loading(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `ExtensionFileLoader.exec_module` to inspect and patch each compiled module as it is loaded."""
 
-    def exec_module(loader: Any, module: Any) -> None:
+    def exec_module(loader: object, module: Any) -> None:
         """Load a compiled module, and guard the functions by which it could open connections."""
         # The module and the libraries that it links are mapped by now, but none of its code has run.
         if scope.runs_in_caller() and _has_network_code():
@@ -253,12 +253,12 @@ def _loading(real: Callable[..., None]) -> Callable[..., None]:
     return exec_module
 
 
-def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
+def _connector(name: str, real: Callable[..., object]) -> Callable[..., object]:
     """Wrap a C function or class that opens connections, so that it is refused while a program runs."""
     if isinstance(real, type):  # others may inherit from it
         begin = getattr(real, "__init__")  # noqa: B009 - as an attribute it would be that of any class
 
-        def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        def init(self: object, *args: object, **kwargs: object) -> None:
             """Initialize a compiled client object, unless a program under test is asking and may not."""
             if _guards:
                 _guards[-1].refuse("socket", f"{name}, a client with connections made in C", IN_C)
@@ -266,7 +266,7 @@ def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
 
         return type(real.__name__, (real,), {"__init__": init, "__module__": real.__module__})
 
-    def connect(*args: Any, **kwargs: Any) -> Any:
+    def connect(*args: object, **kwargs: object) -> object:
         """Open a connection in compiled code, unless that would let a program escape from its run."""
         if _guards and not scope.is_application_confined():
             _guards[-1].refuse("socket", f"{name}, a connection made in C", IN_C)
@@ -390,7 +390,7 @@ def _may_open(guard: EscapeGuard, path: str, mode: str) -> bool:
     return "__pycache__" in path or guard.files(path, mode)
 
 
-def _mode(flags: Any) -> str:
+def _mode(flags: object) -> str:
     """Return the mode of `open` that corresponds to the flags of `os.open`."""
     writes = isinstance(flags, int) and flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT)
     return "w" if writes else "r"
@@ -475,10 +475,10 @@ _GRPC = "grpc._cython.cygrpc"
 _FUNCTIONS = ("get_working_loop", "Channel", "Server")  # the first serves all of grpc.aio
 
 
-def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
+def _refusing(real: Callable[..., object]) -> Callable[..., object]:
     """Wrap a function of grpcio so that it is refused while a node runs."""
 
-    def checked(*args: Any, **options: Any) -> Any:
+    def checked(*args: object, **options: object) -> object:
         """Call the grpcio function, or raise EscapeError if a node is running."""
         if not node_runs():
             return real(*args, **options)
@@ -519,7 +519,7 @@ class _Loader(ExtensionFileLoader):
 class _Finder:
     """Finds the compiled module of grpcio, and nothing else."""
 
-    def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> Any:
+    def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> object:
         """Return a spec with the guarding loader for grpcio's compiled module, and None for all others."""
         if name != _GRPC:
             return None

@@ -35,10 +35,10 @@ _REAL = {
 }
 _PENDING_LOADS = "_demi_pending_loads"
 _MAX_FLIGHTS = 8  # of one handshake; TLS 1.2 with a client certificate needs three
-_node_finders: list[Callable[[], Any]] = []
+_node_finders: list[Callable[[], object]] = []
 
 
-def register(find_running_node: Callable[[], Any]) -> None:
+def register(find_running_node: Callable[[], object]) -> None:
     """Add a runtime's function that returns the node whose code is running, or None."""
     _node_finders.append(find_running_node)
 
@@ -58,7 +58,7 @@ class TlsEnd:
     negotiated: ssl.SSLObject | None = None
     """The result of the handshake. None while the context of the other end is unknown."""
 
-    def getpeercert(self, binary_form: bool = False) -> Any:
+    def getpeercert(self, binary_form: bool = False) -> object:
         """Return the peer's certificate, or None if no real handshake was made."""
         return None if self.negotiated is None else self.negotiated.getpeercert(binary_form)
 
@@ -66,7 +66,7 @@ class TlsEnd:
         """Return the protocol that ALPN has selected, or None if no real handshake was made."""
         return None if self.negotiated is None else self.negotiated.selected_alpn_protocol()
 
-    def cipher(self) -> Any:
+    def cipher(self) -> object:
         """Return the negotiated cipher, or a usual one of TLS 1.3 if no real handshake was made."""
         default = "TLS_AES_256_GCM_SHA384", "TLSv1.3", 256
         return default if self.negotiated is None else self.negotiated.cipher()
@@ -75,7 +75,7 @@ class TlsEnd:
         """Return the negotiated TLS version, or TLS 1.3 if no real handshake was made."""
         return "TLSv1.3" if self.negotiated is None else self.negotiated.version()
 
-    def _absent(self, *args: Any, **options: Any) -> None:
+    def _absent(self, *args: object, **options: object) -> None:
         """Report a feature as absent. Its real value would differ from run to run."""
 
     compression = get_channel_binding = shared_ciphers = selected_npn_protocol = _absent
@@ -165,7 +165,7 @@ class PlainTlsObject:
         if sock is not None and not sock.gone:
             sock.wires.tls.start(sock, self._end)
 
-    def read(self, size: int = 1024, buffer: Any = None) -> Any:
+    def read(self, size: int = 1024, buffer: Any = None) -> object:
         """Read incoming bytes as they are. Raise SSLWantReadError if none have arrived."""
         data = self._incoming.read(size)
         if not data and not self._incoming.eof:
@@ -208,7 +208,7 @@ class _TlsSocketMethods:
             raise AttributeError(name)
         return getattr(self.end.wires.tls.ends[self.end], name)
 
-    def connect(self, address: Any) -> None:
+    def connect(self, address: object) -> None:
         """Connect the socket, and begin simulated TLS on the connection."""
         super().connect(address)  # type: ignore[misc]
         connections = self.end.wires.tls
@@ -219,7 +219,7 @@ class _TlsSocketMethods:
         super().listen(*backlog)  # type: ignore[misc]
         self.end.wires.tls.listen(self.end, self.context)
 
-    def accept(self) -> Any:
+    def accept(self) -> object:
         """Accept a connection, and return it wrapped as the server's end of TLS, with the peer's address."""
         sock, address = super().accept()  # type: ignore[misc]
         return _wrap_socket(self.context, sock, server_side=True), address
@@ -227,11 +227,11 @@ class _TlsSocketMethods:
     def do_handshake(self, block: bool = False) -> None:
         """Do nothing: the handshake takes no messages, so it has happened already."""
 
-    def read(self, size: int = 1024, buffer: Any = None) -> Any:
+    def read(self, size: int = 1024, buffer: object = None) -> object:
         """Receive up to `size` bytes, into `buffer` if one is given."""
         return self.recv(size) if buffer is None else self.recv_into(buffer, size)
 
-    def write(self, data: Any) -> Any:
+    def write(self, data: object) -> object:
         """Send bytes without encrypting them, and return how many were sent."""
         return self.send(data)
 
@@ -239,7 +239,7 @@ class _TlsSocketMethods:
         """Return 0, since no decrypted bytes are ever buffered."""
         return 0
 
-    def unwrap(self) -> Any:
+    def unwrap(self) -> object:
         """Return this same socket, since there is no encryption to remove."""
         return self
 
@@ -264,8 +264,8 @@ def _wrap_socket(
     do_handshake_on_connect: bool = True,
     suppress_ragged_eofs: bool = True,
     server_hostname: str | None = None,
-    session: Any = None,
-) -> Any:
+    session: object = None,
+) -> object:
     """Implement `SSLContext.wrap_socket` for a simulated socket."""
     end, connections = new_end(context, server_side, server_hostname), sock.end.wires.tls
     if sock.end.state == LISTEN:
@@ -289,7 +289,7 @@ def _wrap_bio(
     outgoing: ssl.MemoryBIO,
     server_side: bool = False,
     server_hostname: str | bytes | None = None,
-    session: Any = None,
+    session: object = None,
 ) -> PlainTlsObject:
     """Implement `SSLContext.wrap_bio` without encryption."""
     name = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname
@@ -307,7 +307,7 @@ def _written_by_node(path: Any) -> bytes | None:
 
 
 def _load_verify_locations(
-    context: ssl.SSLContext, cafile: Any = None, capath: Any = None, cadata: Any = None
+    context: ssl.SSLContext, cafile: object = None, capath: object = None, cadata: object = None
 ) -> None:
     """Postpone loading: clients load hundreds of authorities at every start, and need few."""
     loads = vars(context).setdefault(_PENDING_LOADS, [])
@@ -324,7 +324,7 @@ def _set_default_verify_paths(context: ssl.SSLContext) -> None:
 
 
 @contextlib.contextmanager
-def _on_real_disk(path: Any) -> Iterator[Any]:
+def _on_real_disk(path: object) -> Iterator[object]:
     """Yield a real path for a file, using a temporary copy if it exists only on the node's disk."""
     written = _written_by_node(path)
     if written is None:
@@ -342,17 +342,17 @@ def _on_real_disk(path: Any) -> Iterator[Any]:
 
 
 def _load_cert_chain(
-    context: ssl.SSLContext, certfile: Any, keyfile: Any = None, password: Any = None
+    context: ssl.SSLContext, certfile: object, keyfile: object = None, password: object = None
 ) -> None:
     """Implement `SSLContext.load_cert_chain` for files that may be on the node's disk."""
     with _on_real_disk(certfile) as certificate, _on_real_disk(keyfile) as key:
         _REAL["load_cert_chain"](context, certificate, key, password)
 
 
-def _in_nodes(name: str, replacement: Callable[..., Any]) -> tuple[Any, str, Any]:
+def _in_nodes(name: str, replacement: Callable[..., object]) -> tuple[object, str, object]:
     """Return the patch for an `SSLContext` method that uses `replacement` only while a node runs."""
 
-    def method(*args: Any, **options: Any) -> Any:
+    def method(*args: object, **options: object) -> object:
         """Call the replacement while a node runs, and the real `SSLContext` method otherwise."""
         return (_REAL[name] if _running_node() is None else replacement)(*args, **options)
 

@@ -12,7 +12,6 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from hashlib import blake2b
 from math import isqrt
-from typing import Any
 
 from demi.core.events import Event, External, Kind
 from demi.core.invariant import Violation
@@ -41,7 +40,7 @@ class GraphState:
 
     __slots__ = ("edges", "memory", "moves", "texts")
 
-    def __init__(self, memory: Sequence[Any], texts: Sequence[bytes]) -> None:
+    def __init__(self, memory: Sequence[object], texts: Sequence[bytes]) -> None:
         self.memory = memory
         self.texts = texts
         self.moves: Sequence[tuple[Move, int]] | None = None
@@ -76,7 +75,7 @@ class StateGraph:
         self._states: dict[tuple[bytes, ...], GraphState] = {}
         self._start: Sequence[Taken] = ()
         self._run: Sequence[Taken] = ()  # whose beginnings the starts are
-        self._kept: dict[int, tuple[object, Sequence[Any]]] = {}
+        self._kept: dict[int, tuple[object, Sequence[object]]] = {}
         self._marks: list[object] = []  # checkpoint of each state on the path; None: none was made
         self._at = 0  # the world is where the path was so long, and then took `_ahead`
         self._ahead: Move | None = None
@@ -93,7 +92,7 @@ class StateGraph:
         self._marks = [self.subject.world.checkpoint() if checkpoints else None]
         return self._state(memory, [_digest_memory(remembered) for remembered in memory])
 
-    def _reach_from_checkpoints(self, run: Sequence[Taken], count: int) -> list[Any]:
+    def _reach_from_checkpoints(self, run: Sequence[Taken], count: int) -> list[object]:
         """Reach the state after `count` events from cached checkpoints; return the invariants' memories.
 
         Checkpoints are kept at intervals and at each of the last events, so all anchors of a run cost
@@ -122,7 +121,7 @@ class StateGraph:
         self._at, self._ahead = 0, None
         return list(session.memory)
 
-    def _begin(self) -> list[Any]:
+    def _begin(self) -> list[object]:
         """Reset the world, execute the starting events, and return the invariants' memories."""
         session = self._session
         session.start()
@@ -134,7 +133,7 @@ class StateGraph:
         self._at, self._ahead = 0, None
         return list(session.memory)
 
-    def _state(self, memory: Sequence[Any], texts: Sequence[bytes]) -> GraphState:
+    def _state(self, memory: Sequence[object], texts: Sequence[bytes]) -> GraphState:
         """Return the graph node for the world's current state, creating it if it is new."""
         key = (self.subject.world.digest(), *texts)
         found = self._states.get(key)
@@ -254,7 +253,7 @@ class StateGraph:
         return found
 
 
-def _digest_memory(memory: Any) -> bytes:
+def _digest_memory(memory: object) -> bytes:
     """Return the digest of an invariant's memory."""
     return blake2b(repr(memory).encode(), digest_size=16).digest()
 

@@ -42,7 +42,7 @@ class Balancer(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.careless = cfg.CONF.variant == "careless"
         self.service, self.servers = cfg.CONF.service, cfg.CONF.server
@@ -67,7 +67,7 @@ class Balancer(app_manager.OSKenApp):
         send = parser.OFPActionOutput(ofproto.OFPP_CONTROLLER, ofproto.OFPCML_NO_BUFFER)
         self.add(datapath, 0, parser.OFPMatch(), [send])
 
-    def add(self, datapath: Any, priority: int, match: Any, actions: list[Any]) -> int:
+    def add(self, datapath: Any, priority: int, match: Any, actions: list[object]) -> int:
         """Install one flow entry, and return the transaction id of the request."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, actions)]
@@ -112,7 +112,7 @@ class Balancer(app_manager.OSKenApp):
             self.install(datapath, flow, server, there)
         self.out(datapath, msg, msg.match["in_port"], self.seen[server][1], there[:-1])
 
-    def install(self, datapath: Any, flow: Flow, server: str, there: list[Any]) -> None:
+    def install(self, datapath: Any, flow: Flow, server: str, there: list[object]) -> None:
         """Install the forward and reverse entries of a flow."""
         client = flow[0]
         back = self.rewrite(datapath, self.service, self.address, self.seen[client][1], source=True)
@@ -120,7 +120,7 @@ class Balancer(app_manager.OSKenApp):
             self.asked[self.add(datapath, 1, match, actions)] = flow
             self.made[datapath.id] += 1
 
-    def matches(self, datapath: Any, flow: Flow, server: str) -> list[Any]:
+    def matches(self, datapath: Any, flow: Flow, server: str) -> list[object]:
         """Return the OpenFlow matches for the forward and reverse direction of a flow."""
         kind = {"eth_type": IPV4, "ip_proto": UDP}
         match, (client, number) = datapath.ofproto_parser.OFPMatch, flow
@@ -129,7 +129,7 @@ class Balancer(app_manager.OSKenApp):
             match(**kind, ipv4_src=server, ipv4_dst=client, udp_src=number),
         ]
 
-    def rewrite(self, datapath: Any, ip: str, mac: str, port: int, *, source: bool) -> list[Any]:
+    def rewrite(self, datapath: Any, ip: str, mac: str, port: int, *, source: bool) -> list[object]:
         """Return actions that rewrite the source or destination addresses and output the packet on `port`."""
         parser, end = datapath.ofproto_parser, "src" if source else "dst"
         return [
@@ -138,7 +138,7 @@ class Balancer(app_manager.OSKenApp):
             parser.OFPActionOutput(port),
         ]
 
-    def out(self, datapath: Any, msg: Any, port: int, to: int, rewrites: list[Any]) -> None:
+    def out(self, datapath: Any, msg: Any, port: int, to: int, rewrites: list[object]) -> None:
         """Send a packet out of port `to`, after applying the rewrite actions."""
         parser = datapath.ofproto_parser
         datapath.send_msg(

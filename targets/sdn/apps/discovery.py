@@ -42,7 +42,7 @@ class Discovery(app_manager.OSKenApp):
 
     _EVENTS = (event.EventLinkAdd,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         if cfg.CONF.variant == "mended":
             hub.Event.wait = _wait

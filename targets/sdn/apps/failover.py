@@ -29,7 +29,7 @@ class Failover(Paths):
     leads = False
     term = 0
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         self.store, self.member = cfg.CONF.store, cfg.CONF.member
         super().__init__(*args, **kwargs)
 
@@ -40,7 +40,7 @@ class Failover(Paths):
         super().greet(ev)
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
-    def port_status(self, ev: Any) -> None:
+    def port_status(self, ev: object) -> None:
         """Handle a port change, if this controller is the leader."""
         if self.leads:
             super().port_status(ev)
@@ -91,7 +91,7 @@ class Failover(Paths):
         """Read the state that the last leader saved, or return {} if there is none."""
         try:
             with open(self.store, encoding="utf-8") as file:
-                found: dict[str, Any] = json.load(file)
+                found: dict[str, object] = json.load(file)
         except FileNotFoundError:
             return {}
         return found

@@ -26,12 +26,12 @@ class Firewall(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.denied = {tuple(pair.split(">")) for pair in cfg.CONF.deny}
         self.priority = OVERLAPPED if cfg.CONF.variant == "overlap" else DENY
         self.macs: dict[int, dict[str, int]] = {}
-        self.switches: dict[int, Any] = {}
+        self.switches: dict[int, object] = {}
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
@@ -57,7 +57,7 @@ class Firewall(app_manager.OSKenApp):
         for src, dst in sorted(self.denied):
             self.install(datapath, self.priority, parser.OFPMatch(eth_src=src, eth_dst=dst), [])
 
-    def install(self, datapath: Any, priority: int, match: Any, actions: list[Any]) -> None:
+    def install(self, datapath: Any, priority: int, match: object, actions: list[object]) -> None:
         """Install one flow entry. An entry without actions drops its packets."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = (
@@ -93,7 +93,7 @@ class Firewall(app_manager.OSKenApp):
         )
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
-    def port_status(self, ev: Any) -> None:
+    def port_status(self, ev: object) -> None:
         """Reset the flow tables of all switches after a port change."""
         for _, datapath in sorted(self.switches.items()):
             self.begin(datapath)

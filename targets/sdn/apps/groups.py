@@ -27,7 +27,7 @@ class Groups(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         with open(cfg.CONF.tables, encoding="utf-8") as file:
             self.rows = json.load(file)

@@ -42,7 +42,7 @@ class Learning(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.variant = cfg.CONF.variant
         self.shared: dict[str, int] = {}
@@ -50,7 +50,7 @@ class Learning(app_manager.OSKenApp):
         self.switches: dict[int, Any] = {}
         self.entries: dict[int, set[tuple[int, str, str]]] = {}
         self.counted: dict[int, int] = {}
-        self.seen: list[Any] = []
+        self.seen: list[object] = []
         self.leases: dict[tuple[int, str, str, int], Any] = {}
         if self.variant == "lease":
             hub.spawn(self.renew)
@@ -106,7 +106,7 @@ class Learning(app_manager.OSKenApp):
         self,
         datapath: Any,
         priority: int,
-        match: Any,
+        match: object,
         actions: list[Any],
         hard: int = 0,
         told: bool = False,

@@ -42,7 +42,7 @@ class Pairs(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         cabling = json.loads(cfg.CONF.cabling)
         self.hosts: dict[str, Place] = {
@@ -138,7 +138,7 @@ class Pairs(app_manager.OSKenApp):
                     todo.append(far[0])
         return before
 
-    def change(self, datapath: Any, command: int, match: Any, port: int) -> None:
+    def change(self, datapath: Any, command: int, match: object, port: int) -> None:
         """Send a flow-mod that adds an entry with output `port`, or deletes the matching entries."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         out = [parser.OFPActionOutput(port)] if port else []

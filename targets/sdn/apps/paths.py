@@ -46,7 +46,7 @@ class Paths(app_manager.OSKenApp):
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
     leads = True
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.variant = cfg.CONF.variant
         self.switches: dict[int, Any] = {}

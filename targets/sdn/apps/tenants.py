@@ -50,7 +50,7 @@ class Tenants(app_manager.OSKenApp):
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.links: dict[tuple[int, int], int] = {}
         for a, p, b, q in json.loads(cfg.CONF.cabling)["links"]:

@@ -22,7 +22,7 @@ class Tree(Paths):
     `tree` holds the tree's ports, and `given` the learned addresses.
     """
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         self.tree: set[Place] = set()
 

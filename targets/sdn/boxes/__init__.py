@@ -11,7 +11,6 @@ those of the `sdn` target.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from demi.core.invariant import Invariant
 from demi.core.target import Bug, Config, Decision, Parts, Profile, Target
@@ -31,7 +30,7 @@ _KEPT = (
     "settle",
     "probes",
 )
-DEFAULTS: dict[str, Any] = {
+DEFAULTS: dict[str, object] = {
     **{name: NETWORK[name] for name in _KEPT},
     "topology": "office:8",
     "defect": "",

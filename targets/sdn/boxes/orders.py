@@ -81,7 +81,7 @@ def find_order(every: Saturation, rule: Rule) -> Order:
     return _find_shortest_order(z3, events, asked, sizes)
 
 
-def _import_z3() -> Any:
+def _import_z3() -> object:
     """Import z3, or raise TargetError with the command that installs it."""
     try:
         import z3
@@ -191,9 +191,9 @@ def _find_shortest_order(
     since: dict[Known, Any] = dict.fromkeys(facts, z3.IntVal(0))  # 0: never
     possible = {event.visit: z3.BoolVal(event.visit in asked) for event in events}
     width = 1 + max((len(event.learned) for event in events), default=0)
-    taken: list[list[Any]] = []
+    taken: list[list[object]] = []
 
-    def knows(fact: Known) -> Any:
+    def knows(fact: Known) -> object:
         """Return the z3 formula that a fact was learned and has not been evicted since."""
         size = sizes[fact[0]]
         newer = [z3.If(since[other] > since[fact], 1, 0) for other in facts if other[0] == fact[0]]

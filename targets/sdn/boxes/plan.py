@@ -168,7 +168,9 @@ def _is_known_name(name: object, known: Container[str]) -> bool:
 class _Reader:
     """Validates the groups, boxes and policy of a plan file, with an error message for each mistake."""
 
-    def __init__(self, text: str, topology: Topology, own: Mapping[str, Mapping[str, Any]]) -> None:
+    def __init__(
+        self, text: str, topology: Topology, own: Mapping[str, Mapping[str, object]]
+    ) -> None:
         self._where, self._topology, self._boxes = text, topology, own["boxes"]
         self._groups: dict[str, frozenset[str]] = {ANY: frozenset(topology.hosts)}
         taken = self._places = frozenset((*topology.hosts, *topology.switches))
@@ -249,7 +251,7 @@ class _Reader:
             ),
         )
 
-    def _attached_host(self, given: Mapping[str, Any]) -> str:
+    def _attached_host(self, given: Mapping[str, object]) -> str:
         """Return the host on whose link a box sits, or "" if there is none."""
         on = given.get("on")
         return (
@@ -267,7 +269,9 @@ class _Reader:
             )
         return str(host)
 
-    def link(self, name: str, given: Mapping[str, Any]) -> Sequence[tuple[Port | str, Port | str]]:
+    def link(
+        self, name: str, given: Mapping[str, object]
+    ) -> Sequence[tuple[Port | str, Port | str]]:
         """Find a box's link. For each end, return where frames enter the box from and where they leave to."""
         on, topology = given.get("on"), self._topology
         if isinstance(on, list) and len(on) == 2 and _is_known_name(on[0], self._places):
@@ -289,7 +293,7 @@ class _Reader:
 
     # ---- the policy
 
-    def rules(self, policy: Mapping[str, Any]) -> tuple[Rule, ...]:
+    def rules(self, policy: Mapping[str, object]) -> tuple[Rule, ...]:
         """Parse all policy rows. Raises TargetError for malformed or contradictory ones."""
         found = []
         for word, rows in policy.items():

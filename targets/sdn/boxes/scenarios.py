@@ -40,7 +40,7 @@ def office(count: int, defect: str) -> File:
 def library(count: int, defect: str) -> File:
     """Return a network with a cache and a firewall in front of a server whose data guests may not see."""
     groups = _groups(count, ("members", "guests"))
-    cache: dict[str, Any] = {"kind": "cache", "on": ["s1", "s2"], "deny": [["guests", "db"]]}
+    cache: dict[str, object] = {"kind": "cache", "on": ["s1", "s2"], "deny": [["guests", "db"]]}
     if defect == "open-cache":
         del cache["deny"]
     return {
@@ -96,7 +96,7 @@ def shop(count: int, defect: str) -> File:
     read. With `full-table` it does so too, but the firewall remembers only one of the two flows needed.
     """
     groups = _groups(count, ("staff",))
-    firewall: dict[str, Any] = {"kind": "firewall", "on": ["office", "dmz"]}
+    firewall: dict[str, object] = {"kind": "firewall", "on": ["office", "dmz"]}
     firewall["allow"] = [["staff", "www"], ["www", "web"], ["www", "db"]]
     if defect == "full-table":
         firewall["size"] = 1
@@ -120,7 +120,7 @@ def hotel(count: int, defect: str) -> File:
     With `forgotten-ban`, bans get evicted.
     """
     groups = _groups(count, ("guests", "servers"))
-    firewall: dict[str, Any] = {"kind": "firewall", "on": ["rooms", "dmz"]}
+    firewall: dict[str, object] = {"kind": "firewall", "on": ["rooms", "dmz"]}
     firewall["ban"] = [["guests", "trap"]]
     if defect == "forgotten-ban":
         firewall["size"] = 3

@@ -175,7 +175,7 @@ class BoxView(NetworkView):
 
     world: BoxWorld
 
-    def fields(self, node: int) -> dict[str, Any] | None:
+    def fields(self, node: int) -> dict[str, object] | None:
         """Return a node's observable fields: for a middlebox, the facts that it remembers."""
         name = self.names[node]
         if name not in self.world.plan.boxes:

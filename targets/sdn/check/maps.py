@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from demi.core.invariant import Detail, Memory, View
 from demi.targets.sdn.network.topology import Topology
@@ -20,7 +19,7 @@ from demi.targets.sdn.view import NetworkView
 Links = set[tuple[Port, Port]]
 
 
-def believed_links(app: Any, topology: Topology) -> Links | None:
+def believed_links(app: object, topology: Topology) -> Links | None:
     """Return the links in an application's topology as (from, to) ports, or None if it keeps none."""
     links = getattr(app, "links", None)
     if not isinstance(links, dict):
@@ -36,7 +35,7 @@ def believed_links(app: Any, topology: Topology) -> Links | None:
     return found
 
 
-def believed_hosts(app: Any, topology: Topology) -> Mapping[str, Port]:
+def believed_hosts(app: object, topology: Topology) -> Mapping[str, Port]:
     """Return the port at which an application locates each host of the network."""
     hosts = getattr(app, "hosts", None)
     found: dict[str, Port] = {}
@@ -48,7 +47,7 @@ def believed_hosts(app: Any, topology: Topology) -> Mapping[str, Port]:
     return found
 
 
-def believed_switches(app: Any, topology: Topology) -> set[str]:
+def believed_switches(app: object, topology: Topology) -> set[str]:
     """Return the switches that os-ken's topology component considers connected."""
     known = getattr(app, "dps", None)
     return {topology.switch(dpid) for dpid in known} if isinstance(known, dict) else set()
@@ -109,7 +108,7 @@ def _ghost_switches(names: set[str]) -> Iterator[Wrong]:
         yield "ghost switch", (name,), f"believes in {name}, which is not connected"
 
 
-def _map_errors(app: Any, wiring: Wiring, late: bool) -> Iterator[Wrong]:
+def _map_errors(app: object, wiring: Wiring, late: bool) -> Iterator[Wrong]:
     """Yield the differences between an application's topology and the real one.
 
     Links that the application lacks are included only if `late` is set.

@@ -256,7 +256,7 @@ class BlackBox:
             before, seconds = now, pause(seconds, now)
         return False
 
-    def _sample_cpu_use(self) -> Any:
+    def _sample_cpu_use(self) -> object:
         """Return a snapshot of how much each thread has run, or None while one is running."""
         if self._child is None or self._child.poll() is not None:
             return "gone"
@@ -315,6 +315,6 @@ class BlackBox:
         """Return 0: the objects of a child process cannot be counted."""
         return 0
 
-    def apps(self) -> Mapping[str, Any]:
+    def apps(self) -> Mapping[str, object]:
         """Return {}: the applications of a child process cannot be inspected."""
         return {}

@@ -46,7 +46,7 @@ def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
     """Patch Faucet's modules so that they write no log files and hash deterministically."""
     logging: Any = modules["logging"]
 
-    def get_logger(name: str, file: str, level: Any, propagate: Any) -> Any:
+    def get_logger(name: str, file: str, level: object, propagate: object) -> object:
         """Return a logger without a file handler, in place of Faucet's `get_logger`."""
         logger = logging.getLogger(name)
         logger.setLevel(level)
@@ -62,7 +62,7 @@ def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
             vars(module)["get_logger"] = get_logger
 
 
-def _stable_hash(thing: Any) -> int:
+def _stable_hash(thing: object) -> int:
     """Hash a value; strings and frozen sets of strings do not depend on `PYTHONHASHSEED`."""
     if isinstance(thing, frozenset) and all(isinstance(word, str) for word in thing):
         thing = "\n".join(sorted(thing))
@@ -71,7 +71,7 @@ def _stable_hash(thing: Any) -> int:
     return int.from_bytes(blake2b(thing.encode(), digest_size=7).digest(), "big")
 
 
-def _apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, Any]:
+def _apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, object]:
     """Return Faucet's running application objects by class name."""
     manager: Any = modules["c65of.app"]
     found = getattr(manager.AppManager.get_instance(), "applications", {})

@@ -5,13 +5,12 @@ from __future__ import annotations
 import gc
 import types
 from collections.abc import Iterable
-from typing import Any
 
 OBJECTS_MAX = 200_000  # enough to call it a leak; counting on would take longer than the run
 _CODE = (types.ModuleType, type, types.FunctionType, types.BuiltinFunctionType, types.CodeType)
 
 
-def reachable(things: Iterable[Any]) -> int:
+def reachable(things: Iterable[object]) -> int:
     """Count the objects reachable from `things`, without following code or demi's own objects."""
     seen: set[int] = set()
     todo = list(things)

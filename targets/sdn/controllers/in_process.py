@@ -399,6 +399,6 @@ class InProcess:
         """Count the objects reachable from the controller's applications."""
         return reachable(self.apps().values())
 
-    def apps(self) -> Mapping[str, Any]:
+    def apps(self) -> Mapping[str, object]:
         """Return the controller's application objects by name, or {} if it is down."""
         return self._apps(self._image.modules) if self.alive else {}

@@ -143,7 +143,7 @@ class Controller(Protocol):
     def memory(self) -> int:
         """Return how many objects the controller holds, or 0 if it is down or a child process."""
 
-    def apps(self) -> Mapping[str, Any]:
+    def apps(self) -> Mapping[str, object]:
         """Return the application objects by class name, for reading only; {} for a child process."""
 
     def close(self) -> None:

@@ -40,7 +40,7 @@ def _resolve_app(app: str | Path) -> Path:
     return path.resolve()
 
 
-def _running_apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, Any]:
+def _running_apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, object]:
     """Return os-ken's running application objects by name."""
     manager = modules.get("os_ken.base.app_manager")
     return dict(manager.SERVICE_BRICKS) if manager is not None else {}

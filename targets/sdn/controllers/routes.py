@@ -7,7 +7,6 @@ topology and reacts to link changes, but not to hosts that move.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 from demi.targets.sdn.controllers.interface import Trouble
 from demi.targets.sdn.network.topology import Topology
@@ -143,7 +142,7 @@ class Routes:
         """Return 0: this controller's memory is not measured."""
         return 0
 
-    def apps(self) -> Mapping[str, Any]:
+    def apps(self) -> Mapping[str, object]:
         """Return {}: this controller has no applications."""
         return {}
 

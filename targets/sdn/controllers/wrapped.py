@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble
 
@@ -102,7 +101,7 @@ class Wrapped:
         """Return how many objects the wrapped controller holds."""
         return self.inner.memory()
 
-    def apps(self) -> Mapping[str, Any]:
+    def apps(self) -> Mapping[str, object]:
         """Return the wrapped controller's application objects by name."""
         return self.inner.apps()
 

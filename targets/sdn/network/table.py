@@ -46,7 +46,7 @@ class Entry:
         return min(times, default=None)
 
 
-def _key_of(shape: Shape) -> Callable[[Headers], Any]:
+def _key_of(shape: Shape) -> Callable[[Headers], object]:
     """Return a function that extracts the lookup key for this match shape from a packet's headers."""
     if not shape:
         return lambda headers: ()
@@ -75,7 +75,7 @@ class _Bucket:
         self.entries: dict[Any, list[Entry]] = {}
         self.top = -1
 
-    def value(self, match: Match) -> Any:
+    def value(self, match: Match) -> object:
         """Return the dictionary key for a match of this shape."""
         values = tuple([value for _, value, _ in match])
         exact = isinstance(self.key, itemgetter)

@@ -45,7 +45,7 @@ class _NamedTwiceError(Exception):
     """A JSON object has a duplicate key, which the parser would otherwise silently overwrite."""
 
 
-def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]:
     """Build a JSON object from its pairs, and raise if a key occurs twice."""
     found = dict(pairs)
     if len(found) < len(pairs):
@@ -136,7 +136,7 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     return switches, list(hosts.items()), [(link[0], link[1]) for link in links]
 
 
-_KINDS: dict[str, Any] = {"switches": {}, "hosts": {}, "links": []}
+_KINDS: dict[str, object] = {"switches": {}, "hosts": {}, "links": []}
 
 
 def _check_ids(path: Path, switches: dict[str, Any]) -> None:

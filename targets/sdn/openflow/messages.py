@@ -264,7 +264,7 @@ def decode_port_descriptions(data: bytes) -> dict[int, bool]:
     return {number: not state & LINK_DOWN for number, _, _, _, state, *_ in _PORT.iter_unpack(data)}
 
 
-def extension(content: Mapping[str, Any]) -> bytes:
+def extension(content: Mapping[str, object]) -> bytes:
     """Encode JSON as an experimenter message, for extensions between switches and controllers."""
     body = json.dumps(content, separators=(",", ":")).encode()
     return pack(Type.EXPERIMENTER, struct.pack("!II", EXPERIMENTER, 0) + body)

@@ -55,7 +55,7 @@ def _extension_label(data: bytes) -> str:
         return "experimenter"
 
 
-def readable(data: bytes, hosts: Hosts = NO_NAMES) -> dict[str, Any]:
+def readable(data: bytes, hosts: Hosts = NO_NAMES) -> dict[str, object]:
     """Return the JSON form of an OpenFlow message, naming MAC addresses by `hosts`."""
     try:
         return _READ.get(data[1], _no_fields)(unpack(data), hosts)
@@ -128,10 +128,10 @@ def instructions_text(instructions: Instructions) -> str:
     return ", ".join(parts) or "drop"
 
 
-def _flow_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _flow_mod(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a flow-mod message."""
     mod = decode_flow_mod(message)
-    seen: dict[str, Any] = {
+    seen: dict[str, object] = {
         "do": _COMMANDS[mod.command],
         "match": match_text(mod.match),
         "then": instructions_text(mod.instructions),
@@ -141,14 +141,14 @@ def _flow_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
     return seen | {key: value for key, value in extra.items() if value}
 
 
-def _packet_out(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _packet_out(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a packet-out message."""
     out = decode_packet_out(message)
     actions = ", ".join(action_text(action) for action in out.actions) or "drop"
     return {"packet": brief_frame(out.data, hosts), "in": port_name(out.in_port), "then": actions}
 
 
-def _packet_in(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _packet_in(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a packet-in message."""
     _, length, reason, table = struct.unpack_from("!IHBB", message.data, 8)
     match, offset = decode_match(message.data, 24)
@@ -159,7 +159,7 @@ def _packet_in(message: Message, hosts: Hosts) -> dict[str, Any]:
     return seen | {"why": _REASONS[reason] if reason < 3 else str(reason), "table": table}
 
 
-def _flow_removed(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _flow_removed(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a flow-removed message."""
     priority, reason, table = struct.unpack_from("!HBB", message.data, 16)
     match, _ = decode_match(message.data, 48)
@@ -167,14 +167,14 @@ def _flow_removed(message: Message, hosts: Hosts) -> dict[str, Any]:
     return {"match": match_text(match), "why": why, "priority": priority, "table": table}
 
 
-def _port_status(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _port_status(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a port-status message."""
     reason = ("added", "deleted", "modified")[message.data[8] % 3]
     number, state = struct.unpack_from("!I32xI", message.data, 16)
     return {"port": number, "why": reason, "link": "down" if state & 1 else "up"}
 
 
-def _group_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _group_mod(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a group-mod message."""
     mod = decode_group_mod(message)
     buckets = [", ".join(action_text(a) for a in bucket.actions) for bucket in mod.buckets]
@@ -187,30 +187,30 @@ def _group_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
     }
 
 
-def _error(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _error(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of an error message."""
     kind, code = struct.unpack_from("!HH", message.data, 8)
     about = label(message.data[12:20]) if len(message.data) >= 20 else "nothing"
     return {"type": kind, "code": code, "about": about}
 
 
-def _multipart(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _multipart(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a multipart request or reply, which is just its kind."""
     return {"part": struct.unpack_from("!H", message.data, 8)[0]}
 
 
-def _features(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _features(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a features message, which is the datapath id of a reply."""
     return {"dpid": struct.unpack_from("!Q", message.data, 8)[0]} if len(message.data) > 8 else {}
 
 
-def _role(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _role(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of a role request or reply."""
     role = struct.unpack_from("!I", message.data, 8)[0]
     return {"role": ("same", "equal", "primary", "secondary")[role & 3]}
 
 
-def _extended(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _extended(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the JSON form of an experimenter message, with lists replaced by their length."""
     content = decode_extension(message.data)
     return {
@@ -218,7 +218,7 @@ def _extended(message: Message, hosts: Hosts) -> dict[str, Any]:
     }
 
 
-def _no_fields(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _no_fields(message: Message, hosts: Hosts) -> dict[str, object]:
     """Return the empty JSON form, for message types whose body is not shown."""
     return {}
 

@@ -245,7 +245,7 @@ def _summary(
     asked: Asked,
     lines: Sequence[Line],
     next_commands: Sequence[str] = (),
-    **data: Any,
+    **data: object,
 ) -> Any:
     """Build the command's summary message, with the problem's parameters as JSON data."""
     from demi.console.messages import summary

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import astuple
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.targets.sdn.check.fates import Fates
 from demi.targets.sdn.check.policy import Policy
@@ -79,7 +79,7 @@ def lines(graph: Graph, choices: Iterable[Choice]) -> Iterator[tuple[str, str, s
         yield graph.names[switch], f"{entered(graph, switch, came)}; up: {others}", far
 
 
-def written(topology: Topology, host: str, table: Iterable[Row]) -> list[dict[str, Any]]:
+def written(topology: Topology, host: str, table: Iterable[Row]) -> list[dict[str, object]]:
     """Return the failover rules as JSON rows for a controller, with datapath ids and MAC addresses."""
     where, port = topology.at[host]
     mac = ":".join(f"{byte:02x}" for byte in topology.macs[host].to_bytes(6, "big"))

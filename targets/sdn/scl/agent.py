@@ -9,7 +9,6 @@ A port's numbers must never decrease, so they include how often the agent has re
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from demi.targets.sdn.network.switch import EVERYBODY, Effect, Switch, ToChannel
 from demi.targets.sdn.network.tables import content
@@ -53,7 +52,7 @@ class Agent(Switch):
         self._numbers[number] = self._numbers.get(number, 0) + 1
         return [ToChannel(EVERYBODY, extension({"links": self._links([number])}))]
 
-    def _links(self, ports: Iterable[int]) -> dict[str, Any]:
+    def _links(self, ports: Iterable[int]) -> dict[str, object]:
         """Return the sequence number and link state of each of these ports, as JSON."""
         life = 0 if self._flaw == "agent-restart" else self._lives[self.dpid] * LIFE
         up = self.forwarding.ports

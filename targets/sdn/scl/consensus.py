@@ -44,7 +44,7 @@ class Consensus:
         self._open: list[str] = []  # commands that are not committed
         self._timers: dict[str, float] = {}
         self._again = now + PERIOD
-        self._own: deque[tuple[str, Any]] = deque()
+        self._own: deque[tuple[str, object]] = deque()
         self._committed = LinkLog()
         self._told = 0  # committed commands that are in it
         if again:
@@ -60,14 +60,14 @@ class Consensus:
         """This object, in its role as the Raft node's actor context."""
         return cast(Context, self)
 
-    def send(self, name: str, message: Any) -> None:
+    def send(self, name: str, message: object) -> None:
         """Queue a Raft message for another proxy, or for this one."""
         if name == self.name:
             self._own.append((name, message))
         else:
             self.sent.append((name, between(type(message).__name__, message)))
 
-    def forward(self, sender: str, message: Any) -> None:
+    def forward(self, sender: str, message: object) -> None:
         """Queue a message for this proxy's Raft node, as if it came from `sender`."""
         self._own.append((sender, message))
 
@@ -128,7 +128,7 @@ class Consensus:
             self._node.on_timer(self._context, name)
         self._settle()
 
-    def _deliver(self, sender: str, message: Any) -> None:
+    def _deliver(self, sender: str, message: object) -> None:
         """Deliver a message to the local Raft node, and process the consequences."""
         self._own.append((sender, message))
         self._settle()

@@ -44,7 +44,7 @@ class Sharing(Protocol):
         """Do the periodic work that is due at `now`."""
 
 
-def between(label: str, content: Any) -> Between:
+def between(label: str, content: object) -> Between:
     """Encode a labelled JSON message from one proxy to another."""
     return Between(json.dumps([label, content]).encode(), label=label)
 
