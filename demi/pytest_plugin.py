@@ -106,9 +106,9 @@ def test(
     steps: int | None = None,
     max_time: float | str | None = None,
     bug: str = "",
-    set: Mapping[str, Any] | None = None,
+    set: Mapping[str, object] | None = None,
     expect: str = "",
-    settings: Mapping[str, Any] | None = None,
+    settings: Mapping[str, object] | None = None,
     strict: bool | None = None,
 ) -> Callable[[Callable[..., Any]], Callable[..., None]]:
     """Turn a function into a test that searches a target, and fails with the minimized trace.
@@ -187,7 +187,7 @@ _running: list[pytest.Item] = []
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
     """Remember which test is running."""
     _running.append(item)
     try:
@@ -292,7 +292,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
         _fail(pyfuncitem, failed)
 
 
-def pytest_terminal_summary(terminalreporter: Any) -> None:
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print what happened in each search that found no failure."""
     for report in terminalreporter.stats.get("passed", ()):
         for name, line in getattr(report, "user_properties", ()):
@@ -303,7 +303,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, Any, Any]:
+) -> Generator[None, object, object]:
     """Add the trace's picture, and the example that Hypothesis generated, to a failure's report."""
     report: Any = yield
     picture = item.stash.get(_FAILED, "")

@@ -44,14 +44,16 @@ class RacePlugin:
         self._session.start_scheduler()
 
     @pytest.hookimpl(wrapper=True, trylast=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, object]:
         """Start recording the requests of a test."""
         file = os.path.relpath(item.path, self._config.invocation_params.dir)
         self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}")
         return (yield)
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, Any]:
+    def pytest_runtest_makereport(
+        self, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Stop recording a test once its call phase has a result."""
         report = yield
         if call.when == "call":
@@ -82,7 +84,7 @@ class RacePlugin:
             if session.exitstatus == pytest.ExitCode.OK:
                 session.exitstatus = exit_code
 
-    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print the summary of the races."""
         if self._lines:
             terminalreporter.section("demi: races")

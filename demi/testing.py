@@ -66,7 +66,7 @@ class HuntRequest:
 
     target: str | Target
     bug: str = ""
-    set: Mapping[str, Any] = field(default_factory=dict)
+    set: Mapping[str, object] = field(default_factory=dict)
     """Settings of the target."""
     expect: str = ""
     given: Mapping[str, object] = field(default_factory=dict)

@@ -340,7 +340,7 @@ class Conserved:
         return memory, Detail(touched, f"{self.doc}: {memory[0]!r} at the start, now {now!r}")
 
 
-def conserved(law: Callable[[View], Any], name: str = "conserved") -> Conserved:
+def conserved(law: Callable[[View], object], name: str = "conserved") -> Conserved:
     """Return the invariant that `law(view)` has its initial value whenever the system is quiescent.
 
     An example is `conserved(lambda view: len(view["payment"].charged) - view["stock"].sold,

@@ -19,7 +19,7 @@ from demi.interpose.payload import to_json
 SECONDS_MAX = 1e9  # 30 years: more is a mistake in the unit
 
 
-def input(node: str, label: str, args: Any = None) -> External:
+def input(node: str, label: str, args: object = None) -> External:
     """Return an event that gives `node` the input `label`, with plain JSON `args`. For all targets.
 
     It is enabled while the node is up. Raises UsageError for arguments of the wrong type.

@@ -83,7 +83,7 @@ class _Actors:
             for name, made in self._nodes.items()
         }
 
-    def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+    def observe(self, nodes: Sequence[str], function: Callable[..., object]) -> None:
         """Register the function that observes the actors, which must cover all of them."""
         if len(nodes) < len(self.names):
             raise TargetError(
@@ -169,7 +169,7 @@ _ATOMS = (bool, int, float, str, bytes, type(None), Enum, *VALUES)
 _NO = object()
 
 
-def plain_fields(state: Any) -> dict[str, Any] | Any:
+def plain_fields(state: Any) -> object:
     """Return a copy of an object's public fields that hold plain data.
 
     A mapping gives its items, a plain value gives itself, and None gives no fields.
@@ -332,7 +332,7 @@ class _Services:
             else:
                 self._calls[name] = bind(main or _waits, offered, f"the service {name},")
 
-    def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+    def observe(self, nodes: Sequence[str], function: Callable[..., object]) -> None:
         """Register the function that observes these services."""
         bind(function, (), "the function that observes", 1)
 

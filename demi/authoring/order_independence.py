@@ -87,8 +87,8 @@ def order_dependence(
     messages: Sequence[M],
     *,
     make: Callable[[], C],
-    feed: Callable[[C, M], Any],
-    observe: Callable[[C], Any],
+    feed: Callable[[C, M], object],
+    observe: Callable[[C], object],
     sender: Callable[[M], Hashable] | None = None,
     orders: int = ORDERS,
     seed: int = 0,
@@ -126,8 +126,8 @@ def repeat_dependence(
     messages: Sequence[M],
     *,
     make: Callable[[], C],
-    feed: Callable[[C, M], Any],
-    observe: Callable[[C], Any],
+    feed: Callable[[C, M], object],
+    observe: Callable[[C], object],
 ) -> Difference[M] | None:
     """Find a prefix of the messages whose result changes if its last one is fed twice, or return None."""
     for end in range(max(1, len(messages) - REPEATS_MAX + 1), len(messages) + 1):

@@ -28,7 +28,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError, nearest
 from demi.core.formatting import plural
-from demi.core.target import Profile
+from demi.core.target import Profile, Target
 from demi.engine.applications import COMPOSE_SUFFIXES
 from demi.engine.loader import LoadedTarget, load_code
 from demi.engine.prepare import prepare_hunt, worker_count
@@ -379,7 +379,7 @@ def require_dask() -> None:
         )
 
 
-def _versions(target: Any) -> dict[str, str]:
+def _versions(target: Target) -> dict[str, str]:
     """Return the versions of demi and of the target's packages, which workers must match."""
     from demi.scheduler.sources import versions_of
 

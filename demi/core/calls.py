@@ -223,7 +223,7 @@ class Call:
         return f"<{self.way} {self.status or 'no answer'}>"
 
 
-Judge = Callable[[Call], Any]
+Judge = Callable[[Call], object]
 
 
 class Calls:
@@ -247,7 +247,7 @@ class Calls:
     def __repr__(self) -> str:
         return f"<{len(self)} calls: {', '.join(call.way for call in self._calls)}>"
 
-    def __call__(self, which: str = "", /, **values: Any) -> Calls:
+    def __call__(self, which: str = "", /, **values: object) -> Calls:
         """Select calls by server, method and path, as in `shop POST /buy`, `shop`, `POST` or `/items/*`.
 
         Keyword arguments, such as `order=7`, must match values of the request; see

@@ -15,7 +15,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import EnumMeta, IntEnum
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from demi.core.errors import TraceError, UsageError
 
@@ -23,7 +23,7 @@ from demi.core.errors import TraceError, UsageError
 class _KindMeta(EnumMeta):
     """Gives a helpful error for `Kind.DELAY` and other faults that have no kind of their own."""
 
-    def __getattr__(cls, name: str) -> Any:
+    def __getattr__(cls, name: str) -> NoReturn:
         """Raise an AttributeError that explains how to create faults."""
         if name.startswith("_"):
             raise AttributeError(name)

@@ -18,7 +18,7 @@ from typing import Any
 
 from demi.core.branching import SharedStart
 from demi.core.errors import TargetError, UsageError, line_of, nearest, user_line
-from demi.core.events import Drawn, External, Item, Program
+from demi.core.events import Drawn, Event, External, Item, Program
 from demi.core.invariant import CRASH, Invariant, View, Violation
 from demi.core.world import World
 
@@ -325,7 +325,7 @@ class Target:
     defaults: Config = field(default_factory=lambda: _EMPTY)
     bugs: Mapping[str, Bug] = field(default_factory=lambda: _EMPTY)
     conditions: Mapping[str, Callable[[View], bool]] = field(default_factory=lambda: _EMPTY)
-    selectors: Mapping[str, Callable[[World], Any]] = field(default_factory=lambda: _EMPTY)
+    selectors: Mapping[str, Callable[[World], Event | None]] = field(default_factory=lambda: _EMPTY)
     version: Callable[[Config], str] = lambda config: ""
     mask: Callable[[str, Any], Any] | None = None
     pipeline: str | Callable[[Config], str] = "default"

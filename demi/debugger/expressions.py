@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import CodeType, FrameType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from demi.core.errors import UsageError, nearest
 from demi.debugger.tracing import LineTracing
@@ -18,7 +18,7 @@ from demi.render.cells import brief
 from demi.render.timeline import story_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Replayed, replay
-from demi.trace.model import Trace
+from demi.trace.model import Entry, Trace
 
 VALUE_MAX = 60  # characters of a value
 FIELD_MAX = 40
@@ -145,7 +145,7 @@ class WatchSet:
                 return self._errors[word] if word in self._last else None
         return cut(value)
 
-    def values(self, entries: Sequence[Any]) -> list[NewValue]:
+    def values(self, entries: Sequence[Entry]) -> list[NewValue]:
         """Return all changes during the executed `entries`. Raise UsageError if an expression had no
         value.
         """
@@ -155,7 +155,7 @@ class WatchSet:
         found = [*self._found, *self._field_changes(entries)]
         return sorted(found, key=lambda change: (change.step, self._words.index(change.word)))
 
-    def _field_changes(self, entries: Sequence[Any]) -> Iterator[NewValue]:
+    def _field_changes(self, entries: Sequence[Entry]) -> Iterator[NewValue]:
         """Yield the initial value and each change of the watched fields that the trace itself records."""
         wanted = {word: self._shown[word] for word in self._words if word in self._shown}
         if not wanted:

@@ -17,8 +17,8 @@ import pdb
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from types import FrameType, FunctionType
-from typing import Any, NamedTuple
+from types import FrameType, FunctionType, TracebackType
+from typing import Any, NamedTuple, TextIO
 
 from demi.core.errors import nearest
 from demi.debugger.program import ProgramFiles
@@ -63,7 +63,7 @@ class TypedLines:
     Standard input is read byte by byte, because the process of the next visit continues reading it.
     """
 
-    def __init__(self, given: Sequence[str] | None, out: Any) -> None:
+    def __init__(self, given: Sequence[str] | None, out: TextIO) -> None:
         self.given = None if given is None else list(given)
         self._out = out
 
@@ -230,10 +230,12 @@ class StepDebugger(pdb.Pdb):
             self._lives[first] = self._count
         return self._lives[first], depth
 
-    def user_call(self, frame: FrameType, argument_list: Any) -> None:
+    def user_call(self, frame: FrameType, argument_list: object) -> None:
         """Do not stop at a call, but at the first line of the function."""
 
-    def user_exception(self, frame: FrameType, exc_info: Any) -> None:
+    def user_exception(
+        self, frame: FrameType, exc_info: tuple[type[BaseException], BaseException, TracebackType]
+    ) -> None:
         """Stop at an exception, except for the StopIteration by which an awaited coroutine ends."""
         if exc_info[0] not in (StopIteration, StopAsyncIteration) or exc_info[2] is not None:
             super().user_exception(frame, exc_info)
@@ -286,7 +288,9 @@ class StepDebugger(pdb.Pdb):
             finally:
                 self._suspended_stack = []
 
-    def get_stack(self, f: Any, t: Any) -> tuple[list[tuple[FrameType, int]], int]:
+    def get_stack(
+        self, f: FrameType | None, t: TracebackType | None
+    ) -> tuple[list[tuple[FrameType, int]], int]:
         """Return the program's own frames, and the index of the current one."""
         if self._suspended_stack:
             return self._suspended_stack, len(self._suspended_stack) - 1
@@ -299,7 +303,7 @@ class StepDebugger(pdb.Pdb):
         places = [number for number, pair in enumerate(kept) if pair is stack[current]]
         return kept, places[0] if places else len(kept) - 1
 
-    def format_stack_entry(self, frame_lineno: Any, lprefix: str = ": ") -> str:
+    def format_stack_entry(self, frame_lineno: tuple[FrameType, int], lprefix: str = ": ") -> str:
         """Format a stack frame for pdb with a relative path, or say that the node is waiting."""
         if frame_lineno[0].f_code is _frame_of.__code__:
             return f"{self._names[self._node]} waits for its next event; `self` is the node"
@@ -315,12 +319,12 @@ class StepDebugger(pdb.Pdb):
         with self._evaluation_context():
             return super().default(line)
 
-    def do_p(self, arg: str) -> Any:
+    def do_p(self, arg: str) -> bool | None:
         """p EXPRESSION: print its value."""
         with self._evaluation_context():
             return super().do_p(arg)
 
-    def do_pp(self, arg: str) -> Any:
+    def do_pp(self, arg: str) -> bool | None:
         """pp EXPRESSION: print its value over several lines."""
         with self._evaluation_context():
             return super().do_pp(arg)
@@ -347,7 +351,7 @@ class StepDebugger(pdb.Pdb):
 
     do_run = do_restart
 
-    def do_jump(self, arg: str) -> Any:
+    def do_jump(self, arg: str) -> bool | None:
         """jump LINE: continue at that line of this function. The run may then differ from the recording."""
         self.evaluated = True
         return super().do_jump(arg)
@@ -425,13 +429,13 @@ def _is_suspending(frame: FrameType) -> bool:
     return dis.opname[frame.f_code.co_code[frame.f_lasti]] == "YIELD_VALUE"
 
 
-def _globals(node: object) -> Mapping[str, Any]:
+def _globals(node: object) -> Mapping[str, object]:
     """Return the globals of the module that defines a node's class."""
     module = sys.modules.get(type(node).__module__)
     return {} if module is None or isinstance(node, type(None)) else vars(module)
 
 
-def _frame_of(names: dict[str, Any] | None = None) -> FrameType:
+def _frame_of(names: dict[str, object] | None = None) -> FrameType:
     """Return a frame whose globals are these names."""
     if names is None:
         return sys._getframe()

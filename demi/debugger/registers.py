@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import ctypes
 from collections.abc import Sequence
-from typing import Any
 
 from demi.core.errors import TargetError
 from demi.interpose.processes.process import Thread
@@ -181,12 +180,14 @@ def register_set(thread: Thread, kind: int) -> bytes:
 def put_register_set(thread: Thread, kind: int, data: bytes) -> None:
     """Write one of the kernel's register sets of a thread. Raise TargetError if that fails."""
     if data:
-        buffer: Any = ctypes.create_string_buffer(data, len(data))
+        buffer = ctypes.create_string_buffer(data, len(data))
         if _transfer(_SETREGSET, thread, kind, buffer, len(data)) < 0:
             raise TargetError("the registers of the program cannot be written")
 
 
-def _transfer(request: int, thread: Thread, kind: int, buffer: Any, size: int) -> int:
+def _transfer(
+    request: int, thread: Thread, kind: int, buffer: ctypes.Array[ctypes.c_char], size: int
+) -> int:
     """Read or write a register set through ptrace. Return the number of bytes, or -1 on failure."""
     vector = (ctypes.c_ulonglong * 2)(ctypes.addressof(buffer), size)
     done = libc().ptrace(request, thread.machine.tid, kind, ctypes.addressof(vector))

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from demi.confinement.scope import share
 from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetError, UsageError
 from demi.core.events import External, Program
-from demi.core.target import RUNS, Target, configure, configure_recorded
+from demi.core.target import RUNS, Config, Target, configure, configure_recorded
 from demi.engine.applications import loading_recorded
 from demi.engine.confined import confined_call, remember_origin
 from demi.engine.events import HuntEvent, Listener, MinimizeProgress
@@ -52,7 +52,7 @@ def fuzz(
     runs: int = RUNS,
     seed: int = 0,
     bug: str = "",
-    settings: Mapping[str, Any] | None = None,
+    settings: Config | None = None,
     strategy: str = "",
     depth: int = 3,
     steps: int = 0,
@@ -158,7 +158,7 @@ def explore(
     *,
     inputs: Sequence[External] | int = 2,
     bug: str = "",
-    settings: Mapping[str, Any] | None = None,
+    settings: Config | None = None,
     seed: int = 0,
     algorithm: str = "auto",
     bounds: Mapping[str, int] | None = None,
@@ -246,7 +246,7 @@ def replay(
     run: Recorded,
     target: Targets | None = None,
     *,
-    settings: Mapping[str, Any] | None = None,
+    settings: Config | None = None,
     lenient: bool = False,
 ) -> Replay:
     """Repeat a recorded run, event for event.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -83,7 +83,11 @@ def learn_generated(pairs: Sequence[tuple[Document, Document, bool]]) -> Generat
 
 
 def _learn_path(
-    learned: GeneratedValues, path: str, plain: Counter[Any], variant: Counter[Any], reseeded: bool
+    learned: GeneratedValues,
+    path: str,
+    plain: Counter[Hashable],
+    variant: Counter[Hashable],
+    reseeded: bool,
 ) -> None:
     """Record how the values at one path differ between two equal runs: as words, times or numbers."""
     changed = [*(plain - variant), *(variant - plain)]
@@ -101,7 +105,7 @@ def _learn_path(
         (learned.times if is_clock else learned.ignored).add(path)
 
 
-def _count_words(values: Counter[Any]) -> Counter[str]:
+def _count_words(values: Counter[Hashable]) -> Counter[str]:
     """Count the words in all string values of a multiset."""
     words = Counter[str]()
     for value, count in values.items():
@@ -135,9 +139,9 @@ def decode_json(value: object) -> object:
 _KEYS = "{keys}"
 
 
-def _collect(document: Document, learned: GeneratedValues) -> dict[str, Counter[Any]]:
+def _collect(document: Document, learned: GeneratedValues) -> dict[str, Counter[Hashable]]:
     """Return the multiset of leaf values at each path of a document."""
-    bags = defaultdict[str, Counter[Any]](Counter)
+    bags = defaultdict[str, Counter[Hashable]](Counter)
     for name, value in document.items():
         for path, leaf in walk_leaves(value, name, learned):
             bags[path][leaf] += 1

@@ -14,7 +14,7 @@ object. Predicate reads and values that are written twice are not supported.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -145,7 +145,7 @@ def _dependency_order_is_valid(operations: Sequence[Operation]) -> bool:
     """Return whether running the transactions in dependency order reproduces every read."""
     lists = workload_of(operations) == LIST_APPEND
     workload = ListAppend(operations) if lists else RwRegister(operations)
-    state: dict[Any, Any] = {}
+    state: dict[Hashable, Any] = {}
     missing = {index for index, operation in enumerate(operations) if operation.status == OK}
     for index in topological_order(operations, workload.graph(STRICT)):
         operation = operations[index]
@@ -176,7 +176,7 @@ def _group_by_shared_keys(operations: Sequence[Operation]) -> list[int]:
             parents[index] = index = parents[parents[index]]
         return index
 
-    first: dict[Any, int] = {}
+    first: dict[Hashable, int] = {}
     for index, operation in enumerate(operations):
         for _, key, _ in steps_of(operation):
             parents[find_root(index)] = find_root(first.setdefault(key, index))

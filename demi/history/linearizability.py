@@ -18,7 +18,7 @@ If neither algorithm finishes, the verdict is *unknown*.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
@@ -87,12 +87,12 @@ class _Search:
             self._position[entry] = position
         for left, right in zip([0, *order], [*order, 0], strict=True):
             self._next[left], self._previous[right] = right, left
-        alike: dict[tuple[str, Any, Any], int] = {}
+        alike: dict[tuple[str, Hashable, Hashable], int] = {}
         self._signatures = [
             alike.setdefault((operation.f, operation.argument, operation.result), len(alike))
             for operation in self._operations
         ]
-        kinds: dict[tuple[str, Any], list[int]] = {}
+        kinds: dict[tuple[str, Hashable], list[int]] = {}
         for operation in operations:
             if operation.back is None:
                 kinds.setdefault((operation.f, operation.argument), []).append(operation.call)
@@ -243,11 +243,11 @@ def check_linearizable(
     model: Model, operations: Sequence[Operation], *, seconds: float = SECONDS
 ) -> list[PartFinding]:
     """Return a verdict for each key, in order of first use. `seconds` is the budget for all keys."""
-    keys: dict[Any, list[Operation]] = {}
+    keys: dict[Hashable, list[Operation]] = {}
     for operation in operations:
         keys.setdefault(operation.key, []).append(operation)
     left = int(seconds * STEPS_PER_SECOND)
-    found: dict[Any, PartFinding] = {}
+    found: dict[Hashable, PartFinding] = {}
     factor = 1
     while len(found) < len(keys):
         for key, key_operations in keys.items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -143,7 +143,9 @@ class Journal:
         self.events: tuple[ClientEvent, ...] = ()
         self._open: tuple[ClientEvent, ...] = ()
 
-    def invoke(self, f: str, value: Any = None, *, key: Any = None, process: str = "") -> None:
+    def invoke(
+        self, f: str, value: object = None, *, key: Hashable = None, process: str = ""
+    ) -> None:
         """Record the start of the operation `f`. `process` names the client if the node has several."""
         if any(pending.process == process for pending in self._open):
             raise ContractError(
@@ -154,7 +156,7 @@ class Journal:
         self.events += (event,)
         self._open += (event,)
 
-    def ok(self, value: Any = None, *, process: str = "") -> None:
+    def ok(self, value: object = None, *, process: str = "") -> None:
         """Record that the operation succeeded with the result `value`."""
         self._end(OK, value, process)
 

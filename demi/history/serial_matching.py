@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Hashable
 from typing import Any
 
 from demi.history.serial import (
@@ -47,8 +48,8 @@ class RunMatcher:
     def __init__(self, generated: set[str]) -> None:
         self._generated = generated
         self._goals: list[tuple[object, object, str]] = []
-        self._there: dict[tuple[str, Any], object] = {}
-        self._back: dict[tuple[str, Any], object] = {}
+        self._there: dict[tuple[str, Hashable], object] = {}
+        self._back: dict[tuple[str, Hashable], object] = {}
         self._bound: list[tuple[tuple[str, object], tuple[str, object]]] = []
         self._tries = 0
 

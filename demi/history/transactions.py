@@ -6,7 +6,7 @@ or `r` to read either. Each value is written only once, so a read identifies its
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -83,8 +83,8 @@ class Writers:
     def __init__(self, operations: Sequence[Operation], verb: str) -> None:
         self._operations = operations
         self._past_tense = {APPEND: "appended", WRITE: "wrote"}[verb]
-        self.writer: dict[tuple[Any, Any], int] = {}
-        self.last: dict[tuple[int, Any], object] = {}
+        self.writer: dict[tuple[Hashable, Hashable], int] = {}
+        self.last: dict[tuple[int, Hashable], object] = {}
         for index, operation in enumerate(operations):
             for f, key, value in steps_of(operation):
                 if f == verb:

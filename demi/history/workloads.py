@@ -17,7 +17,7 @@ Individual balances are not checked, because a history does not record the initi
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
@@ -68,12 +68,12 @@ class ListAppend:
         self._operations = operations
         self._writers = Writers(operations, APPEND)
         self._faults: list[Anomaly] = []
-        self.order: dict[Any, List] = {}
+        self.order: dict[Hashable, List] = {}
         self._complete_reads: list[tuple[int, object, List]] = []
         self.reads = [list(self._external_reads(index)) for index in range(len(operations))]
         read = {(key, value) for key, values in self.order.items() for value in values}
         self._seen = happened = {self._writers.writer.get(pair) for pair in read}
-        self._unread: dict[Any, list[tuple[int, object]]] = {}
+        self._unread: dict[Hashable, list[tuple[int, object]]] = {}
         for (key, value), index in self._writers.writer.items():
             if (key, value) not in read and (operations[index].status == OK or index in happened):
                 self._unread.setdefault(key, []).append((index, value))
@@ -83,8 +83,8 @@ class ListAppend:
         transaction = self._operations[index]
         if not has_result(transaction):
             return
-        own: dict[Any, List] = {}
-        found: dict[tuple[Any, List], None] = {}
+        own: dict[Hashable, List] = {}
+        found: dict[tuple[Hashable, List], None] = {}
         for f, key, value in steps_of(transaction):
             own_appends = own.get(key, ())
             if f == APPEND:
@@ -160,7 +160,7 @@ class ListAppend:
         """Return the dependency graph of the transactions that may have committed."""
         graph: Graph[Edge] = Graph(len(self._operations))
         writer = self._writers.writer
-        up_to_date: dict[Any, dict[int, None]] = {}
+        up_to_date: dict[Hashable, dict[int, None]] = {}
 
         def link(
             source: int | None, target: int | None, kind: str, key: object, value: object
@@ -218,8 +218,8 @@ class RwRegister:
         self._operations = operations
         self._writers = Writers(operations, WRITE)
         self._internal: list[tuple[bool, Anomaly]] = []
-        self.reads: list[dict[Any, object]] = []
-        self.writes: list[dict[Any, object]] = []
+        self.reads: list[dict[Hashable, object]] = []
+        self.writes: list[dict[Hashable, object]] = []
         for transaction in operations:
             self._add_transaction(transaction)
         seen = {pair for reads in self.reads for pair in reads.items()}
@@ -230,9 +230,9 @@ class RwRegister:
 
     def _add_transaction(self, transaction: Operation) -> None:
         """Record a transaction's external reads and final writes, and any internal inconsistency."""
-        found: dict[Any, object] = {}
-        reads: dict[Any, object] = {}
-        writes: dict[Any, object] = {}
+        found: dict[Hashable, object] = {}
+        reads: dict[Hashable, object] = {}
+        writes: dict[Hashable, object] = {}
         for f, key, value in steps_of(transaction):
             if f == WRITE:
                 writes[key] = found[key] = value
@@ -256,7 +256,7 @@ class RwRegister:
         """Yield the anomalies that the level forbids and that need no cycle."""
         committed = level == COMMITTED
         yield from (anomaly for own, anomaly in self._internal if own or not committed)
-        found: dict[tuple[Any, Any], int] = {}
+        found: dict[tuple[Hashable, Hashable], int] = {}
         for index, reads in enumerate(self.reads):
             for key, value in reads.items():
                 fault = None if value is None else self._writers.fault(index, key, value)
@@ -271,7 +271,7 @@ class RwRegister:
     def graph(self, level: str) -> Graph[Edge]:
         """Return the dependency graph of the transactions that may have committed."""
         graph: Graph[Edge] = Graph(len(self._operations))
-        readers: dict[tuple[Any, Any], list[int]] = {}
+        readers: dict[tuple[Hashable, Hashable], list[int]] = {}
         writer = self._writers.writer
         for index, reads in enumerate(self.reads):
             for key, value in reads.items():
@@ -295,13 +295,13 @@ class RwRegister:
             add_real_time(self._operations, graph)
         return graph
 
-    def _version_orders(self, level: str) -> dict[Any, tuple[list[object], Graph[bool]]]:
+    def _version_orders(self, level: str) -> dict[Hashable, tuple[list[object], Graph[bool]]]:
         """Return, for each key, its values (None first) and a graph of which is known to precede which.
 
         An edge is labelled True if it follows from real time alone.
         """
-        found: dict[Any, tuple[list[object], Graph[bool]]] = {}
-        numbers: dict[tuple[Any, Any], int] = {}
+        found: dict[Hashable, tuple[list[object], Graph[bool]]] = {}
+        numbers: dict[tuple[Hashable, Hashable], int] = {}
         for writes in self.writes:
             for key, value in writes.items():
                 values = found.setdefault(key, ([None], Graph(0)))[0]
@@ -325,12 +325,12 @@ class RwRegister:
 
     def _add_real_time_order(
         self,
-        found: dict[Any, tuple[list[object], Graph[bool]]],
-        numbers: dict[tuple[Any, Any], int],
+        found: dict[Hashable, tuple[list[object], Graph[bool]]],
+        numbers: dict[tuple[Hashable, Hashable], int],
     ) -> None:
         """Order the versions that a finished transaction used before those that a later one uses."""
-        frontiers: dict[Any, dict[int, None]] = {}
-        before: dict[tuple[int, Any], tuple[int, ...]] = {}
+        frontiers: dict[Hashable, dict[int, None]] = {}
+        before: dict[tuple[int, Hashable], tuple[int, ...]] = {}
         for index, is_start in boundaries_in_order(self._operations):
             for key in dict.fromkeys((*self.reads[index], *self.writes[index])):
                 if key not in found:

@@ -96,7 +96,7 @@ def exact(plan: Candidate) -> Candidate:
 WAYS: tuple[Way, ...] = (match_by_cause, exact, match_newest)
 
 
-def smaller_than(run: ShorterRun) -> Callable[[Any, ShorterRun], bool]:
+def smaller_than(run: ShorterRun) -> Callable[[object, ShorterRun], bool]:
     """Return a test that accepts only smaller runs, for replays that may exceed their plan."""
     return lambda plan, found: found.size < run.size
 

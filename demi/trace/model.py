@@ -350,7 +350,7 @@ def read_object(line: bytes, where: str) -> dict[str, Any]:
     return data
 
 
-def _depth_exceeds(value: Any, limit: int) -> bool:
+def _depth_exceeds(value: object, limit: int) -> bool:
     """Return whether JSON data is nested more than `limit` levels deep."""
     level = [value]
     for _ in range(limit + 1):
@@ -363,12 +363,12 @@ def _depth_exceeds(value: Any, limit: int) -> bool:
     return bool(level)
 
 
-def _is_string_list(value: Any) -> bool:
+def _is_string_list(value: object) -> bool:
     """Tell whether a value is a list that contains only strings."""
     return isinstance(value, list) and all(isinstance(part, str) for part in value)
 
 
-def quote_value(value: Any) -> str:
+def quote_value(value: object) -> str:
     """Quote a value from a file so that it is short and safe to show in a message."""
     return ascii(value)[:MAX_QUOTED_LENGTH]
 
@@ -443,7 +443,7 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
     return Entry(**known, extra={k: v for k, v in data.items() if k not in ENTRY_KEYS})
 
 
-def _check_also(also: Any, nodes: frozenset[str], where: str) -> None:
+def _check_also(also: object, nodes: frozenset[str], where: str) -> None:
     """Raise TraceError unless an event's `also` maps known nodes to their changes."""
     if type(also) is not dict or any(type(delta) is not dict for delta in also.values()):
         raise TraceError(f"{ALSO!r} must hold changes by node", where=where, remedy=_CORRUPT_REMEDY)
@@ -470,7 +470,7 @@ def _check_drawn(drawn: Any, where: str) -> None:
         )
 
 
-def _as_list(value: Any) -> list[Any]:
+def _as_list(value: object) -> list[object]:
     """Return a list unchanged, or [None] for anything else so that validation fails."""
     return value if type(value) is list else [None]
 

@@ -12,9 +12,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any
 
 from textual import events
 from textual.app import ComposeResult, SuspendNotSupported, SystemCommand
@@ -25,6 +24,7 @@ from textual.screen import Screen
 from demi.core.errors import DemiError
 from demi.viewer.comparison import WhatIf
 from demi.viewer.keys import ACTS, KEYS, hints
+from demi.viewer.lanes import Picture
 from demi.viewer.model import ViewerModel
 from demi.viewer.screens import MenuChoice, Page, Rows, detail_rows, help_rows
 from demi.viewer.widgets import (
@@ -96,7 +96,7 @@ class Viewer(ThemedApp[int]):
         yield Prompt()
         yield Hints(hints(self.model), lambda: self.model.note, self.colours, self.model.plain)
 
-    def _picture(self) -> Any:
+    def _picture(self) -> Picture:
         """Return the lanes widget's current `Picture`."""
         return self.query_one(LanesWidget).picture
 
@@ -195,7 +195,7 @@ class Viewer(ThemedApp[int]):
 
     # ---- actions; names as in the table of keys
 
-    def _run_action(self, what: Any, *words: object) -> None:
+    def _run_action(self, what: Callable[..., object], *words: object) -> None:
         """Call a model action, do a slice of any work that it started, and redraw."""
         what(*words)
         self._pump()
@@ -369,7 +369,7 @@ class Viewer(ThemedApp[int]):
         """Open the palette in which all actions can be searched by name."""
         self.push_screen(CommandPalette(placeholder="An action, or a part of its name"))
 
-    def get_system_commands(self, screen: Screen[Any]) -> Iterable[SystemCommand]:
+    def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         """Yield an entry of the command palette for each key binding, and one for the colour theme."""
         for key in KEYS:
             if key.action == "command_palette":

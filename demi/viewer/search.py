@@ -21,6 +21,7 @@ import msgspec
 
 from demi.core.errors import UsageError, nearest
 from demi.core.events import EventName, Kind
+from demi.render.differences import Race
 from demi.trace.model import Entry
 
 Test = Callable[[Entry, EventName], bool]
@@ -247,7 +248,7 @@ class ComparedRows(Rows, Protocol):
     def differences(self, left: int, right: int) -> list[str]:
         """Describe how an event's effects differ between step `left` and step `right`, counted from 1."""
 
-    def races_of(self, event: str) -> Sequence[Any]:
+    def races_of(self, event: str) -> Sequence[Race]:
         """Return the races in which an event takes part."""
 
 

@@ -6,8 +6,8 @@ and do not depend on demi.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.calls import Call
 from demi.core.errors import TargetError, nearest
@@ -96,7 +96,7 @@ def make(config: Config) -> World:
     async def buyers(host: Host) -> None:
         """Start nothing: the buyers' host only runs the requests that inputs inject."""
 
-    async def buy(host: Host, args: Any) -> None:
+    async def buy(host: Host, args: Mapping[str, str]) -> None:
         """Send one purchase request to the shop, and read the response."""
         async with aiohttp.ClientSession() as session:
             url = f"http://shop:{services.PORT}/buy"

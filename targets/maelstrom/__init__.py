@@ -68,7 +68,7 @@ echo = workload("echo", items=(2, 6))
 
 
 @echo.input(*CLIENTS, echo=range(100))
-def say(echo: int) -> dict[str, Any]:
+def say(echo: int) -> dict[str, object]:
     """Send an echo request to a node."""
     return {"body": {"type": "echo", "echo": echo}, "gives": "echo"}
 

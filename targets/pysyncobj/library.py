@@ -14,7 +14,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 import pysyncobj
 import pysyncobj.journal
@@ -56,7 +56,7 @@ class _Time:
 
     time = monotonic = perf_counter = staticmethod(_now)
 
-    def __getattr__(self, name: str) -> Any:
+    def __getattr__(self, name: str) -> NoReturn:
         """Raise ContractError for a `time` function that is not simulated."""
         raise ContractError(
             f"pysyncobj uses time.{name}, which is not supported", remedy="report the release"
@@ -71,7 +71,7 @@ class _Random:
         """Return the next number of the running node's random stream."""
         return HOST.draw()
 
-    def __getattr__(self, name: str) -> Any:
+    def __getattr__(self, name: str) -> NoReturn:
         """Raise ContractError for a `random` function that is not simulated."""
         raise ContractError(
             f"pysyncobj uses random.{name}, which is not supported", remedy="report the release"

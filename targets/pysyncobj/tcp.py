@@ -16,6 +16,7 @@ from operator import attrgetter
 from typing import Any
 
 from demi.core.errors import TargetError
+from demi.core.invariant import Invariant
 from demi.core.target import Config, Profile, Target
 from demi.core.world import World
 from demi.interpose.framing.base import length_prefixed
@@ -160,7 +161,7 @@ def _profile(config: Config) -> Profile:
     return replace(TRANSPORT.profile(config), weights=_WEIGHTS, steps=500, items=(6, 20))
 
 
-def _invariants(config: Config) -> Sequence[Any]:
+def _invariants(config: Config) -> Sequence[Invariant]:
     """Return the same invariants as the `pysyncobj` target."""
     return TRANSPORT.invariants(config)
 

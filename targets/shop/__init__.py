@@ -9,14 +9,14 @@ crashes.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from demi.authoring.faults import delay
 from demi.authoring.inputs import Draw
 from demi.authoring.nodes import services
 from demi.core.events import External
-from demi.core.invariant import Detail, View
+from demi.core.invariant import Detail, NodeView, View
 from demi.core.target import Bug
+from demi.interpose.asyncio.host import Host
 from demi.targets.shop import front, goods, orders
 from demi.targets.shop.buyers import Buyer
 
@@ -25,7 +25,7 @@ LIFE_SECONDS = 30.0  # before idle connections are closed
 TRIES_MAX = 3
 
 
-async def buyer(host: Any) -> Buyer:
+async def buyer(host: Host) -> Buyer:
     """Create the buyer that lives on a host."""
     return Buyer(host.name)
 
@@ -68,31 +68,31 @@ TARGET = services(
 
 
 @TARGET.input("ann", "bob", weight=3.0, then=["", "track", "cancel"])
-async def buy(host: Any, then: str) -> None:
+async def buy(host: Host, then: str) -> None:
     """Buy a pen, and then optionally track or cancel the order."""
     await host.state.buy(then)
 
 
 @TARGET.input("ann", "bob", item=["pen", "ink"])
-async def put(host: Any, item: str) -> None:
+async def put(host: Host, item: str) -> None:
     """Put an item into the cart."""
     await host.state.put(item)
 
 
 @TARGET.input("ann", "bob")
-async def look(host: Any) -> None:
+async def look(host: Host) -> None:
     """Look up the price in the catalog."""
     await host.state.look()
 
 
 @TARGET.input("ann", "bob", weight=0.5)
-async def leave(host: Any) -> None:
+async def leave(host: Host) -> None:
     """Close the buyer's account."""
     await host.state.leave()
 
 
 @TARGET.input("clerk", price=[2, 3])
-async def reprice(host: Any, price: int) -> None:
+async def reprice(host: Host, price: int) -> None:
     """Change the price of a pen."""
     await host.state.reprice(price)
 
@@ -116,7 +116,7 @@ def slow(draw: Draw) -> External:
 # ---- what must hold
 
 
-def buyers(view: View) -> Iterator[Any]:
+def buyers(view: View) -> Iterator[NodeView]:
     """Yield the observed states of both buyers."""
     return (view[name] for name in ("ann", "bob"))
 

@@ -18,6 +18,7 @@ from demi.core.events import External, Item, Kind
 from demi.core.invariant import Detail, Invariant, StateInvariant, View
 from demi.core.target import Bug, Choice, Config, Profile, Target
 from demi.core.world import World
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
 from demi.targets.spark.application import Application, Decision
 from demi.targets.spark.master import Master
@@ -51,7 +52,7 @@ def observe(node: Any) -> Seen:
 
 def make(config: Config) -> World:
     """Build the world of the master, the application and workers that wait to be created."""
-    nodes: dict[str, Callable[[], Any]] = {
+    nodes: dict[str, Callable[[], Node]] = {
         MASTER: lambda: Master(config["forgets_worker"], config["stores_again"]),
         APPLICATION: lambda: Application(
             config["inverts_locality"], config["tasks"], config["extra"], config["counts_late"]

@@ -27,6 +27,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
 from demi.core.events import Wait
+from demi.core.invariant import View
 from demi.interpose.processes.program import Server
 from demi.servers.data_folders import Data
 from demi.servers.databases import MYSQL, DatabaseKind, database_kind
@@ -139,7 +140,7 @@ class SqlServer:
         if never:
 
             @target.invariant
-            def never_true(view: Any) -> str | None:
+            def never_true(view: View) -> str | None:
                 """The `never` query returns no row."""
                 for node in view:
                     if why := getattr(node, "refused", None):

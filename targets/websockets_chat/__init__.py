@@ -5,8 +5,8 @@ A line sent between a member's `history` and `ready` messages is missed. The cha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
@@ -59,7 +59,7 @@ def make(config: Config) -> World:
         host.state = chat.Client()
         await host.state.live()
 
-    async def say(host: Host, args: Any) -> None:
+    async def say(host: Host, args: Mapping[str, str]) -> None:
         """Make this host's client send a line."""
         await host.state.say(args["text"])
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from demi.core.errors import TargetError
 from demi.core.events import DELAY, Event, External, Kind
@@ -39,7 +39,7 @@ class Actors(FaultyHost, Protocol):
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
         """Return the undelivered messages of one channel, oldest first."""
 
-    def run(self, node: int, handler: str, *args: Any) -> None:
+    def run(self, node: int, handler: str, *args: object) -> None:
         """Run one handler of a node that is up."""
 
     def start(self, node: int, handler: str) -> None:

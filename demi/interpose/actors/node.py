@@ -91,13 +91,13 @@ class Effects(Protocol):
         """The helper that checks whether values are immutable."""
         ...
 
-    def push(self, src: int, dst: int, packet: Any, /) -> Event:
+    def push(self, src: int, dst: int, packet: object, /) -> Event:
         """Put a message in flight."""
 
     def index_of(self, name: str, sender: str) -> int:
         """Return the index of a node name. Raise ContractError for an unknown one."""
 
-    def serialized(self, node: int, msg: Any) -> Serialized:
+    def serialized(self, node: int, msg: object) -> Serialized:
         """Freeze a mutable message as it is at the time of sending."""
 
     def arm(self, node: int, name: str, after: float) -> None:
@@ -145,7 +145,7 @@ class Context(Opaque):
         self.peers = tuple(peers)
         self.durable = Durable(world.freezer)
 
-    def send(self, dst: str, msg: Any) -> None:
+    def send(self, dst: str, msg: object) -> None:
         """Send a message to a node, which may be this one. Raise ContractError for an unknown node."""
         world = self._world
         to = self._index.get(dst)
@@ -161,7 +161,7 @@ class Context(Opaque):
         else:
             step.sent = [event]
 
-    def forward(self, sender: str, msg: Any) -> None:
+    def forward(self, sender: str, msg: object) -> None:
         """Queue a message for this node again, as if `sender` had just sent it."""
         world = self._world
         if not self._immutable(msg):

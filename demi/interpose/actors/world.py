@@ -258,7 +258,7 @@ class ActorWorld(ActorState, ActorsInside):
             )
         return found
 
-    def serialized(self, node: int, msg: Any) -> Serialized:
+    def serialized(self, node: int, msg: object) -> Serialized:
         """Freeze a mutable message as it is at the time of sending."""
         return serialize(msg, f"sent by {self._where()}")
 
@@ -338,7 +338,7 @@ class ActorWorld(ActorState, ActorsInside):
         """Return whether messages from `src` to `dst` are being held back."""
         return (dst, src) in self._late.values()
 
-    def run(self, node: int, handler: str, *args: Any) -> None:
+    def run(self, node: int, handler: str, *args: object) -> None:
         """Run one handler of a node that is up; an exception crashes the node."""
         actor = self._nodes[node]
         self._saved[node] = self._marks[node] = None

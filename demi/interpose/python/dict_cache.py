@@ -31,7 +31,7 @@ def version_of(mapping: dict[Any, object]) -> object:
     return _number_at(id(mapping) + _VERSION_OFFSET)
 
 
-def cache_by_version(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, Any]], T]:
+def cache_by_version(compute: Callable[[dict[str, object]], T]) -> Callable[[dict[str, object]], T]:
     """Wrap a function so that it runs again only when its argument has changed.
 
     Callers must not modify the result.

@@ -17,7 +17,8 @@ import os
 import shutil
 import stat as modes
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from random import Random
 from typing import Any, Protocol
 
 from demi.interpose.python.patching import PatchTable
@@ -47,7 +48,7 @@ class FileHost(Protocol):
         """The node's disk in memory."""
 
     @property
-    def random(self) -> Any:
+    def random(self) -> Random:
         """The node's seeded random number generator."""
 
 
@@ -104,11 +105,11 @@ def held_open(
     file: Any,
     mode: str = "r",
     buffering: int = -1,
-    encoding: Any = None,
-    errors: Any = None,
-    newline: Any = None,
+    encoding: str | None = None,
+    errors: str | None = None,
+    newline: str | None = None,
     closefd: bool = True,
-    opener: Any = None,
+    opener: Callable[[str, int], int] | None = None,
 ) -> Any:
     """Replace `open`. A file that the node has not written is read from the real disk."""
     host = running()
@@ -270,13 +271,13 @@ def _to_read(fd: int) -> Any:
     return raw
 
 
-def write(host: FileHost, fd: int, data: Any) -> int:
+def write(host: FileHost, fd: int, data: bytes) -> int:
     """Implement `os.write` on a node's simulated disk."""
     raw = _to_write(fd) or _no_file(fd)
     return int(REAL["write"](fd, data) if raw is None else raw.write(data))
 
 
-def write_many(host: FileHost, fd: int, buffers: Any) -> int:
+def write_many(host: FileHost, fd: int, buffers: Iterable[bytes]) -> int:
     """Implement `os.writev` on a node's simulated disk."""
     return write(host, fd, b"".join(buffers))
 
@@ -307,7 +308,7 @@ def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
     return bytes(found)
 
 
-def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
+def write_at(host: FileHost, fd: int, data: bytes, offset: int) -> int:
     """Implement `os.pwrite` on a node's simulated disk."""
     raw = _to_write(fd) if offset >= 0 else None
     return int(
@@ -616,7 +617,7 @@ def _table() -> Iterator[tuple[object, str, object]]:
 TABLE = PatchTable(_table())
 
 
-def _unlink(path: Any) -> None:
+def _unlink(path: str) -> None:
     """Call whichever `os.unlink` is installed now; `tempfile` binds the original at import."""
     os.unlink(path)
 

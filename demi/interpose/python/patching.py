@@ -19,7 +19,7 @@ import importlib
 import sys
 import types
 from collections.abc import Callable, Iterable, Mapping
-from datetime import date, datetime
+from datetime import date, datetime, tzinfo
 from itertools import compress
 from types import BuiltinMethodType
 from typing import Any
@@ -137,7 +137,7 @@ def node_runs() -> bool:
     return _node_seconds() is not None
 
 
-def _now(cls: Any, tz: object = None) -> object:
+def _now(cls: type[datetime], tz: tzinfo | None = None) -> datetime:
     """Return the running node's date and time, by default in its time zone, which is UTC."""
     seconds = _node_seconds()
     return (
@@ -147,7 +147,7 @@ def _now(cls: Any, tz: object = None) -> object:
     )
 
 
-def _utcnow(cls: Any) -> object:
+def _utcnow(cls: type[datetime]) -> datetime:
     """Return the current date and time in UTC, without a time zone."""
     seconds = _node_seconds()
     return (
@@ -157,7 +157,7 @@ def _utcnow(cls: Any) -> object:
     )
 
 
-def _today(cls: Any) -> object:
+def _today(cls: type[date]) -> date:
     """Return the running node's date."""
     seconds = _node_seconds()
     return (
@@ -257,11 +257,11 @@ def remove(*tables: PatchTable) -> None:
     _rebind([(module, name, replacement, real) for module, name, real, replacement in old])
 
 
-_FINDERS: dict[tuple[int, ...], Callable[[dict[str, Any]], bool]] = {}
+_FINDERS: dict[tuple[int, ...], Callable[[dict[str, object]], bool]] = {}
 """For each set of ids, a cached test of whether a namespace holds one of those objects."""
 
 
-def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, Any]], bool]:
+def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, object]], bool]:
     """Return a cached function that tells whether a namespace holds an object with one of these ids."""
     from demi.interpose.python.dict_cache import (
         cache_by_version,  # imported late to keep start-up fast
@@ -297,7 +297,7 @@ def _rebind(rows: list[tuple[object, str, object, object]]) -> None:
             _rebind_classes(namespace, swap)
 
 
-def _rebind_classes(namespace: dict[str, Any], swap: dict[int, Any]) -> None:
+def _rebind_classes(namespace: dict[str, object], swap: dict[int, Any]) -> None:
     """Replace the functions that the classes in a namespace hold, according to `swap` (id to new value)."""
     for kind in [value for value in namespace.values() if isinstance(value, type)]:
         for key, value in list(vars(kind).items()):

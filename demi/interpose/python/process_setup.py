@@ -31,6 +31,7 @@ import typing
 import warnings
 from collections.abc import Callable, Iterator
 from importlib.util import resolve_name
+from types import ModuleType
 from typing import Any
 
 from demi.confinement.scope import exec_unconfined
@@ -116,13 +117,13 @@ def seed_numpy(seed: int, entropy: Callable[[int], int] = random_bits) -> None:
         _seed_loaded(importlib.import_module("numpy.random"), seed, entropy)
 
 
-def _seed_loaded(generators: Any, seed: int, entropy: Callable[[int], int]) -> None:
+def _seed_loaded(generators: ModuleType, seed: int, entropy: Callable[[int], int]) -> None:
     """Seed numpy's global generator, and make new generators draw their seeds from `entropy`."""
     generators.seed(seed % 2**32)
     vars(sys.modules[_NUMPY_BIT_GENERATOR])["randbits"] = entropy
 
 
-def _numpy_loaded(module: Any) -> None:
+def _numpy_loaded(module: ModuleType) -> None:
     """Seed numpy's generators if they are loaded in the middle of a run."""
     if _numpy_seed and module.__name__ == _NUMPY_BIT_GENERATOR:
         vars(module)["randbits"] = lambda count: (

@@ -220,7 +220,7 @@ def _starter(real: Callable[..., object]) -> Callable[..., object]:
     return start
 
 
-LOADED: list[Callable[[Any], None]] = []
+LOADED: list[Callable[[ModuleType], None]] = []
 """Functions that are called with each compiled module that is loaded while a program runs."""
 CONNECTORS = {
     "psycopg2._psycopg": ("_connect",),
@@ -235,7 +235,7 @@ IN_C = "use a client that is written in Python, or run the program with demi.pro
 def _loading(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `ExtensionFileLoader.exec_module` to inspect and patch each compiled module as it is loaded."""
 
-    def exec_module(loader: object, module: Any) -> None:
+    def exec_module(loader: object, module: ModuleType) -> None:
         """Load a compiled module, and guard the functions by which it could open connections."""
         # The module and the libraries that it links are mapped by now, but none of its code has run.
         if scope.runs_in_caller() and _has_network_code():
@@ -519,7 +519,9 @@ class _Loader(ExtensionFileLoader):
 class _Finder:
     """Finds the compiled module of grpcio, and nothing else."""
 
-    def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> object:
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> object:
         """Return a spec with the guarding loader for grpcio's compiled module, and None for all others."""
         if name != _GRPC:
             return None

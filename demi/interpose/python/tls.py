@@ -165,7 +165,7 @@ class PlainTlsObject:
         if sock is not None and not sock.gone:
             sock.wires.tls.start(sock, self._end)
 
-    def read(self, size: int = 1024, buffer: Any = None) -> object:
+    def read(self, size: int = 1024, buffer: bytearray | memoryview | None = None) -> object:
         """Read incoming bytes as they are. Raise SSLWantReadError if none have arrived."""
         data = self._incoming.read(size)
         if not data and not self._incoming.eof:
@@ -175,7 +175,7 @@ class PlainTlsObject:
         buffer[: len(data)] = data
         return len(data)
 
-    def write(self, data: Any) -> int:
+    def write(self, data: bytes) -> int:
         """Pass bytes to the outgoing buffer without encrypting them, and return their number."""
         return self._outgoing.write(data)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +149,5 @@ class Controller(Protocol):
     def close(self) -> None:
         """Stop the controller, and release its processes, ports and patches."""
 
-
-MakeController = Any
-"""`make(name: str) -> Controller`; the registry in `targets/sdn/controllers/__init__.py`."""
 
 Controllers = Sequence[Controller]

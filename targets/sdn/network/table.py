@@ -6,9 +6,8 @@ one dictionary access per shape.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from operator import itemgetter
-from typing import Any
 
 from demi.targets.sdn.openflow import messages
 from demi.targets.sdn.openflow.actions import Instructions
@@ -72,7 +71,7 @@ class _Bucket:
 
     def __init__(self, shape: Shape) -> None:
         self.key = _key_of(shape)
-        self.entries: dict[Any, list[Entry]] = {}
+        self.entries: dict[Hashable, list[Entry]] = {}
         self.top = -1
 
     def value(self, match: Match) -> object:
