@@ -41,9 +41,10 @@ class Rules:
     """The disk of a host holds a second, unused copy of each SQLite file, which is part of its
     digest. Removing or replacing that file has no effect on the database."""
     host_shows_through: bool = False
-    """Processes see the host's inode numbers, directory order, core and counters in `/proc`, get a fixed
-    PATH and no bytecode cache, may set any option of a socket, and read the same 64 KB at every open of
-    `/dev/urandom`. The path of their folder depends on TMPDIR, and without root on the worker."""
+    """Processes see the host's inode numbers, directory order, core, and ids and counters in `/proc`,
+    get a fixed PATH and no bytecode cache, may set any option of a socket, and read the same 64 KB at
+    every open of `/dev/urandom`. The path of their folder depends on TMPDIR, and without root on the
+    worker."""
     endless_polling: bool = False
     """A process that polls an empty connection in a loop is not suspended, and so ends the run."""
     closes_clock_page: bool = False

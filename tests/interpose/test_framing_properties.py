@@ -99,6 +99,8 @@ def test_message_pack_is_named_and_shown():
     assert with_message_pack((b"\0" + encode({"Term": 2})).hex()) == [0, {"Term": 2}]
     assert with_message_pack({"body": encode({"id": 1}).hex()}) == {"body": {"id": 1}}
     assert with_message_pack("000102810102") == "000102810102"
+    length_prefixed = ((0xA7).to_bytes(8, "little") + encode({"op": "get"})).hex()
+    assert with_message_pack(length_prefixed) == length_prefixed
     old_binary = b"\x82\xa4Term\x02\xa5Peers\xa2\x93\xff"  # bytes in the type for strings
     assert with_message_pack(old_binary.hex()) == {"Term": 2, "Peers": "93ff"}
 

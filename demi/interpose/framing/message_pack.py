@@ -169,7 +169,8 @@ def _guess_values(data: bytes) -> Any:
             end = _Scan().find_end(data)
         except FramingError:
             return None
-        if not end:
+        # A short string with zero bytes is rather the length prefix of another framing, such as Dask's.
+        if not end or (0xA0 <= data[0] <= 0xBF and 0 in data[:end]):
             return None
         values.append(read_value(data[:end]))
         has_map, data = has_map or _has_named_map(values[-1]), data[end:]

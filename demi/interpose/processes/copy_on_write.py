@@ -20,8 +20,21 @@ from demi.confinement import seccomp
 from demi.confinement.shadow import Access, Shadow, is_device
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.process import Process, Thread
-from demi.interpose.processes.ptrace import KERNEL, NAMES, NR, NUMBERS, R8, R9, R10, RDI, RDX, RSI
+from demi.interpose.processes.ptrace import (
+    KERNEL,
+    NAMES,
+    NR,
+    NUMBERS,
+    R8,
+    R9,
+    R10,
+    RDI,
+    RDX,
+    READS_LINK,
+    RSI,
+)
 from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
+from demi.interpose.processes.syscalls.file_status import read_link
 
 _REGISTERS = (RDI, RSI, RDX, R10, R8, R9)
 _AT_FDCWD = -100
@@ -80,7 +93,7 @@ _PATHS: dict[str, Sequence[_Path]] = {
 }
 _METADATA = frozenset(NUMBERS[name] for name in seccomp.METADATA_CALLS if name in _PATHS)
 UNCOUNTED = frozenset(NUMBERS[name] for name in _PATHS if name in KERNEL)
-"""The calls that stop only in nodes with a shadow."""
+"""The calls that stop without counting toward a turn; except for `READS_LINK`, only with a shadow."""
 
 
 def confined(command: Command, run_folder: str) -> Command:
@@ -107,9 +120,13 @@ def with_copy_on_write(name: str, answer: Answer) -> Answer:
 def pass_uncounted(thread: Thread) -> int:
     """Make one of the `UNCOUNTED` calls, and return the status of the thread's next stop."""
     machine, shadow = thread.machine, node_of(thread).shadow
-    assert shadow is not None
-    arguments = [machine.regs[register] for register in _REGISTERS]
-    result = _answer_redirected(thread, shadow, NAMES[machine.regs[NR]], _pass, arguments)
+    name, arguments = NAMES[machine.regs[NR]], [machine.regs[register] for register in _REGISTERS]
+    answer: Answer = read_link if name in READS_LINK else _pass
+    result = (
+        answer(thread, *arguments)
+        if shadow is None
+        else _answer_redirected(thread, shadow, name, answer, arguments)
+    )
     assert result is not None
     return machine.go_on() if result == PASS else machine.answer(result)
 

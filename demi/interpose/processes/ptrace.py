@@ -99,6 +99,8 @@ _FILES_AND_MEMORY = """
 """
 KERNEL = _FILES_AND_MEMORY.split()
 """The calls left to the kernel, because their results depend only on the program's files and memory."""
+READS_LINK = "readlink", "readlinkat"
+"""These of them stop nevertheless, since `/proc/self` links to the real process id."""
 _SHARED = "read write close lseek ioctl readv writev dup fcntl"
 BY_DESCRIPTOR = _SHARED.split()
 """The calls that trap only for simulated descriptors and the standard three."""
@@ -139,7 +141,8 @@ def filter_program() -> bytes:
         _step(_LOAD, 0),
     ]
     for name in KERNEL:
-        made += [_step(_EQUAL, NUMBERS[name], 0, 1), _step(_RETURN, _ALLOW)]
+        action = _TRACE if name in READS_LINK else _ALLOW
+        made += [_step(_EQUAL, NUMBERS[name], 0, 1), _step(_RETURN, action)]
     for name in BY_DESCRIPTOR:
         made += [
             _step(_EQUAL, NUMBERS[name], 0, 6),

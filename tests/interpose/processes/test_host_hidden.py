@@ -94,6 +94,16 @@ def test_a_node_has_the_same_folder_in_every_worker_and_with_any_tmpdir(monkeypa
         assert evaluate(source) == expected
 
 
+def test_the_links_in_proc_have_virtual_ids():
+    source = """
+result = [os.readlink("/proc/self"), os.readlink("/proc/thread-self"), os.stat("/proc").st_nlink,
+          os.path.realpath("/proc/self/exe"), os.path.realpath("/proc/thread-self/cwd") == os.getcwd(),
+          os.path.islink("/proc/100"), os.path.exists("/proc/2")]
+"""
+    python = os.path.realpath(sys.executable)
+    assert evaluate(source) == ["100", "100/task/100", 1, python, True, False, False]
+
+
 def test_a_new_file_at_the_path_of_a_deleted_one_has_another_inode():
     source = """
 result = []

@@ -1,4 +1,4 @@
-"""Answer `stat` and its relatives for real files, without the values that depend on the host.
+"""Answer `stat`, its relatives and `readlink` for real files, without the values that depend on the host.
 
 The kernel answers first. demi then replaces the times of files written during the run, and the device,
 inode number and block counts of all files.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import stat
 import struct
 from contextlib import suppress
@@ -22,13 +23,15 @@ from demi.interpose.processes.file_identity import (
 )
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import NAMES, NR, R8, R10, RDI, RDX, RSI
-from demi.interpose.processes.syscalls.basic import node_of, number
+from demi.interpose.processes.syscalls.basic import PASS, node_of, number
 from demi.interpose.processes.syscalls.proc import translate
 from demi.interpose.processes.syscalls.unix import opened_path
 
 BLOCK_BYTES = 4096
 _AT_FDCWD = -100
 _SECOND = 10**9
+_LINKS = 16  # the offset of the number of hard links, in both structures
+_VIRTUAL_IDS = re.compile(r"(/proc/\d+)(?:/task/(\d+))?(?=/|$)")
 _TIME = struct.Struct("<qq")  # seconds and nanoseconds
 
 
@@ -80,9 +83,7 @@ def answer_status(
     """
     node, process = node_of(thread), thread.process
     path_address = thread.machine.regs[path_register] if path_register else 0
-    result = thread.machine.perform()
-    if result == -errno.ENOENT and path_register:
-        result = _retry_with_real_pid(thread, path_register)
+    result = _perform(thread, path_register)
     if result:
         return result
     original = process.read(address, layout.length)
@@ -121,6 +122,9 @@ def _hide_file_system(
     struct.pack_into("<Q", status, layout.inode, virtual)
     if stat.S_ISDIR(mode):
         struct.pack_into("<q", status, layout.size, BLOCK_BYTES)
+        # Some file systems count the subfolders, and `/proc` the host's processes; 1 means "unknown".
+        (links,) = struct.unpack_from("<I", status, _LINKS)
+        struct.pack_into("<I", status, _LINKS, min(links, 1))
     (size,) = struct.unpack_from("<q", status, layout.size)
     struct.pack_into("<I", status, layout.block_size, BLOCK_BYTES)
     struct.pack_into("<q", status, layout.blocks, -(-size // BLOCK_BYTES) * (BLOCK_BYTES // 512))
@@ -148,14 +152,60 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
     return inode_of_path(path), False  # in /proc, where real paths contain real process ids
 
 
-def _retry_with_real_pid(thread: Thread, register: int) -> int:
-    """Repeat the call for a path in `/proc` that names a process by its virtual id."""
-    machine, process = thread.machine, thread.process
-    path = process.text(machine.regs[register])
-    real_path = translate(node_of(thread), process, path) if path.startswith("/proc/") else path
-    if real_path == path:
-        return -errno.ENOENT
+def read_link(thread: Thread, *arguments: int) -> int:
+    """Answer `readlink` or `readlinkat`, with virtual ids for the links in `/proc`."""
+    if node_of(thread).network.rules.host_shows_through:
+        return PASS
+    process, has_folder = thread.process, NAMES[thread.machine.regs[NR]] == "readlinkat"
+    path_address, address, capacity = arguments[has_folder : has_folder + 3]
+    try:
+        path = process.text(path_address)
+        if path not in ("/proc/self", "/proc/thread-self") or number(capacity) <= 0:
+            real_path = _with_real_ids(thread, path)
+            register = RSI if has_folder else RDI
+            return PASS if real_path == path else _call_with_path(thread, register, real_path)
+        target = f"{process.number}" + f"/task/{thread.number}" * (path != "/proc/self")
+        process.write(address, target.encode()[: number(capacity)])
+    except OSError:
+        return -errno.EFAULT
+    return min(len(target), number(capacity))
+
+
+def _with_real_ids(thread: Thread, path: str) -> str:
+    """Return the real path for one in `/proc` that names a process, and perhaps a thread, by virtual id."""
+    found = _VIRTUAL_IDS.match(path)
+    if found is None:
+        return path
+    node = node_of(thread)
+    for process in node.processes if found[2] else ():
+        for tid, other in process.threads.items():
+            if other.number == int(found[2]):
+                path = f"{found[1]}/task/{tid}{path[found.end() :]}"
+    real_path = translate(node, thread.process, path)
+    return "/proc/self/." if real_path == "/proc/self" else real_path  # a folder, not the link
+
+
+def _perform(thread: Thread, path_register: int) -> int:
+    """Let the kernel make the trapped call, for the real path if it names a process in `/proc`."""
+    machine, process, node = thread.machine, thread.process, node_of(thread)
+    try:
+        path = process.text(machine.regs[path_register]) if path_register else ""
+    except (OSError, OverflowError):  # The kernel refuses the address, or allows a null pointer.
+        path = ""
+    if not path.startswith("/proc/"):
+        return machine.perform()
+    if not node.network.rules.host_shows_through:
+        return _call_with_path(thread, path_register, _with_real_ids(thread, path))
+    result = machine.perform()
+    if result != -errno.ENOENT or (real_path := translate(node, process, path)) == path:
+        return result
+    return _call_with_path(thread, path_register, real_path)
+
+
+def _call_with_path(thread: Thread, register: int, path: str) -> int:
+    """Make the trapped call with another path in place of the one that a register points to."""
+    machine = thread.machine
     arguments = [machine.regs[name] for name in (RDI, RSI, RDX, R10, R8)]
-    with thread.holding(real_path.encode() + b"\0") as address:
+    with thread.holding(os.fsencode(path) + b"\0") as address:
         arguments[(RDI, RSI).index(register)] = address
         return machine.make(NAMES[machine.regs[NR]], *arguments)
