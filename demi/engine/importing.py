@@ -116,5 +116,6 @@ def _find_missing_variable(error: BaseException) -> str:
         missing = [name for name in read if name not in os.environ]
         if missing and is_user_file(frame.filename):
             return str(missing[0])
-    named = re.search(r"(\w+)'?(?: is missing| not found\.|\n\s+Field required)", str(error))
-    return named[1] if named else ""
+    from demi.webapp.exceptions import find_variable_in  # only this error needs the package
+
+    return find_variable_in(f"{type(error).__name__}: {error}")

@@ -5,7 +5,8 @@ These keys of a request control it:
 - `login`: where later requests carry the token of its response, as in
   `{"in": "header", "name": "authorization", "prefix": "Bearer "}`. `true` means exactly that.
 - `page`: the response is read for its links, forms and CSRF token. The path `$location` follows a redirect.
-- `submit`: the body is the form that a page had for this path. `fill` is `all`, `required` or `merged`,
+- `submit`: the body is the form that a page had for this path. `fill` is `all`, `required`, `merged`
+  (the request's own fields replace the form's) or `added` (they only supply what the form lacks).
   `variant` selects the sample values, and `name`, `email` and `password` are typed into such fields.
 - `follow`: path parameters, each with a pattern, whose values are taken from the links seen.
 - `csrf`: the name of a cookie that the client may invent, because the server only compares it with a header.
@@ -189,6 +190,8 @@ class Browser:
                 fields[control.name] = [WORDS[variant] + "2"]  # an unchanged form may write nothing
         if options["fill"] == "merged" and isinstance(own, dict):
             fields |= {name: value for name, value in own.items() if not CSRF_FIELD.search(name)}
+        elif options["fill"] == "added" and isinstance(own, dict):
+            fields = own | fields
         files = [control.name for control in form.controls if control.kind == "file"]
         encoding = "multipart/form-data" if form.multipart else "urlencoded"
         return {"body": fields, "form": encoding, "files": files}

@@ -86,3 +86,16 @@ def collect_exceptions() -> Iterator[list[str]]:
         error_listeners.remove(note)
         if logging.getLogRecordFactory() is noting_factory:
             logging.setLogRecordFactory(make_record)
+
+
+_MISSING_VARIABLE = re.compile(
+    r"(\w+)'?(?: is missing| not found\.|\n\s*[Ff]ield required)"
+    r"|environment variable\W+([A-Z][A-Z\d_]+)\b|\b([A-Z][A-Z\d_]+)\W+environment variable"
+    r"|KeyError: '([A-Z][A-Z\d_]+)'"
+)
+
+
+def find_variable_in(message: str) -> str:
+    """Return the environment variable that an error message seems to miss, or ""."""
+    match = _MISSING_VARIABLE.search(message)
+    return "".join(match.groups("")) if match else ""

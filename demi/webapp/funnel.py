@@ -26,7 +26,7 @@ EARLY_RUNS = 30
 FAILURES_SHOWN = 12
 NAMES_SHOWN = 6
 _KNOWN, _PAIR, _LEFT_OUT, _COMPLETE = "known", "pair", "left out", "complete"
-_UNCHECKED = "unchecked"
+_UNCHECKED, _DROPPED = "unchecked", "dropped"
 
 
 class LoginError(TargetError):
@@ -181,6 +181,8 @@ class FunnelRecorder:
         facts += [
             [_LEFT_OUT, *entry] for entry in list(catalog.left_out.items())[self._left_out_seen :]
         ]
+        if len(catalog.left_out) > self._left_out_seen:
+            facts += [[_DROPPED, op.name] for op in catalog.writers if op.name in catalog.left_out]
         self._left_out_seen = len(catalog.left_out)
         if 0 < ordering.pass_length <= visit_index + 1:
             facts.append([_COMPLETE])
@@ -219,7 +221,7 @@ class Funnel:
             [name for name, _, _ in facts[Outcome.WROTE]],
             [name for name, is_writer, _ in facts[Outcome.ACCEPTED] if is_writer],
             {name: why for name, is_writer, why in facts[Outcome.FAILED] if is_writer},
-            max(writers - tried, 0),
+            max(writers - tried - len(facts[_DROPPED]), 0),
             len(facts[_PAIR]),
             dict(facts[_LEFT_OUT]),
             bool(facts[_COMPLETE]),

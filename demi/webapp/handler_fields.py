@@ -23,10 +23,10 @@ from types import FunctionType
 from typing import Any
 
 DEPTH_MAX = 3  # of functions to which a body is passed on
-_BODIES = {"json", "get_json", "data", "form", "POST", "values", "post", "text", "body", "loads"}
-_FORMS = {"form", "POST", "post"}
+_FORMS = {"form", "forms", "POST", "post", "values"}
+_BODIES = {"json", "get_json", "media", "get_media", "data", "text", "body", "loads", *_FORMS}
 _REQUEST = re.compile(r"(self\.)?\w*(request|req)(\.(state|scope))?")
-_QUERIES = {"args", "query", "query_params", "GET", "rel_url"}
+_QUERIES = {"args", "query", "query_params", "GET", "rel_url", "params"}
 _INTEGER_NAME = re.compile(
     r"price|amount|balance|quantity|qty|count|stock|left|seats|capacity|value|year|age|rating|number|points"
     r"|score|size|limit|total|stars|duration|_id$|^id$"
@@ -46,6 +46,7 @@ class RequestFields:
     query: dict[str, Any] = field(default_factory=dict)
     is_form: bool = False
     has_body: bool = False
+    has_files: bool = False
 
 
 def read_view_class(owner: Any, options: Mapping[str, Any], found: RequestFields) -> None:
@@ -339,9 +340,12 @@ class _SourceReader:
         if (
             isinstance(owner, ast.Attribute)
             and owner.attr in _QUERIES
-            and "request" in ast.unparse(owner)
+            and "req" in ast.unparse(owner)
         ):
             self._found.query.setdefault(name, schema)
+        elif re.fullmatch(rf"{_REQUEST.pattern}\.(files|FILES)", ast.unparse(owner)):
+            self._found.has_body = self._found.has_files = True
+            self._found.body[name] = {"type": "string", "format": "binary"}
         elif self._is_body(owner):
             self._found.has_body = True
             self._found.body.setdefault(name, schema)

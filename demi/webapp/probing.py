@@ -165,9 +165,9 @@ class Prober:
                 method for method in authentication.methods if _is_alternative(method, usual)
             ][:2]
         for method in dict.fromkeys(candidates):
-            if (
-                method != current
-                and self._try_login(replace(method, placement=0)).method is not None
+            # Without a login request, only the refused operation can show whether a method works.
+            if method != current and (
+                method.login is None or self._try_login(replace(method, placement=0)).method
             ):
                 yield method
 
@@ -228,6 +228,8 @@ class Prober:
             self.catalog.api_style = RequestStyle(fill=best[0].fill, media_type=best[0].media_type)
         if not probe.can_run:
             self.catalog.leave_out(operation, probe.exception)
+        elif probe.response.status == HTTPStatus.METHOD_NOT_ALLOWED and not operation.documented:
+            self.catalog.leave_out(operation, "the method is not allowed")
         if best[0].login is not None and probe.outcome != Outcome.FAILED and len(self.probes) == 0:
             self.catalog.login = best[0].login  # the first success shows where the token belongs
         return probe
@@ -236,14 +238,16 @@ class Prober:
         self, style: RequestStyle, scenario: Scenario, probe: Probe
     ) -> RequestStyle | None:
         """Return a style corrected from the error of a failed probe, or None if it gives no hint."""
-        if probe.outcome != Outcome.FAILED or style.fill or scenario.at_once[0]["method"] == "GET":
+        if probe.outcome != Outcome.FAILED or scenario.at_once[0]["method"] == "GET":
             return None
         missing = re.match(r"\w*KeyError: .*?('\w+')", probe.exception)
-        return correct_style(
-            style,
-            scenario.at_once[0],
-            f"{missing[1]} is missing" if missing else probe.response.body,
-        )
+        if missing:  # a page may add a field to its form by script
+            style = replace(style, fill=style.fill and "added")
+            request = {**scenario.at_once[0], "body": {}} if style.fill else scenario.at_once[0]
+            return correct_style(style, request, f"{missing[1]} is missing")
+        if style.fill and not isinstance(probe.response.body, dict):
+            return None
+        return correct_style(style, scenario.at_once[0], probe.response.body)
 
     def _assess(self, observation: Observation, variant: int) -> Probe:
         """Classify the observation of an operation as failed, accepted or wrote."""
@@ -303,6 +307,8 @@ class Prober:
             yield replace(style, media_type=URLENCODED if is_json else "application/json"), 0
         if probe.outcome == Outcome.ACCEPTED and style.fill:
             return
+        if status in (400, 409, 422) and "{" in operation.path and operation.schema is None:
+            yield replace(style, second_ids=True), 0
         for earlier in self._writers_of_tables_read(operation, probe)[:2]:
             yield replace(style, after=(*style.after, earlier)), 0
         yield from other_ids[:1]

@@ -21,7 +21,7 @@ WRAPPERS_MAX = 200
 """Objects that are searched for the application behind its middleware."""
 INTEGER, UUID = {"type": "integer"}, {"type": "string", "format": "uuid"}
 _CONVERTERS = {"int": INTEGER, "uuid": UUID}
-_ANGLED = re.compile(r"<(?:(\w+)[^:<>]*:)?(\w+)>")
+_ANGLED = re.compile(r"<(?:(\w*)[^:<>]*:)?(\w+)>")
 _BRACED = re.compile(r"\{(\w+)(?::((?:[^{}]|\{[^{}]*\})*))?\}")
 
 
@@ -42,8 +42,15 @@ class Route:
 
 
 def framework_of(app: Any) -> str:
-    """Return the framework whose application this is, or "". No attribute of `app` is read."""
-    names = {f"{base.__module__.partition('.')[0]}.{base.__name__}" for base in type(app).__mro__}
+    """Return the framework whose application this is, or "". No attribute of `app` is read.
+
+    A project may bring its own copy of a framework, in a module such as `shop.vendor.bottle`.
+    """
+    names = {
+        f"{word}.{base.__name__}"
+        for base in type(app).__mro__
+        for word in re.split(r"[._]", str(base.__module__))
+    }
     return next((name for name in _READERS if name in names), "")
 
 
@@ -163,9 +170,13 @@ def _is_of_fastapi(route: Any) -> bool:
 def _bottle(app: Any) -> Iterator[Route]:
     """Yield the routes of a Bottle application."""
     for route in app.routes:
-        rule = re.sub(r"<(\w+):(\w+)[^<>]*>", r"<\2:\1>", route.rule)  # the name comes first here
-        path, schemas = _angled(rule)
+        path, schemas = _angled(_type_first(route.rule))
         yield Route(path, route.method.lower(), route.callback, schemas)
+
+
+def _type_first(rule: str) -> str:
+    """Convert the parameters of a path from `<id:int>`, or the older `:id`, to `<int:id>`."""
+    return re.sub(r"(?<=/):(\w+)", r"<\1>", re.sub(r"<(\w+):(\w*)[^<>]*>", r"<\2:\1>", rule))
 
 
 def _falcon(app: Any) -> Iterator[Route]:
@@ -175,6 +186,15 @@ def _falcon(app: Any) -> Iterator[Route]:
         responders = app._router.find(_BRACED.sub("1", info.path))
         for method in (entry.method for entry in info.methods if not entry.internal):
             yield Route(path, method.lower(), responders and responders[1][method], schemas)
+
+
+def _sanic(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Sanic application."""
+    for route in app.router.routes:
+        path, schemas = _angled(_type_first("/" + route.raw_path.lstrip("/")))
+        owner = getattr(route.handler, "view_class", None)
+        for method in () if route.extra.static else sorted(map(str.lower, route.methods)):
+            yield Route(path, method, getattr(owner, method, route.handler), schemas, owner)
 
 
 def _pyramid(app: Any) -> Iterator[Route]:
@@ -253,6 +273,7 @@ _READERS: dict[str, Callable[[Any], Iterator[Route]]] = {
     "django.BaseHandler": _django,
     "bottle.Bottle": _bottle,
     "falcon.App": _falcon,
+    "sanic.Sanic": _sanic,
     "pyramid.Router": _pyramid,
     "litestar.Litestar": lambda app: iter(()),  # it documents its own routes
 }

@@ -38,6 +38,8 @@ TEST_LOGIN = "x-test-login"
 """In a document: the path at which demi's server creates a user and logs it in."""
 LEFT_OUT = "x-left-out"
 """In a document: the routes that it lacks, each with the reason."""
+GUESSED = "x-guessed"
+"""In the schema of a path parameter: its type follows only from its name."""
 TEST_LOGIN_PATH = "/.demi/login"
 MOUNTS_MAX = 50
 
@@ -126,9 +128,12 @@ class _DocumentBuilder:
             if route.method != "get":
                 read_view_class(route.view_class, route.view_options, found)
             read_handler(route.handler, found, (), 0)
-        parameters = [
-            {"name": name, "in": "path", "schema": route.schemas.get(name) or guess_schema(name)}
-            for name in re.findall(r"\{(\w+)", prefix + route.path)
+        names = re.findall(r"\{(\w+)", prefix + route.path)
+        schemas = {name: {**guess_schema(name), GUESSED: True} for name in names} | {
+            **route.schemas
+        }
+        parameters: list[dict[str, Any]] = [
+            {"name": name, "in": "path", "schema": schemas[name]} for name in names
         ]
         parameters += [
             {"name": name, "in": "query", "required": True, "schema": schema}
@@ -136,9 +141,11 @@ class _DocumentBuilder:
         ]
         operation: dict[str, Any] = {"parameters": parameters}
         if route.method not in ("get", "delete") and (found.body or found.has_body):
-            media_type = (
-                "application/x-www-form-urlencoded" if found.is_form else "application/json"
-            )
+            media_type = "application/json"
+            if found.has_files:
+                media_type = "multipart/form-data"
+            elif found.is_form:
+                media_type = "application/x-www-form-urlencoded"
             operation["requestBody"] = {"content": {media_type: {"schema": body_schema(found)}}}
         return operation
 

@@ -163,6 +163,22 @@ def test_a_command_needs_no_database_server(tmp_path):
     assert code == 1, records
 
 
+@needs_processes
+def test_a_process_is_preempted_between_its_sqlite_statements(tmp_path):
+    outside = tmp_path / "data" / "kiosk.db"
+    outside.parent.mkdir()
+    kiosk = KIOSK.replace("ROUTES", "0").replace('"kiosk.db"', repr(str(outside)))
+    files = {
+        "kiosk.py": kiosk,
+        "seed.py": "import kiosk\nkiosk.query('INSERT INTO stock VALUES (5)')",
+    }
+    options = "--setup", "seed.py", "--with", "none", "-n", "2"
+    result = fuzz(tmp_path / "project", files, "kiosk:create_app", *options)
+    assert_found_and_replays(tmp_path / "project", result, "kiosk:create_app")
+    assert "UPDATE stock" in json.dumps(result[1])
+    assert not outside.exists()
+
+
 COUNTER = """
 import redis
 from flask import Flask

@@ -120,6 +120,26 @@ def test_kinto_on_pyramid(tmp_path, project):
     assert re.search(r"pairs raced: [1-9]", json.dumps(records)), records
 
 
+FRAMEWORKS = Path(__file__).with_name("frameworks")
+
+
+@pytest.fixture(scope="module")
+def frameworks(tmp_path_factory) -> Path:
+    pins = (
+        "aiohttp==3.14.5 bottle==0.13.5 falcon==4.4.0 litestar==2.25.0 quart==0.22.0 sanic==25.12.1"
+    )
+    return install(tmp_path_factory.mktemp("frameworks"), *pins.split())
+
+
+@pytest.mark.parametrize("name", sorted(path.stem for path in FRAMEWORKS.glob("with_*.py")))
+def test_the_routes_and_fields_of_a_framework_lead_to_its_race(name, frameworks, tmp_path):
+    project = Path(shutil.copytree(FRAMEWORKS, tmp_path / "project"))
+    code, records = fuzz(project, frameworks, f"{name}:app", "-n", "40")
+    assert code == ExitCode.VIOLATION, records
+    (violation,) = (record for record in records if record["type"] == "violation")
+    assert "POST /items/{item_id}/buy" in violation["fingerprint"]
+
+
 @needs_processes
 @needs_redis
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import pytest
 
 from demi.interpose.processes.program import Server
 from demi.servers.installed import installed
+from demi.webapp.exceptions import find_variable_in
 from demi.webapp.multiprocess.command import served_application
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.environment import detect_environment
@@ -94,3 +95,23 @@ def test_where_an_application_in_python_is_follows_from_its_command(
     command: str, place: str
 ) -> None:
     assert Deployment({"api": Server(command)}, "api", {}).place == place
+
+
+@pytest.mark.parametrize(
+    ("message", "variable"),
+    [
+        (
+            "Either define the environment variable DJANGO_SETTINGS_MODULE or",
+            "DJANGO_SETTINGS_MODULE",
+        ),
+        ("ImproperlyConfigured: Set the SECRET_KEY environment variable", "SECRET_KEY"),
+        ("KeyError: 'DATABASE_URL'", "DATABASE_URL"),
+        (
+            "1 validation error for Settings\nPRODUCTION\n  Field required [type=missing]",
+            "PRODUCTION",
+        ),
+        ("KeyError: 'title'", ""),
+    ],
+)
+def test_a_missing_variable_is_named(message, variable):
+    assert find_variable_in(message) == variable

@@ -60,8 +60,10 @@ class _KnownMissing:
         self.names: set[str] = set()
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
-        """Raise ModuleNotFoundError for a name that is known to be missing."""
-        if name in self.names and HOST.get() is not None:
+        """Raise ModuleNotFoundError for the import of a name that is known to be missing."""
+        # A program that only asks, with `importlib.util.find_spec`, expects None.
+        is_known = name in self.names and HOST.get() is not None
+        if is_known and sys._getframe(2).f_code.co_name != "find_spec":
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
 

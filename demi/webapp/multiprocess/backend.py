@@ -32,6 +32,7 @@ from demi.history.serial import (
 )
 from demi.importers.http_session import HttpSession
 from demi.interpose.processes.world import BOOT
+from demi.machine.lanes import LANE_BITS
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.base import Strategy
@@ -41,14 +42,19 @@ from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS
-from demi.webapp.exceptions import exception_in_output
-from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
+from demi.webapp.exceptions import exception_in_output, find_variable_in
+from demi.webapp.multiprocess.deployment import SETUP_NODE, STEPS, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import client_result, job_result, looks_into, state_results
 from demi.webapp.multiprocess.start_checkpoint import StartCheckpoint
-from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_job_statement, is_write
+from demi.webapp.multiprocess.traffic import (
+    PreparedStatements,
+    accesses_in_traffic,
+    is_job_statement,
+    is_write,
+)
 from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
@@ -122,6 +128,7 @@ class ProcessBackend:
         self._is_fresh = False
         self._started: StartCheckpoint | None = None
         self._wants_checkpoint = True
+        self._prepared = PreparedStatements()
         self._missing_servers: set[str] = set()
         self._jobs = JobGate(self._is_job_statement)
         self._listener: Heard | None = None
@@ -147,9 +154,7 @@ class ProcessBackend:
         try:
             boot = self.session.start()
         except TargetError as error:
-            remedy = (
-                "try starting it by hand in its folder; you can put the variables it needs in .env"
-            )
+            remedy = _advise_on_start([*self.service_output()[-40:], error.where])
             raise TargetError(error.what, where=error.where, remedy=remedy) from None
         if self._observer is not None:
             self._observer.began(boot)
@@ -160,7 +165,7 @@ class ProcessBackend:
         self._last: Step | None = None
         self._choose_as(Switch(), boot)
         try:
-            self._until(lambda: bool(self._ports()))
+            self._await_listening()
             ready = self.world.now + WORKERS_SECONDS
             self._until(lambda: self.world.now >= ready)
             self._settle()
@@ -175,6 +180,7 @@ class ProcessBackend:
             raise TargetError(
                 (f"{problem}; {exception}" if exception else problem)[:400],
                 where=f"its last lines: {said}"[:1000],
+                remedy=_advise_on_start(output[-40:]),
             ) from None
         self._run_setup_files()
         self._wait_for_workers(WORKER_START_SECONDS)
@@ -185,6 +191,19 @@ class ProcessBackend:
             if not self._started.take():
                 self._wants_checkpoint = False
                 self.start(seed)
+
+    def _await_listening(self) -> None:
+        """Execute events until the application listens. The statements of its migrations do not count."""
+        waits = 0
+
+        def is_listening() -> bool:
+            nonlocal waits
+            waits += self._last is not None and self._last.event[0] == Kind.TIMER
+            if waits > MAX_EVENTS_PER_RESPONSE:
+                raise NoAnswerError(f"nothing came in {MAX_EVENTS_PER_RESPONSE} events")
+            return bool(self._ports())
+
+        self._until(is_listening, STEPS)
 
     def _forget_runs(self) -> None:
         """Forget what was known about the system before a start."""
@@ -239,7 +258,8 @@ class ProcessBackend:
         if self.restarts_for_each_run:
             yield (
                 "its state is not all in database servers, so each run begins with the started process;"
-                " requests overlap only where one waits for a server or a timer"
+                " requests overlap only where one waits for a server or a timer, and at Python's SQLite"
+                " statements"
             )
 
     def close(self) -> None:
@@ -272,8 +292,8 @@ class ProcessBackend:
         """Execute an event; raise NoAnswerError if a program fails."""
         if self._observer is not None:
             self._observer.before(event, self.world.enabled())
-        if self._heard is not None and event[0] == Kind.DELIVER:
-            self._note_traffic(self._heard, event)
+        if event[0] == Kind.DELIVER:
+            self._note_traffic(event)
         self._last = step = self.session.take(event)
         self.steps += 1
         if self._observer is not None:
@@ -291,16 +311,25 @@ class ProcessBackend:
         finally:
             self._listener = self._heard = None
 
-    def _note_traffic(self, heard: Heard, event: Event) -> None:
-        """Record a message between two of the deployment's servers."""
+    def _note_traffic(self, event: Event) -> None:
+        """Record a message between two of the deployment's servers, if somebody is listening."""
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
-        if not {receiver, sender} <= self.deployment.servers.keys():
+        database, prepared = self.deployment.databases.get(receiver), None
+        if database is not None and database.kind == "postgres":
+            prepared = self._prepared.read(
+                (sender, event[3] >> LANE_BITS), self.world.packet(event).data
+            )
+        if self._heard is None:
             return
-        to_server = receiver in self.deployment.databases
+        is_sqlite = receiver == looks_into(EFFECTS) and "sql" in self._fields_of(event)
+        if not (is_sqlite or {receiver, sender} <= self.deployment.servers.keys()):
+            return
+        to_server = is_sqlite or receiver in self.deployment.databases
         node = sender if to_server else receiver
         if node in self.deployment.workers and to_server and not self._is_job_statement(event):
             return
-        heard.messages.append({**self._fields_of(event), "to_server": to_server, "node": node})
+        fields = self._fields_of(event) if prepared is None else {"sql": prepared}
+        self._heard.messages.append({**fields, "to_server": to_server, "node": node})
 
     def _accesses_in(self, heard: Heard) -> Iterator[Access]:
         """Yield the accesses of the application, and then those of each worker."""
@@ -771,6 +800,13 @@ class _PendingRequest:
             setup_position=setup_position,
             rules=rules,
         )
+
+
+def _advise_on_start(output: Sequence[str]) -> str:
+    """Return what to do about an application that has printed these lines and does not serve."""
+    if variable := find_variable_in("\n".join(output)):
+        return f"it may need the variable {variable}: set it, or put it into .env"
+    return "try starting it by hand in its folder; you can put the variables it needs in .env"
 
 
 def _differing_tables(first: Mapping[str, Any], second: Mapping[str, Any]) -> list[str]:

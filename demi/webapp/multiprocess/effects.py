@@ -66,6 +66,7 @@ def _with_stub(server: Server, own_hosts: Collection[str]) -> Server:
         "PYTHONPATH": os.pathsep.join(filter(None, (server.environment.get("PYTHONPATH"), site))),
         "DEMI_STUB_ADDRESS": address,
         "DEMI_STUB_PORTS": ",".join(f"{name}={port}" for name, port in ports.items()),
+        "DEMI_STATEMENT_PORT": str(effects_server.STATEMENT_PORT),
         "DEMI_STUB_OWN_HOSTS": ",".join(own_hosts),
     }
     return replace(server, environment=environment)

@@ -25,13 +25,17 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from demi.webapp.outside.peers import HttpPeer, SmtpPeer
+from demi.webapp.outside.sqlite_statements import StatementPeer
 from demi.webapp.outside.stub import Stub, StubRule
 
 Result = TypeVar("Result")
+Peer = HttpPeer | SmtpPeer | StatementPeer
 DONE = "demi: done"
-HTTP_PORT, SMTP_PORT = 48080, 48025
+HTTP_PORT, SMTP_PORT, STATEMENT_PORT = 48080, 48025, 48032
 SQLITE_SUFFIXES = ".db", ".db3", ".sqlite", ".sqlite3"
 FOLDER_DEPTH_MAX = 3
+SHADOWS = ".outside-*"
+"""The folders with the private copies of what the application has written outside its project."""
 _DATA_FOLDERS = "data", "db", "instance", "var"
 _SKIPPED_FOLDERS = "node_modules", "venv", "__pycache__"
 
@@ -81,6 +85,9 @@ class EffectStore:
         """Return the SQLite files. The project is searched once, since each system call is slow here."""
         if not self._data_folders:
             self._data_folders = {self._folder, *_find_data_folders(self._folder)}
+            for shadow in self._folder.parent.glob(SHADOWS):
+                files = (path for path in shadow.rglob("*") if path.suffix in SQLITE_SUFFIXES)
+                self._data_folders |= {path.parent for path in files if _is_database(path)}
         paths = (
             path for folder in self._data_folders if folder.is_dir() for path in folder.iterdir()
         )
@@ -159,7 +166,12 @@ def main() -> None:
     rules = [StubRule(**fields) for fields in json.loads(Path(sys.argv[2]).read_text("utf-8"))]
     store = EffectStore(Path(sys.argv[1]), rules)
     selector = selectors.DefaultSelector()
-    listeners = {socket.create_server(("", port)): port for port in (HTTP_PORT, SMTP_PORT)}
+    peers: dict[int, Callable[[], Peer]] = {
+        HTTP_PORT: lambda: HttpPeer(store.stub, "", ""),
+        SMTP_PORT: lambda: SmtpPeer(store.stub),
+        STATEMENT_PORT: StatementPeer,
+    }
+    listeners = {socket.create_server(("", port)): make for port, make in peers.items()}
     commands = sys.stdin
     for source in (*listeners, commands):
         selector.register(source, selectors.EVENT_READ)
@@ -174,8 +186,7 @@ def main() -> None:
             elif key.data is None:
                 assert isinstance(key.fileobj, socket.socket)
                 connection = key.fileobj.accept()[0]
-                is_mail = listeners[key.fileobj] == SMTP_PORT
-                peer = SmtpPeer(store.stub) if is_mail else HttpPeer(store.stub, "", "")
+                peer = listeners[key.fileobj]()
                 selector.register(connection, selectors.EVENT_READ, (connection, peer))
                 if peer.greeting:
                     connection.sendall(peer.greeting)
@@ -193,7 +204,7 @@ def _answer(store: EffectStore, line: str) -> str:
     return DONE if data is None else f"{json.dumps(data, default=bytes.hex)}\n{DONE}"
 
 
-def _relay(connection: socket.socket, peer: HttpPeer | SmtpPeer) -> bool:
+def _relay(connection: socket.socket, peer: Peer) -> bool:
     """Pass received bytes to a peer and send its reply. Return whether the connection stays open."""
     with suppress(OSError):
         data = connection.recv(65536)

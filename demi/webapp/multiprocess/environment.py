@@ -106,6 +106,7 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
     text = texts_of(folder)
     names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - _OF_SHELLS
     names |= {"PYTHONPATH"}  # without it, a project with a src layout may not be found
+    names |= {"DJANGO_SETTINGS_MODULE"}  # Django reads it, so the project need not mention it
     around = {name: value for name, value in os.environ.items() if name in names}
     variables = {**_written(folder), **around}
     if NO_SERVERS in wanted:

@@ -104,7 +104,9 @@ def _find_migration(words: Sequence[str], folder: Path) -> str:
         return shlex.quote(str(path)) if path.is_absolute() and path.exists() else program
 
     if (folder / "alembic.ini").is_file():
-        return f"{beside('alembic')} upgrade head"
+        upgrade = f"{beside('alembic')} upgrade head"
+        # Unlike a server, Alembic finds a project that is not installed only if it is configured to.
+        return f'{upgrade} || PYTHONPATH=".:src:$PYTHONPATH" {upgrade}'
     if (folder / "manage.py").is_file():
         return f"{beside('python')} manage.py migrate --noinput"
     return f"{beside('flask')} db upgrade" if (folder / "migrations/alembic.ini").is_file() else ""

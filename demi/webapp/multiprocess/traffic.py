@@ -4,15 +4,37 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from demi.interpose.framing.base import FramingError
+from demi.interpose.framing.databases import postgres_messages
 from demi.webapp.accesses import Access, redis_accesses, sql_accesses
 from demi.webapp.multiprocess.task_queues import is_bookkeeping_key, is_queue_key, is_taking_job
 
 UNNAMED_TABLE = "(prepared)"
 """Stands for the table of a statement that was prepared in an earlier request."""
 _ROW_COUNT = re.compile(r"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d+)")
+
+
+class PreparedStatements:
+    """Remembers the text of PostgreSQL's prepared statements, which later messages only name."""
+
+    def __init__(self) -> None:
+        self._texts: dict[tuple[object, bytes], str] = {}
+
+    def read(self, connection: object, data: bytes) -> str | None:
+        """Note what a client's message prepares, and return the statement that it executes, if any."""
+        executed = None
+        with suppress(FramingError):  # the first message of a connection has another form
+            for kind, body, _ in postgres_messages(data):
+                first, second, *_ = *body.split(b"\0", 2), b""
+                if kind == ord("P"):
+                    self._texts[connection, first] = second.decode("utf-8", "replace")
+                elif kind == ord("B"):
+                    executed = self._texts.get((connection, second))
+        return executed
 
 
 def is_write(message: Mapping[str, Any]) -> bool:

@@ -14,7 +14,7 @@ from demi.webapp.requests.login import Authentication, LoginMethod
 from demi.webapp.requests.operations import PARAMETER, ApiOperation, Schema, list_operations
 from demi.webapp.requests.producers import DESTROYS, Producers, path_shape
 from demi.webapp.requests.values import Optionals
-from demi.webapp.routes import HAS_PAGES, LEFT_OUT
+from demi.webapp.routes import GUESSED, HAS_PAGES, LEFT_OUT
 
 SMALL_OPERATIONS_MAX = 20
 _INFRASTRUCTURE = re.compile(
@@ -37,6 +37,8 @@ class RequestStyle:
     """Replaces the operation's own."""
     producer: int | None = 0
     """Which of the possible producers supplies each id; None to rely on existing rows."""
+    second_ids: bool = False
+    """Ids come from a second request to their producer, as where users cannot follow themselves."""
     login: LoginMethod | None = None
     """Replaces the catalog's choice."""
     fields: Mapping[str, Schema | None] = field(default_factory=dict)
@@ -182,7 +184,8 @@ class Catalog:
         patterns = {}
         for match in PARAMETER.finditer(operation.path):
             schema, prefix = schemas.get(match[1], {}), operation.path[: match.start()]
-            if schema.get("type") == "integer" or schema.get("format") == "uuid":
+            is_typed = schema.get("type") == "integer" or schema.get("format") == "uuid"
+            if is_typed and not schema.get(GUESSED):
                 patterns[match[1]] = r"\d+" if schema.get("type") == "integer" else _UUID
                 continue
             below = (

@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from demi.history.serial import JOB, ServiceRequest
 from demi.importers.browser import PASSWORD_FIELD, REDIRECT
-from demi.importers.html_forms import WORDS
+from demi.importers.html_forms import PASSWORD, WORDS
 from demi.importers.openapi import resolve
 from demi.importers.references import path_values
 from demi.webapp.requests.catalog import Catalog, RequestStyle
@@ -45,6 +45,7 @@ FINAL_READS_MAX, LARGE_FINAL_READS_MAX = 6, 1
 RELATED_MAX = 12
 """Operations that are considered for a preparation or for the final reads."""
 _IDEMPOTENCY = re.compile(r"idempot")
+_NEW_PASSWORD = re.compile(r"new_?pass", re.I)
 _OWN_HEADERS = ("accept", "content-type", "content-length", "authorization")
 
 
@@ -124,7 +125,7 @@ class Draft:
         """Build the request that registers user `number` or logs them in."""
         authentication, document = self.catalog.authentication, self.catalog.document
         user, is_login = authentication.user(number), operation is method.login
-        schema = _require_credentials(document, operation.schema)
+        schema = _require_credentials(document, operation.schema, registers=not is_login)
         operation = replace(operation, schema=schema, example=None)
         style = RequestStyle(Optionals.NONE, producer=None)
         # A user is the same in every scenario, so that a backend can keep the state after the login.
@@ -136,7 +137,9 @@ class Draft:
         )
         by_email = method.by_email and is_login
         if "body" in request:
-            request["body"] = with_credentials(request["body"], user, by_email)
+            request["body"] = with_credentials(
+                request["body"], user, by_email, operation.documented
+            )
         if is_login and (
             method.scheme == Scheme.CLIENT or (operation.secured and "body" not in request)
         ):
@@ -145,6 +148,8 @@ class Draft:
         if number:
             request["user"] = number
         if self.catalog.has_form(operation):
+            if not operation.documented:  # its query was guessed, and the form says what is sent
+                request["path"] = request["path"].partition("?")[0]
             self._add_page({**request, "operation": f"GET {operation.path}"})
             name = user.email if by_email else user.name
             request["submit"] = {
@@ -445,6 +450,8 @@ class _RequestBuilder:
                 yield name, linked
             elif not isinstance(value, str) or self._style.producer is None:
                 continue
+            elif _NEW_PASSWORD.search(name) and value == PASSWORD:
+                yield name, PASSWORD + "2"  # it must differ from the current one
             elif PASSWORD_FIELD.search(name) and self._catalog.login_for(self._operation):
                 yield name, self._catalog.authentication.user(0).password
             elif re.fullmatch(r"\w*token|refresh", name, re.I) and "/" not in value:
@@ -475,7 +482,8 @@ class _RequestBuilder:
         producer = self._producer(identifier.name)
         assert producer is not None  # only fields that have one are identifiers
         is_second = (SECOND_PARTY.search(identifier.name) is not None) != self._swapped
-        position = self._draft.produce(producer, int(is_second), self._depth)
+        nth = int(is_second != self._style.second_ids)
+        position = self._draft.produce(producer, nth, self._depth)
         return f"${position}.{re.sub(r'[^A-Za-z0-9_]', '_', identifier.name)}"
 
     def _linked(self, name: str) -> Any:
@@ -492,18 +500,26 @@ class _RequestBuilder:
         return f"${position}.{re.split(r'[^A-Za-z0-9_]', expression)[-1] or 'id'}"
 
 
-def _require_credentials(document: Schema, schema: Any, depth: int = 2) -> Any:
+def _require_credentials(document: Schema, schema: Any, registers: bool, depth: int = 2) -> Any:
     """Return the schema of a login or registration in which the fields for credentials are required."""
     properties = properties_of(document, schema)
     if not properties or not depth:
         return schema
     nested = {
-        name: _require_credentials(document, inner, depth - 1) for name, inner in properties.items()
+        name: _require_credentials(document, inner, registers, depth - 1)
+        for name, inner in properties.items()
     }
     nested = {name: inner for name, inner in nested.items() if inner is not properties[name]}
     wanted = [name for name in properties if is_credential(name) and name != "id"] + list(nested)
     if not wanted:
         return schema
+    is_nameless = all(PASSWORD_FIELD.search(name) for name in wanted)
+    if (
+        registers
+        and is_nameless
+        and resolve(document, schema).get("additionalProperties") is not False
+    ):
+        wanted.append("id")  # an account that has nothing but a password is known by its id
     return {"allOf": [schema, {"properties": nested, "required": wanted}]}
 
 

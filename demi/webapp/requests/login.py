@@ -275,13 +275,17 @@ class Authentication:
             yield LoginMethod(
                 Scheme.TEST_USER, ApiOperation("POST", path, (), "application/json", schema)
             )
-        for register in self.registrations:
+        # A document may call every operation secured, although anybody can create an account.
+        accounts = [
+            post for post in self._posts if "{" not in post.path and self._takes_password(post)
+        ]
+        for register in self.registrations or ([] if self.logins else accounts[:1]):
             fields = register.request_fields
             prefers_email = "email" in fields and "username" not in fields
             for login in self.logins:
                 for by_email in (prefers_email, not prefers_email):
                     yield LoginMethod(Scheme.LOGIN, login, register, by_email)
-            if self._has_basic or (is_inferred and self.logins):
+            if self._has_basic or (is_inferred and (self.logins or register.secured)):
                 yield LoginMethod(Scheme.BASIC, None, register, prefers_email)
             if any(post.secured for post in self._posts) or _REGISTRATION.search(register.path):
                 yield LoginMethod(Scheme.LOGIN, None, register)
@@ -297,19 +301,24 @@ def _api_key_placement(scheme: Schema) -> dict[str, str] | None:
     return {"in": location, "name": str(name).lower() if location == "header" else str(name)}
 
 
-def with_credentials(body: Any, user: User, by_email: bool) -> Any:
-    """Return a generated body with a user's credentials in the fields that take them, at any depth."""
+def with_credentials(body: Any, user: User, by_email: bool, is_typed: bool = True) -> Any:
+    """Return a generated body with a user's credentials in the fields that take them, at any depth.
+
+    Unless `is_typed`, the types of its values were only guessed, so a name may replace a number.
+    """
     if not isinstance(body, dict):
         return body
     filled = {}
     for name, value in body.items():
         if isinstance(value, dict | list | bool):
-            filled[name] = with_credentials(value, user, by_email)
+            filled[name] = with_credentials(value, user, by_email, is_typed)
         elif PASSWORD_FIELD.search(name) or name == "client_secret":
             filled[name] = user.password
         elif EMAIL_FIELD.search(name):
             filled[name] = user.email
-        elif (USER_FIELD.search(name) and isinstance(value, str)) or name == "client_id":
+        elif (
+            USER_FIELD.search(name) and (isinstance(value, str) or not is_typed)
+        ) or name == "client_id":
             filled[name] = user.email if by_email else user.name
         else:
             filled[name] = value

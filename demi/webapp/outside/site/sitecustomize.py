@@ -6,7 +6,10 @@ import errno
 import os
 import runpy
 import socket
+import sys
 
+_MIGRATES = frozenset(("migrate", "upgrade"))
+"""The arguments of migration commands, whose many statements race with nothing."""
 _connect = socket.socket.connect
 
 
@@ -21,7 +24,10 @@ def _attach(sock: socket.socket, host: str, port: int) -> None:
 
 
 if "DEMI_STUB_ADDRESS" in os.environ:
-    _patching = runpy.run_path(
-        os.path.join(os.path.dirname(os.path.dirname(__file__)), "patching.py")
-    )
+    _folder = os.path.dirname(os.path.dirname(__file__))
+    _patching = runpy.run_path(os.path.join(_folder, "patching.py"))
     _patching["divert_connections"](_attach, os.environ["DEMI_STUB_OWN_HOSTS"].split(","))
+    if not _MIGRATES.intersection(getattr(sys, "orig_argv", ())):
+        _sqlite = runpy.run_path(os.path.join(_folder, "sqlite_statements.py"))
+        _peer = os.environ["DEMI_STUB_ADDRESS"], int(os.environ["DEMI_STATEMENT_PORT"])
+        _sqlite["announce_statements"](_sqlite["make_announcer"](_peer))
