@@ -269,8 +269,8 @@ class OneEffect:
         if not all(calls.named(call, self.which) for call in found.values()):
             return {}
         return {
-            call_id: (call, self.key(call) if callable(self.key) else call[self.key])
-            for call_id, call in found.items()
+            identity: (call, self.key(call) if callable(self.key) else call[self.key])
+            for identity, call in found.items()
         }
 
     def _record_effect(

@@ -160,7 +160,7 @@ class GdbVisit:
         for setting in (*_SETTINGS, f"set solib-search-path {place}"):
             words += ["-iex", setting]
         words += ["-ex", f"target remote {path}"]
-        words += [word for command in self._commands for word in command]
+        words += [word for option in self._commands for word in option]
         environment = {**os.environ, "DEBUGINFOD_URLS": ""}  # it would ask the internet
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(path)

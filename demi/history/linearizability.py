@@ -138,7 +138,7 @@ class _Search:
 
     def _moves(self, state: object, used: int) -> list[_Move]:
         """Return the operations that can take effect next, with the most promising one last."""
-        following, position, operations, alike = (
+        following, positions, operations, alike = (
             self._next,
             self._position,
             self._operations,
@@ -159,14 +159,14 @@ class _Search:
                     return [(entry, after, 0)]
                 same = alike[entry >> 1]
                 other = found.get(same)
-                if other is None or position[entry + 1] < position[other[0] + 1]:
+                if other is None or positions[entry + 1] < positions[other[0] + 1]:
                     found[same] = (entry, after, 0)
             entry = following[entry]
-        self._furthest = max(self._furthest, (position[entry], entry))
+        self._furthest = max(self._furthest, (positions[entry], entry))
         moves = []
         for kind, (f, argument, calls) in enumerate(self._kinds):
             taken = count_of(used, kind)
-            if taken < len(calls) and calls[taken] < position[entry]:
+            if taken < len(calls) and calls[taken] < positions[entry]:
                 try:
                     after, _ = apply(state, f, argument)
                 except Refused:

@@ -201,7 +201,7 @@ class CallPicture:
                 return places[call]
             entry = self._tree.cause(entry)
         sent = [(self._tree.step(call.sent), index) for index, call in enumerate(self.calls)]
-        return max((index for index in sent if index[0] <= step), default=(0, 0))[1]
+        return max((pair for pair in sent if pair[0] <= step), default=(0, 0))[1]
 
     def data(self, call: Call) -> dict[str, Any]:
         """Return a call as JSON data."""

@@ -233,9 +233,7 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
         for index, entry in enumerate(entries)
         for location in locations_in(entry.extra)
     ]
-    cancelled = [location for location in found if location[1].kind == CANCELLED][
-        -CANCELLATIONS_MAX:
-    ]
+    cancelled = [pair for pair in found if pair[1].kind == CANCELLED][-CANCELLATIONS_MAX:]
     cancelled_next = {(index - 1, location.task) for index, location in cancelled}
     for index, location in found:
         is_overtaken = (

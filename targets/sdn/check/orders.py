@@ -112,16 +112,16 @@ def _find_observer(controller: Controller) -> Observed | None:
 
 def _detail(view: NetworkView, pair: tuple[Told, Told], first: Tables, second: Tables) -> Detail:
     """Describe a pair of messages whose two orders lead to the tables `first` and `second`."""
-    earlier, other = pair
+    note, other = pair
     name = view.world.topology.switch
     differ = [
         dpid for dpid in sorted(first.keys() | second.keys()) if first.get(dpid) != second.get(dpid)
     ]
     text = (
         f"the entries of {', '.join(map(name, differ))} depend on which comes first: "
-        f"{name(earlier.dpid)} {_brief(earlier)}, or {name(other.dpid)} {_brief(other)}"
+        f"{name(note.dpid)} {_brief(note)}, or {name(other.dpid)} {_brief(other)}"
     )
-    return Detail((name(earlier.dpid), name(other.dpid)), text)
+    return Detail((name(note.dpid), name(other.dpid)), text)
 
 
 def _brief(told: Told) -> str:
