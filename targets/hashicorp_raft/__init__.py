@@ -1,5 +1,4 @@
-"""HashiCorp's Raft library, which Consul and Vault use. Needs: apt-get install golang-go
-golang-github-hashicorp-raft-dev golang-github-hashicorp-raft-boltdb-dev
+"""HashiCorp's Raft library, which Consul and Vault use, in three small Go programs.
 
 Three members keep a hash over all commands, with BoltDB as their log. The leader gets a command every
 400 ms. The properties are those that any implementation of Raft promises; none describes a known bug.
@@ -16,7 +15,7 @@ from demi.authoring.programs import processes
 from demi.core.events import External, Wait
 from demi.core.invariant import Detail, View
 from demi.interpose.processes.program import Server
-from demi.targets.hashicorp_raft.build import compile_node
+from demi.targets.hashicorp_raft.build import INSTALL, compile_node
 from demi.targets.hashicorp_raft.safety import Agreement
 
 MEMBERS = ("n1", "n2", "n3")
@@ -43,6 +42,7 @@ target = processes(
     "hashicorp_raft",
     {name: _member(name) for name in MEMBERS},
     prefix=[Wait(seconds=2)],
+    doc=f"HashiCorp's Raft library, which Consul and Vault use. It needs: {INSTALL}",
 )
 for fault in ("cut", "cut_one_way", "pause", "crash"):
     target.fault(fault, weight=0.5)
