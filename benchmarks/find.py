@@ -8,6 +8,7 @@ A seed is a hunt of its own, with runs numbered from seed * 100,000.  "-" = not 
 is counted in steps, so all figures but seconds are the same on every machine.  own: the target's strategy.
 Steps per find are all steps of all hunts by how many found it, which is fair to those that did not.
 --untuned: without the weights of events that the target has for its bugs.
+With exactly two strategies, the geometric mean of their ratio follows, over the bugs that both have found.
 --all: each named bug of each target that comes with demi and runs in this process; only runs are shown.
 --beside: the Python of an environment with another release of demi, whose figures stand beside these.
 """
@@ -37,7 +38,18 @@ from demi.targets.raft import TARGET as RAFT
 from demi.targets.spark import TARGET as SPARK
 
 OWN = "own"
-STRATEGIES = (OWN, "mixed", "swarm", "random", "srcdstfifo", "pct", "phases", "pos", "deviate")
+STRATEGIES = (
+    OWN,
+    "mixed",
+    "alternating",
+    "swarm",
+    "random",
+    "srcdstfifo",
+    "pct",
+    "phases",
+    "pos",
+    "deviate",
+)
 TARGETS = {bug: target for target in (RAFT, PYSYNCOBJ, SPARK) for bug in target.bugs}
 SEED_STRIDE = 100_000
 
@@ -201,12 +213,22 @@ def main() -> None:
     table = Table(title=f"first violation, {options.seeds} seeds; median (worst)")
     for column in ("bug", "strategy", "found", "steps per find", "runs", "seconds"):
         table.add_column(column, justify="left" if column in ("bug", "strategy") else "right")
+    strategies, ratios = options.strategy or STRATEGIES, []
     for bug in options.bug or [*RAFT.bugs, "84"]:
-        for strategy in options.strategy or STRATEGIES:
+        costs = []
+        for strategy in strategies:
             got = hunts(bug, strategy, options.seeds, options.steps, options.untuned)
             table.add_row(bug, strategy, *got.cells())
+            costs += [got.steps / got.found] if got.found else []
+        if len(costs) == len(strategies) == 2:
+            ratios.append(costs[1] / costs[0])
     console = Console(width=80)
     console.print(table)
+    if ratios:
+        console.print(
+            f"{strategies[1]} needs {statistics.geometric_mean(ratios):.1f} times the steps of"
+            f" {strategies[0]} (geometric mean of {len(ratios)} bugs)"
+        )
     if options.none:
         console.print(nothing(options.none))
 

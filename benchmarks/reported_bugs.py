@@ -30,6 +30,8 @@ class Releases(NamedTuple):
 
     affected: str
     fixed: str = ""
+    symptom: str = ""
+    """The invariant to search for, where the releases also fail in ways that are not reported."""
 
 
 REPORTS = {
@@ -39,10 +41,12 @@ REPORTS = {
     "urllib3_1252": Releases("urllib3==1.26.15", "urllib3==1.26.20"),
     "rq_1605": Releases("rq==1.10.1 redis==4.6.0", "rq==1.11.0 redis==4.6.0"),
     "celery_8030": Releases(
-        "celery==5.3.6 kombu==5.3.4 redis==4.6.0", "celery==5.3.6 kombu==5.4.0 redis==4.6.0"
+        "celery==5.3.6 kombu==5.3.4 redis==4.6.0",
+        "celery==5.3.6 kombu==5.4.0 redis==4.6.0",
+        "tasks_are_done",
     ),
     "psycopg_1275": Releases("psycopg[binary]==3.3.2 psycopg-pool==3.3.0"),
-    "dbos_541": Releases("dbos==2.6.0", "dbos==2.11.0"),
+    "dbos_541": Releases("dbos==2.6.0", "dbos==2.30.0"),
 }
 
 
@@ -73,6 +77,7 @@ def search(name: str, libraries: Path, seed: int, seconds: float, runs: int) -> 
     """Run one search, and return its line of the report."""
     command = [sys.executable, "-m", "demi", "fuzz", TARGETS / f"{name}.py", "--seed", str(seed)]
     command += ["-n", str(runs), "-j", "1", "--strict", "--no-minimize", "--json"]
+    command += ["--expect", REPORTS[name].symptom] if REPORTS[name].symptom else []
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as output:
         environment = {**os.environ, "PYTHONPATH": str(libraries)}

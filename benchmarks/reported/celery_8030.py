@@ -27,5 +27,7 @@ target = demi.processes(
 
 @target.eventually
 def tasks_are_done(view):
+    if not view["worker"]:  # It exits if Redis crashes during its start, which is another matter.
+        return None
     sent, done = int(view["client"].sent or 0), int(view["worker"].done or 0)
     return f"the last task that was done is number {done}" if done < sent else None

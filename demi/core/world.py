@@ -51,6 +51,8 @@ class Capabilities:
     counts of enabled events are not compared during a replay."""
     fatal_lines: bool = False
     """Some lines of output count as a crash, so a run checks something even without invariants."""
+    loop_threads: bool = False
+    """Nodes have threads beside their event loop, which run only between two of its turns."""
 
 
 def node_names(given: Collection[str]) -> tuple[str, ...]:

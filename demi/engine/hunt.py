@@ -162,8 +162,8 @@ def why_inconclusive(finished: HuntFinished) -> Inconclusive | None:
     """Return why the runs of a search could not have shown a violation, or None if they could."""
     job = finished.job
     return (
-        missing_invariant_warning(job.subject, job.plan)
-        or finished.result.blind
+        finished.result.blind  # `--expect crash` would not help with these.
+        or missing_invariant_warning(job.subject, job.plan)
         or driver_for(job.subject.target).why_inconclusive(finished.result)
     )
 

@@ -34,7 +34,10 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
     if not turns or not most:
         return ""
     if turns == LOOP:
-        return f"at most {plural(most, 'interruption')} of an event loop in a run"
+        bound = f"at most {plural(most, 'interruption')} of an event loop in a run"
+        if subject.world.capabilities.loop_threads:
+            bound += "; threads run only between two of its turns"
+        return bound
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
     tried = modules_to_try(subject, plan.profile) if not plan.vary else ()
     if tried and build_instrumented_subject(subject, plan.profile) is not None:

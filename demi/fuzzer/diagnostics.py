@@ -524,6 +524,8 @@ class ActivityWatch:
             if not line.startswith(THREAD_STOPPED_PREFIX):
                 self._log_lines.add(line)
             self.activity.failed_inputs += line.startswith(INPUT_RAISED_PREFIX)
+        if step.failure is not None:
+            return  # Properties are not asked about a node that has just crashed.
         if self._kinds is not None:
             self._kinds.look()
         for name, (obligation, memory) in self._owed.items():

@@ -28,7 +28,7 @@ from demi.scheduler.strategies.shape import RunShape
 ORDINARY_RUN_INTERVAL = 8
 """In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
 HOLDING_BLOCK_RUNS = 32
-"""Every third block of so many seeds holds an input back."""
+"""Of three blocks of so many seeds, one holds an input back, and half of another the hang-ups."""
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
 
@@ -178,18 +178,28 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
         return known[config]
 
     profile, seed = plan.profile, plan.seed + number
-    if holds_input(subject.world, plan, seed):
+    if holds_input(subject.world, plan, seed) or holds_hang_up(subject.world, plan, seed):
         profile = replace(profile, spacing=(0, 0))  # The strategy decides when each one arrives.
     return generate(profile, subject.world.names, seed, True, links)
 
 
 def holds_input(world: World, plan: FuzzPlan, seed: int) -> bool:
     """Return whether the run of a seed saves an input for a moment inside a step of an event loop."""
+    return seed // HOLDING_BLOCK_RUNS % 3 == 2 and _may_hold_events(world, plan)
+
+
+def holds_hang_up(world: World, plan: FuzzPlan, seed: int) -> bool:
+    """Return whether the run of a seed saves a hang-up for a moment inside a step of an event loop."""
+    has_turn = seed // HOLDING_BLOCK_RUNS % 3 == 1 and seed // 2 % 2 == 1
+    return has_turn and len(world.names) > 1 and _may_hold_events(world, plan)
+
+
+def _may_hold_events(world: World, plan: FuzzPlan) -> bool:
+    """Return whether the search is free to decide when the inputs of event loops arrive."""
     profile = plan.profile
     if world.capabilities.turns != LOOP or not profile.interruptions or plan.strategy != "mixed":
         return False
-    is_scripted = profile.program or profile.beginning or profile.prefix or profile.postfix
-    return not is_scripted and seed // HOLDING_BLOCK_RUNS % 3 == 2
+    return not (profile.program or profile.beginning or profile.prefix or profile.postfix)
 
 
 def links_of(subject: Subject) -> frozenset[Link]:

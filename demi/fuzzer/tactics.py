@@ -16,11 +16,18 @@ from typing import TypeVar
 
 from demi.core.events import INTERRUPT, Event, External, Item, Kind, Program, Wait
 from demi.core.world import CALLS, LOOP, World
-from demi.fuzzer.plan import FuzzPlan, holds_input, is_request
+from demi.fuzzer.plan import HOLDING_BLOCK_RUNS, FuzzPlan, holds_hang_up, holds_input, is_request
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
-from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, FaultPlacer, LoopStaller
+from demi.scheduler.strategies.delays import (
+    MAX_DELAY_SECONDS,
+    Delayer,
+    FaultPlacer,
+    LoopStaller,
+    ThreadDelayer,
+)
 from demi.scheduler.strategies.interruptions import (
+    HangUpHolder,
     InputHolder,
     LoopInterrupter,
     Pauser,
@@ -45,6 +52,8 @@ PLAIN_RUN_INTERVAL = 4
 LENGTH_MARGIN = 1.25
 """Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
 MAX_STALLED_TURN = 8
+MAX_SKIPPED_OPPORTUNITIES = 64
+"""Some runs interrupt an event loop only after up to so many opportunities. Fewer are likelier."""
 
 
 class Tactic(Enum):
@@ -82,6 +91,18 @@ def needs_shape(world: World) -> bool:
     return world.capabilities.turns not in ("", LOOP)
 
 
+def max_thread_delay(world: World, plan: FuzzPlan) -> float:
+    """Return for how many seconds a search keeps a thread of an asyncio service from running.
+
+    A thread can be as late as a message. The result is 0 without such threads, and for generated web
+    requests, whose runs are compared with sequential ones in which no thread is late.
+    """
+    if not world.capabilities.loop_threads or plan.profile.program is not None:
+        return 0.0
+    policy = parse_policy(world.capabilities.timers)
+    return MAX_DELAY_SECONDS if policy.word == "free" else policy.horizon
+
+
 def strategy_for_run(
     world: World, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
 ) -> Strategy:
@@ -104,10 +125,16 @@ def strategy_for_run(
     labels = [external.label for external in program.externals()]
     if len(labels) > 1 and holds_input(world, plan, seed):
         return InputHolder(strategy, labels, draws, numbers)
+    if holds_hang_up(world, plan, seed):
+        return HangUpHolder(strategy, draws, numbers)
     if not draws.below(PLAIN_RUN_INTERVAL):
-        return strategy
+        seconds = max_thread_delay(world, plan)
+        is_slow = seconds and draws.below(2)
+        return ThreadDelayer(strategy, seconds, draws, numbers) if is_slow else strategy
     budget = 1 + draws.below(profile.interruptions)
-    return LoopInterrupter(strategy, budget, draws, numbers, profile.interrupted)
+    is_late = seed // HOLDING_BLOCK_RUNS % 3 != 0 and profile.program is None
+    skip = int(MAX_SKIPPED_OPPORTUNITIES ** draws.unit()) if is_late else 0
+    return LoopInterrupter(strategy, budget, draws, numbers, profile.interrupted, skip)
 
 
 def _externals_before_last_wait(items: Sequence[Item]) -> int:

@@ -178,3 +178,19 @@ def test_lines_that_differ_in_numbers_are_not_told_as_the_first_of_them() -> Non
     assert counts == {"POST /pay/1 HTTP/1.1 #": 2, "up 7": 2}
     LogLineCounter(counts).add("POST /pay/2 HTTP/1.1 200", 3)
     assert counts == {"POST /pay/# HTTP/1.1 #": 5, "up 7": 2}
+
+
+def test_a_crash_is_reported_although_a_property_could_not_read_the_crashed_node() -> None:
+    async def app(host: Any) -> None:
+        host.state = {"done": 0}
+        await asyncio.sleep(1)
+        raise KeyError("job")
+
+    target = demi.services("crashing", {"app": app})
+
+    @target.eventually
+    def is_done(view: demi.View) -> str | None:
+        return None if view["app"].done else "not done"
+
+    (found,) = demi.fuzz(target, runs=1, minimize=False).violations
+    assert found.best.violation.fingerprint.startswith("crash/KeyError")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import sys
 from types import SimpleNamespace
 
@@ -13,7 +14,8 @@ from demi.core.errors import TargetError
 from demi.core.invariant import Severity
 from demi.fuzzer.bounds import missing_settings
 from demi.fuzzer.diagnostics import RunStats
-from demi.fuzzer.plan import make_plan
+from demi.fuzzer.plan import holds_hang_up, make_plan
+from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 
@@ -315,6 +317,122 @@ def test_a_cancellation_meets_a_waiter_that_has_just_been_woken():
 
     holding_seeds = [64, 160, 256, 352, 448, 544]
     assert any(demi.fuzz(target, seed=seed, runs=32, minimize=False) for seed in holding_seeds)
+
+
+def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
+    async def server(host):
+        host.state = state = SimpleNamespace(open=0)
+        queue = []  # Its head holds the resource.
+
+        async def handle():
+            queue.append(woken := asyncio.Event())
+            state.open += 1
+            try:
+                if len(queue) > 1:
+                    await woken.wait()
+            except asyncio.CancelledError:  # One that was woken must pass its turn on.
+                queue.remove(woken)
+                state.open -= 1
+                raise
+            try:
+                await asyncio.sleep(0.1)
+            finally:
+                queue.pop(0)
+                state.open -= 1
+                queue and queue[0].set()
+
+        async def session(reader, writer):
+            await reader.readline()
+            handler = asyncio.create_task(handle())
+            await reader.read()
+            handler.cancel()
+
+        await asyncio.start_server(session, "0.0.0.0", 700)
+
+    target = demi.services("queue", {"server": server, "client": None}, items=(3, 4))
+
+    @target.input("client", waits=[False, True])
+    async def request(waits):
+        reader, writer = await asyncio.open_connection("server", 700)
+        writer.write(b"hello\n")
+        if waits:
+            await reader.read()
+        writer.close()
+
+    @target.eventually
+    def requests_end(view):
+        return "requests hang" if view["server"] and view["server"].open else None
+
+    with Subject(target.target, {}) as subject:
+        plan = make_plan(target.target, {}, (), "", 3, 0)
+        holding = [seed for seed in range(1800) if holds_hang_up(subject.world, plan, seed)]
+        finds = sum(one_run(subject, plan, seed).violation is not None for seed in holding)
+    assert finds >= len(holding) // 50  # The other runs find it once in about 1,000.
+
+
+def test_an_event_loop_is_also_interrupted_after_many_harmless_opportunities():
+    async def server(host):
+        host.state = state = SimpleNamespace(is_busy=False, overlaps=0)
+
+        async def session(reader, writer):
+            while line := await reader.readline():
+                if line == b"work\n":
+                    state.overlaps += state.is_busy
+                    state.is_busy = True
+                    await asyncio.sleep(0)
+                    state.is_busy = False
+                writer.write(b"ok\n")
+
+        await asyncio.start_server(session, "0.0.0.0", 700)
+
+    async def client():
+        connections = [await asyncio.open_connection("server", 700) for _ in range(2)]
+        for line in [b"hello\n"] * 6 + [b"work\n"]:
+            for _, writer in connections:
+                writer.write(line)
+            for reader, _ in connections:
+                await reader.readline()
+
+    target = demi.services("late", {"server": server, "client": client})
+
+    @target.invariant
+    def work_does_not_overlap(view):
+        return "overlap" if view["server"] and view["server"].overlaps else None
+
+    assert demi.fuzz(target, seed=1, runs=1000, minimize=False)
+
+
+def slow_job(timeout, **options):
+    async def app(host):
+        host.state = state = SimpleNamespace(timed_out=False)
+        database = sqlite3.connect(":memory:", check_same_thread=False)
+        try:
+            await asyncio.wait_for(asyncio.to_thread(database.execute, "SELECT 1"), timeout)
+        except TimeoutError:
+            state.timed_out = True
+
+    target = demi.services("slow_job", {"app": app}, threads=True, **options)
+
+    @target.invariant
+    def is_in_time(view):
+        return "timed out" if view["app"] and view["app"].timed_out else None
+
+    return target
+
+
+@pytest.mark.parametrize(
+    ("timeout", "options", "expected"),
+    [
+        (0.1, {}, [Severity.FAILURE]),
+        (0.5, {}, [Severity.POSSIBLE]),
+        (0.5, {"timers": "ordered"}, []),
+        (5, {}, []),
+        (5, {"timers": "free"}, [Severity.POSSIBLE]),
+    ],
+)
+def test_a_thread_of_a_service_can_be_as_late_as_a_message(timeout, options, expected):
+    hunt = demi.fuzz(slow_job(timeout, **options), runs=100, strict=True)
+    assert [found.best.violation.severity for found in hunt.violations] == expected
 
 
 @needs_processes

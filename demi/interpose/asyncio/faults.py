@@ -2,8 +2,9 @@
 
 Besides the faults of `network/service_faults.py` and `network/faults.py`, these labels are reserved.
 `power_loss` and `torn_write` are crashes that lose unsynced writes. `skew` shifts a clock by
-`seconds`. `interrupt` preempts the host's next step after some `turns` of its loop. `time_passes`
-fires all timers that are due within `seconds`, in one event.
+`seconds`. `interrupt` preempts the host's next step after some `turns` of its loop, or lets
+timers overtake ready threads for some `seconds`. `time_passes` fires all timers that are due
+within `seconds`, in one event.
 """
 
 from __future__ import annotations
@@ -12,8 +13,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
+from demi.core.world import SECONDS
 from demi.interpose.asyncio.lifecycle import ServiceLifecycle
 from demi.interpose.asyncio.timers import Turns
+from demi.interpose.breakpoints import has_argument
 from demi.interpose.network.connection_faults import ConnectionFaults
 from demi.interpose.network.faults import PAUSES, turns_of
 from demi.interpose.network.service_faults import SERVICE, seconds_of
@@ -77,6 +80,10 @@ class FaultyHosts(ServiceLifecycle):
                 host.skew += seconds
         elif label == TIME_PASSES:
             self.pass_time(node, seconds_of(external, 1.0))
+        elif label == INTERRUPT and has_argument(external, SECONDS):
+            until = host.clock.now + seconds_of(external, 1.0)
+            host.mix(b"slow threads until %r" % until)
+            self.timers.slow_down_threads(until)
         elif label == INTERRUPT:
             host.turns = host.turns or Turns(host)
             host.turns.stops.append(turns_of(external))

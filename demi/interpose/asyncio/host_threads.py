@@ -20,7 +20,7 @@ import math
 import sys
 import threading
 from collections import Counter, deque
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -36,7 +36,10 @@ OVERTAKEN = "overtaken"
 LOOP_IDENT = 1
 """What `threading.get_ident` returns on a host's event loop."""
 MAX_DELAY_SECONDS = 0.2
-"""How much virtual time may pass while a thread could run. Lock timeouts are much longer."""
+"""How much virtual time may pass while a thread could run, unless an input has made it slow.
+
+Lock timeouts are much longer.
+"""
 MAX_EXIT_ATTEMPTS = 20
 """A thread that catches `GreenletExit` this often at the end of a run is abandoned."""
 _WRAPPING_PACKAGES = (
@@ -56,11 +59,11 @@ _real_get_ident = threading.get_ident
 class ThreadTimers(Timers):
     """The timers of a run, together with the events that resume threads."""
 
-    __slots__ = ("preempted", "runnable")
+    __slots__ = ("preempted", "slow_until")
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.runnable: set[Event] = set()
+        self.slow_until = -math.inf
         self.preempted: list[Event] = []
         """The threads that were preempted after a call. Those of one host resume in this order."""
 
@@ -107,8 +110,28 @@ class ThreadTimers(Timers):
         timers = super().enabled(clocks, deliveries or len(threads) > 0, since)
         if not threads:
             return timers
-        until = min(self.armed[event].due for event in threads) + MAX_DELAY_SECONDS
+        until = max(self._latest_resume(threads), self.slow_until)
         return sorted({*(event for event in timers if self.armed[event].due <= until), *threads})
+
+    def _latest_resume(self, threads: Iterable[Event]) -> float:
+        """Return the virtual time by which one of some runnable threads resumes, unless it is slow."""
+        return min(self.armed[event].due for event in threads) + MAX_DELAY_SECONDS
+
+    def slow_down_threads(self, until: float) -> None:
+        """Let the timers that are due up to some virtual time fire while threads are runnable."""
+        self.slow_until = until
+
+    def take(self, event: Event) -> LoopTimer:
+        """Remove and return the timer of an event, noting whether it has overtaken a slow thread."""
+        timer = super().take(event)
+        if self.slow_until >= timer.due > timer.host.clock.now:
+            threads = [ready for ready in self.runnable if ready[1] not in self.paused]
+            if threads and timer.due > self._latest_resume(threads):
+                late = self.armed[min(threads)].host.name
+                self.condition = (
+                    f"a timer of {timer.host.name} expires before a ready thread of {late} runs"
+                )
+        return timer
 
 
 class ThreadId(NamedTuple):

@@ -92,6 +92,8 @@ class Timers:
         durations: The delays that timers have been given so far, in seconds.
         paused: The hosts whose timers do not fire.
         calm: The (host, slot) of timers that have fired without effect since the last other event.
+        runnable: The events that resume threads; see `ThreadTimers`.
+        condition: What this run has assumed beyond its target, or "".
     """
 
     __slots__ = (
@@ -103,9 +105,11 @@ class Timers:
         "_policy",
         "armed",
         "calm",
+        "condition",
         "durations",
         "names",
         "paused",
+        "runnable",
         "step",
         "turns",
     )
@@ -123,6 +127,8 @@ class Timers:
         self.turns: dict[int, LoopTimer] = {}
         self.durations: set[float] = set()
         self.paused: set[int] = set()
+        self.runnable: set[Event] = set()
+        self.condition = ""
         self.step: Step  # set when one begins
 
     def make(
@@ -163,6 +169,9 @@ class Timers:
         else:
             self._put(timer)
         return timer
+
+    def slow_down_threads(self, until: float) -> None:
+        """Do nothing, since these hosts have no threads; see `ThreadTimers`."""
 
     def fired(self, event: Event, idle: bool) -> None:
         """Record that a timer has fired. idle: it did nothing except arm itself again."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import atexit
 import sys
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -14,6 +14,7 @@ from demi.confinement.scope import confine_connections
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
+from demi.core.invariant import Violation
 from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
 from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
@@ -109,7 +110,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             name: service.model for name, service in services.items() if service.model is not None
         }
         given = ", ".join(["one event per turn", *(f"{name} as its model" for name in self.models)])
-        self.capabilities = Capabilities(MODEL, turns=LOOP, given=given)
+        self.capabilities = Capabilities(MODEL, turns=LOOP, given=given, loop_threads=threads)
         self._timers = timers
         self.follow(NEWEST)
         self._services = tuple(services.values())
@@ -281,6 +282,17 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     def due(self, event: Event) -> float:
         """Return the virtual time in seconds at which an armed timer is due."""
         return self.timers.armed[event].due
+
+    def ready_threads(self) -> Collection[Event]:
+        """Return the events that resume threads."""
+        return self.timers.runnable
+
+    def qualify(self, violation: Violation) -> Violation:
+        """See `SupportsConditions`."""
+        if not self.timers.condition:
+            return violation
+        known = filter(None, (violation.detail.condition, self.timers.condition))
+        return violation.with_condition(", and ".join(known))
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""

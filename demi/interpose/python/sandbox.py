@@ -140,6 +140,8 @@ def watch() -> None:
         for name, real in _STARTERS.items():  # not audited on every release
             vars(threading)[name] = _starter(real)
         hold_connectors()
+        spawner = importlib.import_module("_posixsubprocess")
+        vars(spawner)["fork_exec"] = _spawner(spawner.fork_exec)
         libraries = importlib.import_module("ctypes.util")  # here, so that all nodes share it
         vars(libraries)["find_library"] = _finder(libraries.find_library)
 
@@ -218,6 +220,18 @@ def _starter(real: Callable[..., object]) -> Callable[..., object]:
         return real(function, *args, **kwargs)
 
     return start
+
+
+def _spawner(real: Callable[..., int]) -> Callable[..., int]:
+    """Wrap `fork_exec`, by which `multiprocessing` spawns a process without any audit event."""
+
+    def fork_exec(command: Sequence[str | bytes], *args: Any) -> int:
+        is_audited = sys._getframe(1).f_globals.get("__name__") == "subprocess"
+        if _guards and not is_audited and not _in_unguarded_thread():
+            _guards[-1].refuse("subprocess", f"fork_exec {os.fsdecode(command[0])}")
+        return real(command, *args)
+
+    return fork_exec
 
 
 LOADED: list[Callable[[ModuleType], None]] = []

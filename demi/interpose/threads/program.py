@@ -15,6 +15,7 @@ from __future__ import annotations
 import importlib
 import importlib.machinery
 import importlib.util
+import ssl
 import sys
 import types
 from collections.abc import Callable, Iterator, Mapping
@@ -33,6 +34,7 @@ from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.module_switch import ABSENT, Modules, ModuleSwitch, stand_ins
 from demi.interpose.threads.program_state import Snapshot
 from demi.interpose.threads.statements import install_finder, instrument
+from demi.interpose.threads.stdlib.multiprocessing import multiprocessing_module
 from demi.interpose.threads.stdlib.os import (
     OutputLine,
     atexit_module,
@@ -40,7 +42,6 @@ from demi.interpose.threads.stdlib.os import (
     hold_logging,
     hold_random,
     os_module,
-    refusals,
     reseed,
 )
 from demi.interpose.threads.stdlib.select import select_module
@@ -155,7 +156,8 @@ class Image:
             "signal": signal_module(),
             "atexit": atexit_module(),
             "fcntl": fcntl_module(),
-            **refusals(),
+            "_multiprocessing": multiprocessing_module(),
+            "ssl": ssl,  # All nodes share it.
         }
         self._stand_ins = stand_ins(self.modules)
         self.place = ModuleSwitch(kernel, host, self.guard, self.modules, program.path, self.roots)

@@ -7,7 +7,8 @@ lasts until one of the timers that are armed at that moment has fired.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from typing import Protocol, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
 from demi.core.world import SECONDS, TURNS, Step, World, due_of, node_time_of
@@ -106,9 +107,7 @@ class Delayer(_TimerRacer):
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """If the chosen event is the one to delay, hold it back and return another."""
         world = self._world
-        if not (
-            self._anchor.is_reached(world, event) if self._anchor else event in self._preempted
-        ):
+        if not self._is_selected(event):
             return event
         ends = event[1:3] if event[0] == Kind.DELIVER else event[1:2]
         seconds = self._draw_delay(event, ends) if self._max_seconds else 0.0
@@ -120,6 +119,32 @@ class Delayer(_TimerRacer):
             return self._offer(event[1], INTERRUPT, {SECONDS: seconds}) or event
         self._budget = 0
         return self._inner.choose(self._restrict(enabled), None) or event
+
+    def _is_selected(self, event: Event) -> bool:
+        """Return whether an event that is about to happen is the one to delay."""
+        anchor = self._anchor
+        return anchor.is_reached(self._world, event) if anchor else event in self._preempted
+
+
+class _HasReadyThreads(Protocol):
+    """A world of event loops that knows which events resume their threads."""
+
+    def ready_threads(self) -> Collection[Event]: ...
+
+
+class ThreadDelayer(Delayer):
+    """A strategy that keeps one thread of an asyncio service from running until a timeout has expired."""
+
+    def __init__(
+        self, inner: Strategy, max_seconds: float, draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, None, max_seconds, True, draws, numbers)
+        self._probability = 0.5 ** draws.below(6)
+
+    def _is_selected(self, event: Event) -> bool:
+        ready = cast(_HasReadyThreads, self._world).ready_threads()
+        self._timers.difference_update(ready)  # These are no timeouts.
+        return event in ready and self._draws.unit() < self._probability
 
 
 class LoopStaller(_TimerRacer):

@@ -13,13 +13,16 @@ from typing import Protocol, cast
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
 from demi.core.world import SECONDS, TURNS, Step, World
 from demi.interpose.network.faults import PAUSE, WORKERS
+from demi.interpose.network.model import is_continuation
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
 MAX_TURNS = 4
 """The most turns after which an event is interrupted. Fewer are likelier."""
 MAX_HOLDING_ATTEMPTS = 8
-"""How many steps may end before the turn at which a held input was to arrive."""
+"""How many steps may end before the turn at which a held event was to arrive."""
+HANG_UPS = ("closed", "eof", "reset")
+"""The labels of the messages that end a connection."""
 WAIT_PROBABILITY = 0.9
 """How likely the slow node lets the others go first while it has only one event."""
 PAUSE_PROBABILITY = 0.1
@@ -43,13 +46,24 @@ class _HasWorkers(Protocol):
 
 
 class LoopInterrupter(Inserter):
-    """A strategy that delivers a second event to a node between two iterations of its event loop."""
+    """A strategy that delivers a second event to a node between two iterations of its event loop.
+
+    Args:
+        node: The node to interrupt; by default one is drawn.
+        skip: How many opportunities pass first, so that the start of a run does not use up the budget.
+    """
 
     def __init__(
-        self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers, node: str = ""
+        self,
+        inner: Strategy,
+        budget: int,
+        draws: Draws,
+        numbers: InputNumbers,
+        node: str = "",
+        skip: int = 0,
     ) -> None:
         super().__init__(inner, budget, draws, numbers)
-        self._node = node
+        self._node, self._skip = node, skip
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         names = world.names
@@ -69,6 +83,9 @@ class LoopInterrupter(Inserter):
             # enabled until this one has arrived.
             queued = self._world.in_flight(event[1], event[2])
             rivals += [other for other in queued if other > event and other not in enabled][:1]
+        if rivals and self._skip:
+            self._skip -= 1
+            return event
         if rivals:
             second = draws.choice(rivals)
             turns = 1 + draws.below(1 + draws.below(MAX_TURNS))
@@ -79,7 +96,36 @@ class LoopInterrupter(Inserter):
         return event
 
 
-class InputHolder(Inserter):
+class _Holder(Inserter):
+    """A base for strategies that hold one event back until it can arrive inside another step."""
+
+    def __init__(self, inner: Strategy, draws: Draws, numbers: InputNumbers) -> None:
+        super().__init__(inner, MAX_HOLDING_ATTEMPTS, draws, numbers)
+        self._held: Event | None = None
+        self._is_aiming = False  # The last step was to be interrupted.
+        self._probability = 1.0  # that a step of the held event's node is interrupted
+
+    def _release_if_interrupted(self, last: Step | None) -> None:
+        """Plan the held event as the next one, if the last step has stopped where it was meant to."""
+        if self._is_aiming and last is not None and last.stopped and self._held is not None:
+            self._planned, self._budget = [self._held], 0
+        self._is_aiming = False
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """With some probability, interrupt the chosen step so that the held event arrives inside it."""
+        held = self._held
+        if event[0] >= FIRST_EXTERNAL or held is None or held[1] != event[1]:
+            return event
+        return self._interrupt(event) if self._draws.unit() < self._probability else event
+
+    def _interrupt(self, event: Event) -> Event:
+        """Return the input that stops the step of an event after a drawn number of turns."""
+        draws, self._is_aiming = self._draws, True
+        turns = 1 + draws.below(1 + draws.below(2 * MAX_TURNS))
+        return self._insert(INTERRUPT, {TURNS: turns}, event)
+
+
+class InputHolder(_Holder):
     """Gives most inputs as early as possible, and one between two turns of a later step.
 
     This is how a cancellation or a shutdown meets a task that has been woken but has not run yet, after
@@ -90,25 +136,22 @@ class InputHolder(Inserter):
     def __init__(
         self, inner: Strategy, labels: Sequence[str], draws: Draws, numbers: InputNumbers
     ) -> None:
-        super().__init__(inner, MAX_HOLDING_ATTEMPTS, draws, numbers)
-        label = draws.choice(
-            sorted(set(labels))
-        )  # A rare kind of input is held as often as another.
+        super().__init__(inner, draws, numbers)
+        # A rare kind of input is held as often as another.
+        label = draws.choice(sorted(set(labels)))
         self._held_position = draws.choice(
-            [at for at, other in enumerate(labels) if other == label]
+            [index for index, other in enumerate(labels) if other == label]
         )
         also_same_kind = len(set(labels)) == 1 or not draws.below(3)
-        self._early = {at for at, other in enumerate(labels) if also_same_kind or other != label}
+        self._early = {
+            index for index, other in enumerate(labels) if also_same_kind or other != label
+        }
         self._early.discard(self._held_position)
-        self._held: Event | None = None
-        self._is_aiming = False  # The last step was to be interrupted.
         self._probability = 1 / (1 + draws.below(4))
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if self._budget and not self._planned:
-            if self._is_aiming and last is not None and last.stopped and self._held is not None:
-                self._planned, self._budget = [self._held], 0
-            self._is_aiming = False
+            self._release_if_interrupted(last)
             inputs = {event[2]: event for event in enabled if event[0] >= FIRST_EXTERNAL}
             if self._budget and (early := self._early & inputs.keys()):
                 return self._inner.choose([inputs[min(early)]], last)
@@ -120,19 +163,52 @@ class InputHolder(Inserter):
         internal = [event for event in enabled if event[0] < FIRST_EXTERNAL]
         return internal if self._budget and internal else enabled
 
+
+class HangUpHolder(_Holder):
+    """Lets requests pile up, and delivers the end of a connection together with a later event.
+
+    A client that hangs up is what cancels the handlers of a server. Inputs come first, and timers and
+    hang-ups last, so that queues are long when that happens.
+    """
+
+    def __init__(self, inner: Strategy, draws: Draws, numbers: InputNumbers) -> None:
+        super().__init__(inner, draws, numbers)
+        self._probability = 1 / (1 + draws.below(1 + draws.below(4)))
+        self._meets_only_timers = bool(draws.below(2))
+        self._hang_ups: list[Event] = []
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if self._budget and not self._planned:
+            self._release_if_interrupted(last)
+            label = self._world.label
+            self._hang_ups = [
+                event for event in enabled if event[0] == Kind.DELIVER and label(event) in HANG_UPS
+            ]
+        return super().choose(enabled, last)
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Return the first that exist of: the inputs, the other messages, the timers, the hang-ups."""
+        if not self._budget:
+            return enabled
+        others = [event for event in enabled if event not in self._hang_ups]
+        inputs = [event for event in others if event[0] == Kind.INJECT]
+        urgent = [event for event in others if event[0] != Kind.TIMER or is_continuation(event)]
+        return inputs or urgent or others or enabled
+
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """With some probability, interrupt the chosen step so that the held input arrives in the
-        middle of it.
-        """
-        held, draws = self._held, self._draws
-        if event[0] >= FIRST_EXTERNAL or held is None or held[1] != event[1]:
+        """With some probability, let one of the hang-ups at its node meet the chosen event."""
+        waiting = [other for other in self._hang_ups if other[1] == event[1] and other != event]
+        if not waiting or (self._meets_only_timers and event[0] != Kind.TIMER):
             return event
-        if draws.unit() >= self._probability:
-            return event
-        self._is_aiming = True
-        return self._insert(
-            INTERRUPT, {TURNS: 1 + draws.below(1 + draws.below(2 * MAX_TURNS))}, event
-        )
+        self._held = self._draws.choice(waiting)
+        return super()._intercept(event, enabled)
+
+    def _interrupt(self, event: Event) -> Event:
+        """Let the hang-up arrive inside the step of an event, or in the same turn just before it."""
+        if self._held is None or self._draws.below(2):
+            return super()._interrupt(event)
+        self._budget = 1
+        return self._insert(INTERRUPT, {TURNS: 1}, self._held, event)
 
 
 class Pauser(Inserter):

@@ -326,10 +326,17 @@ def test_state_is_put_back_that_changes_in_some_runs_only_or_only_in_its_order(
         ),
         ("import ssl; ssl.get_server_certificate(('a', 1))", "a real socket escaped"),
         (
+            "import multiprocessing as m; m.get_context('spawn').Process(target=main).start()",
+            "a real subprocess escaped",
+        ),
+        (
             "import multiprocessing; multiprocessing.Process(target=main).start()",
             "a real subprocess escaped",
         ),
-        ("import multiprocessing; multiprocessing.Lock()", "_multiprocessing.SemLock is refused"),
+        (
+            "import _multiprocessing as m; m.sem_unlink('a')",
+            "_multiprocessing.sem_unlink is refused",
+        ),
     ],
 )
 def test_what_is_not_held_is_named_with_its_call_site(
@@ -367,6 +374,49 @@ def main():
     assert (first[:2], first[3]) == ([4, 4], False)
     assert first[2].endswith("-020000000000")
     assert run(kernel, image) == first
+
+
+SEMAPHORES = """
+import multiprocessing, threading, time
+slots, mutex = multiprocessing.Semaphore(2), multiprocessing.RLock()
+def work(name):
+    with slots:
+        OUT.append(name)
+        time.sleep(0.02)
+def refused(call):
+    try:
+        call()
+    except (AssertionError, ValueError) as error:
+        OUT.append(type(error).__name__)
+def main():
+    threads = [threading.Thread(target=work, args=(name,)) for name in "xxx"]
+    for thread in threads:
+        thread.start()
+    time.sleep(0.01)
+    OUT.extend([slots.get_value(), slots.acquire(False), slots.acquire(timeout=0.001)])
+    for thread in threads:
+        thread.join()
+    OUT.extend([slots.get_value(), slots.acquire(), mutex.acquire(), mutex.acquire()])
+    for job in (lambda: OUT.append(mutex.acquire(timeout=0.01)), lambda: refused(mutex.release)):
+        other = threading.Thread(target=job)
+        other.start()
+        other.join()
+    refused(multiprocessing.Lock().release)
+    done = multiprocessing.Event()
+    threading.Timer(0.01, done.set).start()
+    OUT.append(done.wait(1))
+"""
+
+
+def test_the_locks_of_multiprocessing_exclude_threads_and_are_reset_between_runs(
+    tmp_path: Path,
+) -> None:
+    kernel, image = held(tmp_path, SEMAPHORES)
+    expected = ["x", "x", 0, False, False, "x", 2, True, True, True, False]
+    expected += ["AssertionError", "ValueError", True]
+    assert run(kernel, image) == expected
+    assert kernel.failures == image.missed() == image.guard.seen == []
+    assert run(kernel, image) == expected
 
 
 def test_a_thread_that_raises_surfaces(tmp_path: Path) -> None:

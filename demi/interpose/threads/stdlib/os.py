@@ -10,10 +10,8 @@ from __future__ import annotations
 import atexit as real_atexit
 import errno
 import fcntl as real_fcntl
-import importlib
 import io
 import os as real_os
-import ssl as real_ssl
 import types
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -21,7 +19,7 @@ from typing import Any, NamedTuple
 
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import MissingError, call_site, escape
-from demi.interpose.python.patching import StubModule, make_refused_module
+from demi.interpose.python.patching import StubModule
 from demi.interpose.python.process_setup import CPUS, random_bits
 from demi.interpose.threads.descriptors import pipe
 from demi.interpose.threads.host import CURRENT, ThreadHost, here
@@ -287,14 +285,6 @@ def atexit_module() -> StubModule:
     """Return a replacement for `atexit` that runs nothing, since nodes end by crashing."""
     offers = {"register": lambda func, *args, **kwargs: func, "unregister": lambda func: None}
     return StubModule("atexit", offers, real_atexit)
-
-
-def refusals() -> dict[str, types.ModuleType]:
-    """Return `_multiprocessing`, which is refused, and `ssl`, which all nodes share."""
-    shared = importlib.import_module("_multiprocessing")  # semaphores between processes
-    why = "child processes are not supported"
-    shared = make_refused_module("_multiprocessing", why, "use threads instead", shared)
-    return {"ssl": real_ssl, "_multiprocessing": shared}
 
 
 def hold_random(module: types.ModuleType) -> None:
