@@ -439,7 +439,7 @@ NAMES: dict[str, dict[str, str]] = {
         "KeptModule": "demi.interpose.asyncio.isolation:KeptModule",
         "Logs": "demi.interpose.asyncio.isolation:Logs",
         "Modules": "demi.interpose.asyncio.isolation:Modules",
-        "HandlerWatch": "demi.interpose.asyncio.lifecycle:Watchdog",
+        "HandlerWatch": "demi.interpose.asyncio.watchdog:Watchdog",
         "make_loop": "demi.interpose.asyncio.loop:make_loop",
         "Modeled": "demi.interpose.asyncio.modeled:Modeled",
         "Reading": "demi.interpose.asyncio.observation:Reading",

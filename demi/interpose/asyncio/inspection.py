@@ -15,8 +15,9 @@ from demi.core.locations import CANCELLED, PREEMPTED, RESUMED, WAITING, Suspensi
 from demi.core.world import Step
 from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.host_threads import HostThread
-from demi.interpose.asyncio.lifecycle import set_running, suspend
+from demi.interpose.asyncio.lifecycle import set_running
 from demi.interpose.asyncio.loop import HeldTask
+from demi.interpose.asyncio.watchdog import suspend
 from demi.interpose.python.inspection import (
     NodeNames,
     RequestSites,

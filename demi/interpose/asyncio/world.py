@@ -21,12 +21,12 @@ from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
 from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
 from demi.interpose.asyncio.inspection import AsyncioInside
 from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules
-from demi.interpose.asyncio.lifecycle import Watchdog
 from demi.interpose.asyncio.loop import make_loop
 from demi.interpose.asyncio.modeled import Modeled
 from demi.interpose.asyncio.observation import Reading, ServicesView, decode_message
 from demi.interpose.asyncio.ports import ServicePorts
 from demi.interpose.asyncio.timers import TIMER, Timers, Turns
+from demi.interpose.asyncio.watchdog import Watchdog
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
 from demi.interpose.network.faults import awake

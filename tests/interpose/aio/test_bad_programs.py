@@ -108,6 +108,31 @@ def test_a_program_that_cannot_go_on_is_a_failure_with_its_place(
         world.close()
 
 
+def count_up(number: int) -> int:
+    for _ in range(20):
+        number += 1
+    return number
+
+
+async def loops_through_calls(host: Host) -> None:
+    number = 0
+    while number >= 0:
+        number = count_up(number)
+        number = count_up(number)
+
+
+def test_an_endless_loop_is_named_by_its_first_line_wherever_the_alarm_meets_it() -> None:
+    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.03)
+    try:
+        failures = [world.reset(seed).failure for seed in range(4)]
+    finally:
+        world.close()
+    line = loops_through_calls.__code__.co_firstlineno + 2
+    places = {failure.where.rpartition(".")[2] for failure in failures if failure}
+    assert all(failures)
+    assert places == {f"loops_through_calls:{line}"}
+
+
 def opens_a_socket() -> None:
     socket.socket().connect(("127.0.0.1", 1))
 
