@@ -102,7 +102,7 @@ def test_what_never_comes_back_is_a_violation_with_its_place(
             ),
             (
                 "asyncio.get_running_loop().add_reader(0, print)",
-                "add_reader() is not supported",
+                "add_reader() supports only sockets of this host",
                 "streams",
             ),
             (

@@ -21,7 +21,6 @@ from demi.interpose.python.call_sites import EscapeError, MissingError
 from demi.interpose.python.patching import (
     StubModule,
     early_import_error,
-    make_refused_module,
     real_names,
 )
 from demi.interpose.python.sandbox import EscapeGuard, _connector, guarded, unguarded
@@ -77,7 +76,7 @@ def test_a_stand_in_is_loud_about_what_it_lacks() -> None:
             getattr(stand_in, name)
         assert not isinstance(plain.value, EscapeError)
     with pytest.raises(MissingError, match="refused: it encrypts"):
-        make_refused_module("ssl", "it encrypts", "use plain sockets").wrap_socket()
+        StubModule("ssl", {}, why="it encrypts", remedy="use plain sockets").wrap_socket()
 
 
 def test_a_program_imported_too_early_is_named() -> None:

@@ -102,13 +102,6 @@ def _is_inert(key: str, value: object) -> bool:
     return isinstance(value, (int, float, str, bytes, tuple, frozenset, type(None)))
 
 
-def make_refused_module(
-    name: str, why: str, remedy: str, real: types.ModuleType | None = None
-) -> StubModule:
-    """Return a module that can be imported but not used."""
-    return StubModule(name, {}, real, remedy=remedy, why=why)
-
-
 importlib.import_module("_strptime")  # C code keeps the first copy that is imported, for all nodes
 
 Clock = Callable[[], float | None]
