@@ -482,7 +482,7 @@ NAMES: dict[str, dict[str, str]] = {
         "whole_frames": "demi.interpose.framing.base:whole_frames",
         "Buffered": "demi.interpose.framing.base:Buffered",
         "named": "demi.interpose.framing.base:compute_label",
-        "fit": "demi.interpose.framing.base:fit",
+        "fit": "demi.interpose.framing.base:make_label",
         "Read": "demi.interpose.framing.base:Read",
         "FramedMessage": "demi.interpose.framing.base:FramedMessage",
         "text_of": "demi.interpose.framing.base:text_of",

@@ -86,10 +86,10 @@ class File:
         self.number, self.changed = number, changed
         self.lock = FileLock()
 
-    def write(self, at: int, data: bytes) -> None:
+    def write(self, offset: int, data: bytes) -> None:
         """Write bytes at an offset, filling any gap with zeros."""
-        _apply(self.data, Write(at, data))
-        self.since.append(Write(at, data))
+        _apply(self.data, Write(offset, data))
+        self.since.append(Write(offset, data))
 
     def cut(self, size: int) -> None:
         """Truncate or extend the file to `size` bytes."""
@@ -178,7 +178,9 @@ class Disk:
 
     def is_real(self, path: str) -> bool:
         """Return whether `path` exists on the real disk and is still visible to the node."""
-        if self.hidden and any(path == one or path.startswith(f"{one}/") for one in self.hidden):
+        if self.hidden and any(
+            path == hidden or path.startswith(f"{hidden}/") for hidden in self.hidden
+        ):
             return False
         try:
             _real_stat(path)
@@ -191,18 +193,18 @@ class Disk:
         if found := self.kind(path):
             return found
         self.check_folder(path)
-        raise failed(errno.ENOENT, path)
+        raise os_error(errno.ENOENT, path)
 
     def check_folder(self, path: str) -> None:
         """Raise ENOENT or ENOTDIR unless the parent of `path` is an existing folder."""
         above = os.path.dirname(path)
         kind = self.kind(above)
         if kind == FILE:
-            raise failed(errno.ENOTDIR, path)
+            raise os_error(errno.ENOTDIR, path)
         if not kind:
             if above != path:
                 self.check_folder(above)
-            raise failed(errno.ENOENT, path)
+            raise os_error(errno.ENOENT, path)
 
     def own(self, path: str) -> File:
         """Return the in-memory file at `path` for writing, first copying it from the real disk if needed."""
@@ -235,7 +237,7 @@ class Disk:
         """Return the sorted names in a folder."""
         inside = path.rstrip("/") + "/"
         known = [*self.files, *self.dirs]
-        found = {one[len(inside) :].split("/")[0] for one in known if one.startswith(inside)}
+        found = {entry[len(inside) :].split("/")[0] for entry in known if entry.startswith(inside)}
         if path not in SHARED and self.is_real(path):
             real = (name for name in _real_list(path) if name not in found)
             found |= {name for name in real if self.is_real(inside + name)}
@@ -317,7 +319,7 @@ class Disk:
         return repr(sorted((self._order(n), bytes(file.data)) for n, file in self.files.items()))
 
 
-def failed(code: int, *names: str) -> OSError:
+def os_error(code: int, *names: str) -> OSError:
     """Return the OSError that a system call raises for an errno and up to two paths."""
     return OSError(code, os.strerror(code), *names[:1], *((None, names[1]) if names[1:] else ()))
 
@@ -332,14 +334,14 @@ def forget_descriptors() -> None:
     OPEN_FILES.clear()
 
 
-def behind(fd: int) -> tuple[Disk | None, Any]:
+def resolve_descriptor(fd: int) -> tuple[Disk | None, Any]:
     """Return the (disk, open file) of a simulated descriptor, or (None, None) for a real one.
 
     Raises EBADF if it has been closed.
     """
     disk, thing = OPEN_FILES.get(fd, (None, None))
     if disk is not None and thing is None:
-        raise failed(errno.EBADF)
+        raise os_error(errno.EBADF)
     return disk, thing
 
 
@@ -361,8 +363,8 @@ class OpenFile:
 
     __slots__ = ("at", "descriptors", "lock")
 
-    def __init__(self, lock: FileLock, at: int = 0) -> None:
-        self.lock, self.at, self.descriptors = lock, at, 0
+    def __init__(self, lock: FileLock, offset: int = 0) -> None:
+        self.lock, self.at, self.descriptors = lock, offset, 0
 
     def closed_once(self) -> None:
         """Count one descriptor as closed, and release the lock with the last one."""
@@ -415,6 +417,7 @@ class Raw(io.RawIOBase):
         self._fd = new_descriptor(disk, self) if self._counts else fd
 
     def fileno(self) -> int:
+        """Return the simulated file descriptor."""
         return self._fd
 
     def copy(self, *, own: bool) -> Raw:
@@ -434,29 +437,36 @@ class Raw(io.RawIOBase):
                 OPEN_FILES[self._fd] = self.disk, None
 
     def close(self) -> None:
+        """Close the file object, and its descriptor if it owns that."""
         self.release()
         super().close()
 
     def readable(self) -> bool:
+        """Return whether the file was opened for reading."""
         return self._reads
 
     def writable(self) -> bool:
+        """Return whether the file was opened for writing."""
         return self._writes
 
     def seekable(self) -> bool:
+        """Return True, since every simulated file supports seeking."""
         return True
 
     def seek(self, offset: int, whence: int = 0) -> int:
+        """Move the file position relative to the start, the current position or the end, and return it."""
         base = (0, self.opened.at, len(self.file.data))[whence]
         if base + offset < 0:
-            raise failed(errno.EINVAL)
+            raise os_error(errno.EINVAL)
         self.opened.at = base + offset
         return self.opened.at
 
     def tell(self) -> int:
+        """Return the current file position."""
         return self.opened.at
 
     def readinto(self, buffer: Any) -> int:
+        """Read bytes from the current position into a buffer, and return their number."""
         if not self._reads:
             raise io.UnsupportedOperation("File not open for reading")
         data = self.file.data[self.opened.at : self.opened.at + len(buffer)]
@@ -465,6 +475,7 @@ class Raw(io.RawIOBase):
         return len(data)
 
     def write(self, data: Any) -> int:
+        """Write bytes at the current position, or at the end in append mode, and return their number."""
         if not self._writes:
             raise io.UnsupportedOperation("File not open for writing")
         data = bytes(data)
@@ -478,6 +489,7 @@ class Raw(io.RawIOBase):
         return len(data)
 
     def truncate(self, size: int | None = None) -> int:
+        """Cut or extend the file to `size`, by default the current position, and return the new size."""
         if not self._writes:
             raise io.UnsupportedOperation("File not open for writing")
         size = self.opened.at if size is None else size
@@ -486,7 +498,7 @@ class Raw(io.RawIOBase):
         return size
 
 
-def buffered(
+def wrap_raw_file(
     raw: io.RawIOBase, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any
 ) -> Any:
     """Wrap a raw file in the buffering and text layers that `open` uses for these arguments."""
@@ -515,17 +527,17 @@ FLAGS = {
 }
 
 
-def prepared(disk: Disk, name: str, mode: str) -> File:
+def prepare_for_writing(disk: Disk, name: str, mode: str) -> File:
     """Return the file to open in a writing mode, creating or truncating it as the mode requires."""
     kind = disk.kind(name)
     if kind and "x" in mode:
-        raise failed(errno.EEXIST, name)
+        raise os_error(errno.EEXIST, name)
     if kind == FOLDER:
-        raise failed(errno.EISDIR, name)
+        raise os_error(errno.EISDIR, name)
     if not kind:
         disk.check_folder(name)
         if "r" in mode:
-            raise failed(errno.ENOENT, name)
+            raise os_error(errno.ENOENT, name)
         return disk.create(name)
     found = disk.own(name)
     if "w" in mode:

@@ -64,7 +64,7 @@ ABSENT = {
 """The names of the unsupported options, by (level, option)."""
 
 
-def absent(level: int, option: int, value: bytes | int | None) -> str:
+def unsupported_option_name(level: int, option: int, value: bytes | int | None) -> str:
     """Return the option's name if it is unsupported and `value` enables it, else ""."""
     name = ABSENT.get((level, option), "")
     return name if name and (any(value) if isinstance(value, bytes) else value) else ""

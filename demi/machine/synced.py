@@ -35,8 +35,8 @@ class Content(NamedTuple):
     def write(self, path: str) -> None:
         """Create a real file with this content at `path`."""
         with open(path, "wb") as file:
-            for at, data in self.parts:
-                os.pwrite(file.fileno(), data, at)
+            for offset, data in self.parts:
+                os.pwrite(file.fileno(), data, offset)
             os.ftruncate(file.fileno(), self.size)
             os.fchmod(file.fileno(), self.mode & 0o7777)
 
@@ -132,18 +132,22 @@ class SyncedFiles:
         # A file that is gone may have had an inode that one of the new files has now.
         taken = {*new_inodes.values()} - new_inodes.keys()
 
-        def new(inode: int) -> int:
+        def map_inode(inode: int) -> int:
+            """Return the new number of an inode.
+
+            An old number that a new file has taken becomes negative.
+            """
             return -inode if inode in taken else new_inodes.get(inode, inode)
 
-        self.always = {*map(new, self.always)}
-        self._content = {new(inode): content for inode, content in self._content.items()}
-        self._failed = {new(inode): date for inode, date in self._failed.items()}
+        self.always = {*map(map_inode, self.always)}
+        self._content = {map_inode(inode): content for inode, content in self._content.items()}
+        self._failed = {map_inode(inode): date for inode, date in self._failed.items()}
         self._names = {
-            new(directory): {name: new(inode) for name, inode in names.items()}
+            map_inode(directory): {name: map_inode(inode) for name, inode in names.items()}
             for directory, names in self._names.items()
         }
         self._named = {
-            new(inode): {(new(directory), name) for directory, name in names}
+            map_inode(inode): {(map_inode(directory), name) for directory, name in names}
             for inode, names in self._named.items()
         }
         self._paths = {inode: path for path, inode in self._walk()}
@@ -216,12 +220,16 @@ class SyncedFiles:
         left = [self._folder]
         while left:
             with os.scandir(left.pop()) as entries:
-                found = sorted(entries, key=lambda one: one.name)
-            folders = [one for one in found if one.is_dir(follow_symlinks=False)]
-            files = [one for one in found if one.is_file(follow_symlinks=False)]
-            for one in (*folders, *files):
-                yield one.path, one.inode()
-            left += [one.path for one in reversed(folders)]
+                found = sorted(entries, key=lambda found_entry: found_entry.name)
+            folders = [
+                found_entry for found_entry in found if found_entry.is_dir(follow_symlinks=False)
+            ]
+            files = [
+                found_entry for found_entry in found if found_entry.is_file(follow_symlinks=False)
+            ]
+            for entry in (*folders, *files):
+                yield entry.path, entry.inode()
+            left += [folder.path for folder in reversed(folders)]
 
     def lose_power(self, draw: Draw | None) -> None:
         """Restore the folder to its synced state; with `draw`, keep a random part of the unsynced writes."""
@@ -233,13 +241,13 @@ class SyncedFiles:
                     continue
                 before = self._content.get(inode, _EMPTY)
                 self._sync(path, inode)
-                self._content[inode] = torn(before, self._content[inode], draw)
+                self._content[inode] = torn_content(before, self._content[inode], draw)
         old = f"{self._folder}.old"
         os.rename(self._folder, old)
         was = os.stat(old)
         self._restore(self._folder, was.st_ino)
         os.chmod(self._folder, stat.S_IMODE(was.st_mode))
-        give(self._folder, was.st_uid, was.st_gid)
+        change_owner(self._folder, was.st_uid, was.st_gid)
         shutil.rmtree(old)
 
     def _restore(self, path: str, inode: int) -> None:
@@ -252,7 +260,7 @@ class SyncedFiles:
             self._restore(os.path.join(path, name), inner)
 
 
-def give(folder: str, user: int, group: int) -> None:
+def change_owner(folder: str, user: int, group: int) -> None:
     """Change the owner of a folder and everything in it."""
     if user == os.getuid():
         return
@@ -262,21 +270,21 @@ def give(folder: str, user: int, group: int) -> None:
             os.chown(os.path.join(above, name), user, group, follow_symlinks=False)
 
 
-def torn(synced: Content, written: Content, draw: Draw) -> Content:
+def torn_content(synced: Content, written: Content, draw: Draw) -> Content:
     """Return the result of a torn write: each sector changed since the last sync is kept at random."""
     if synced == written:
         return synced
     before, after = _flat(synced, written.size), _flat(written, written.size)
-    for at in range(0, written.size, SECTOR):
-        if before[at : at + SECTOR] != after[at : at + SECTOR] and draw(2):
-            before[at : at + SECTOR] = after[at : at + SECTOR]
+    for offset in range(0, written.size, SECTOR):
+        if before[offset : offset + SECTOR] != after[offset : offset + SECTOR] and draw(2):
+            before[offset : offset + SECTOR] = after[offset : offset + SECTOR]
     return Content(written.size, ((0, bytes(before)),), written.mode)
 
 
 def _flat(content: Content, size: int) -> bytearray:
     """Return a sparse file's content as exactly `size` contiguous bytes."""
     data = bytearray(max(size, content.size))
-    for at, part in content.parts:
-        data[at : at + len(part)] = part
+    for offset, part in content.parts:
+        data[offset : offset + len(part)] = part
     del data[size:]
     return data

@@ -335,14 +335,14 @@ class UnixSocket:
 
     def _read(self, size: int, peek: bool) -> Received:
         """Read from a stream, stopping after the first message that carries ancillary data."""
-        found, with_it, at = bytearray(), None, 0
-        while at < len(self.queue) and len(found) < size and with_it is None:
-            message = self.queue[at]
+        found, with_it, index = bytearray(), None, 0
+        while index < len(self.queue) and len(found) < size and with_it is None:
+            message = self.queue[index]
             part = message.data[message.taken : message.taken + size - len(found)]
             found += part
             with_it = message.with_it
             if peek:
-                at += 1
+                index += 1
                 continue
             message.taken += len(part)
             message.with_it = None
@@ -386,7 +386,7 @@ class UnixSocket:
         """The number of bytes that a read would return (FIONREAD)."""
         if self.kind != STREAM:
             return len(self.queue[0].data) if self.queue else 0
-        return sum(len(one.data) - one.taken for one in self.queue)
+        return sum(len(message.data) - message.taken for message in self.queue)
 
     @property
     def bits(self) -> int:

@@ -17,7 +17,7 @@ from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.world import ThreadsWorld
-from demi.machine.options import absent
+from demi.machine.options import unsupported_option_name
 
 PROGRAM = """
 import socket
@@ -69,5 +69,5 @@ def test_processes_get_an_error_and_a_notice(program: Path) -> None:
 
 
 def test_an_option_may_be_switched_off() -> None:
-    assert absent(6, 31, b"tls") == "TCP_ULP"
-    assert not absent(6, 31, 0) and not absent(6, 1, 1)
+    assert unsupported_option_name(6, 31, b"tls") == "TCP_ULP"
+    assert not unsupported_option_name(6, 31, 0) and not unsupported_option_name(6, 1, 1)

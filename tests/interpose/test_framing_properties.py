@@ -14,7 +14,7 @@ from msgspec.msgpack import encode
 from demi.interpose.framing.base import Lines, length_prefixed
 from demi.interpose.framing.http2 import Http2
 from demi.interpose.framing.message_pack import MessagePack, with_message_pack
-from demi.interpose.framing.recognize import shown, streams
+from demi.interpose.framing.recognize import decode_for_display, streams
 
 from .test_protocols import TALKS
 
@@ -95,7 +95,11 @@ def test_message_pack_is_named_and_shown():
     framing, *sides = CONVERSATIONS["msgpack"]
     requests = decode(framing, sides, [], [])[0]
     assert [frame.label for frame in requests] == ["put", "get", "message"]
-    assert shown(requests[0].data) == {"op": "put", "data": "ff" * 40, "at": [-1, 2**40, 1.5]}
+    assert decode_for_display(requests[0].data) == {
+        "op": "put",
+        "data": "ff" * 40,
+        "at": [-1, 2**40, 1.5],
+    }
     assert with_message_pack((b"\0" + encode({"Term": 2})).hex()) == [0, {"Term": 2}]
     assert with_message_pack({"body": encode({"id": 1}).hex()}) == {"body": {"id": 1}}
     assert with_message_pack("000102810102") == "000102810102"

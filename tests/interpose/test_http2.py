@@ -12,7 +12,7 @@ from demi.conformance import check_framing
 from demi.interpose.framing import http2
 from demi.interpose.framing.base import Decoder
 from demi.interpose.framing.http2 import PREFACE, Http2
-from demi.interpose.framing.recognize import Framed, shown
+from demi.interpose.framing.recognize import Framed, decode_for_display
 
 hpack = pytest.importorskip("hpack", reason="hpack is not installed")
 
@@ -69,7 +69,7 @@ def streams() -> tuple[bytes, bytes]:
 def said(decoder: Decoder, data: bytes) -> list[tuple[str, object]]:
     frames = decoder.feed(data)
     assert b"".join(one.data for one in frames) == data
-    return [(one.label, shown(one.data)) for one in frames]
+    return [(one.label, decode_for_display(one.data)) for one in frames]
 
 
 def test_a_call_is_a_message_and_so_is_each_one_of_a_stream() -> None:

@@ -15,7 +15,7 @@ from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
-from demi.interpose.framing.recognize import KNOWN, Framed, shown, streams
+from demi.interpose.framing.recognize import KNOWN, Framed, decode_for_display, streams
 
 Said = list[tuple[str, object]]
 
@@ -289,7 +289,7 @@ TALKS = {
 def cut(decoder: Decoder, data: bytes) -> Said:
     frames = decoder.feed(data)
     assert b"".join(frame.data for frame in frames) == data
-    return [(frame.label, shown(frame.data)) for frame in frames]
+    return [(frame.label, decode_for_display(frame.data)) for frame in frames]
 
 
 @pytest.mark.parametrize("name", TALKS)

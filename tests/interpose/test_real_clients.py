@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from demi.interpose.framing.base import Decoder
-from demi.interpose.framing.recognize import shown, streams
+from demi.interpose.framing.recognize import decode_for_display, streams
 
 SECONDS = 20  # a client that waits longer for an answer has not understood it
 
@@ -44,7 +44,7 @@ class Heard:
             answer(self._greeting)
             while data := connection.recv(65536):
                 for frame in client.feed(data):
-                    self.said.append((frame.label, shown(frame.data)))
+                    self.said.append((frame.label, decode_for_display(frame.data)))
                     answer(self._answers.get(frame.label, self._default))
 
 
@@ -82,7 +82,9 @@ class Between:
     def _pass(self, src: socket.socket, dst: socket.socket, decoder: Decoder, said: Any) -> None:
         with suppress(OSError):  # either side may end first
             while data := src.recv(65536):
-                said += [(frame.label, shown(frame.data)) for frame in decoder.feed(data)]
+                said += [
+                    (frame.label, decode_for_display(frame.data)) for frame in decoder.feed(data)
+                ]
                 dst.sendall(data)
             dst.shutdown(socket.SHUT_WR)
 

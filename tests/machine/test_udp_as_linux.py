@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from demi.machine.tcp import MachinePorts
-from demi.machine.udp import UdpSocket, hearer
+from demi.machine.udp import UdpSocket, find_receiver
 from tests.machine.test_tcp_as_linux import ALL_BITS, SETTLES, unused_ports
 
 NEAR = "127.0.0.1", "127.0.0.2"
@@ -79,7 +79,7 @@ class Near(UdpSocket):
     def post(self, data: bytes, address: Any) -> None:
         own = address[0] if self.local[0] == "0.0.0.0" else self.local[0]
         sender = "127.0.0.1" if self.local[0] == "0.0.0.0" else own, self.local[1]
-        found = hearer(self.ports.datagrams.get(address[1], ()), address, sender)
+        found = find_receiver(self.ports.datagrams.get(address[1], ()), address, sender)
         if found is not None:
             found.buffer.append((data, sender))
         elif address == self.remote:
@@ -191,7 +191,9 @@ def test_those_that_share_a_port_share_its_senders() -> None:
     for sock in near:
         sock.shares = True
         assert sock.bind((NEAR[0], port)) == 0
-    ours = [hearer(near, (NEAR[0], port), (NEAR[0], 50_000 + sender)) for sender in range(20)]
+    ours = [
+        find_receiver(near, (NEAR[0], port), (NEAR[0], 50_000 + sender)) for sender in range(20)
+    ]
     assert {*real} == {0, 1}
     assert {near.index(found) for found in ours if found is not None} == {0, 1}
 

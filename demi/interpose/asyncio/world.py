@@ -29,7 +29,7 @@ from demi.interpose.asyncio.timers import TIMER, Timers, Turns
 from demi.interpose.asyncio.watchdog import Watchdog
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
-from demi.interpose.network.faults import awake
+from demi.interpose.network.faults import without_paused_nodes
 from demi.interpose.network.model import DELIVERY_SECONDS, parse_policy
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.node_view import UNREAD
@@ -271,7 +271,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         """Return the events that can happen next, excluding those of paused hosts."""
         events = self.events
         if self.paused:
-            events = awake(events, self.paused)
+            events = without_paused_nodes(events, self.paused)
         if not self.timers.armed:
             return events
         middle = bisect_left(events, _FIRST_TIMER)

@@ -18,8 +18,8 @@ from demi.interpose.framing.base import (
     FramingError,
     Pair,
     WireProtocol,
-    fit,
     json_or_text,
+    make_label,
     value_of,
 )
 
@@ -98,18 +98,18 @@ def _cut(buffer: bytearray) -> Iterator[Frame]:
 
 def _frames(buffer: bytes | bytearray) -> Iterator[tuple[int, int, bytes, int]]:
     """Yield (type, channel, content, end offset) for each complete AMQP frame. Raises FramingError."""
-    at = 0
-    while at + _HEAD <= len(buffer):
-        kind, channel, size = struct.unpack_from(">BHI", buffer, at)
+    offset = 0
+    while offset + _HEAD <= len(buffer):
+        kind, channel, size = struct.unpack_from(">BHI", buffer, offset)
         if kind not in (_METHOD, _CONTENT, _BODY, _BEAT) or size > FRAME_MAX:
-            raise FramingError(f"not AMQP 0-9-1: {bytes(buffer[at : at + 20]).hex()}")
-        end = at + _HEAD + size + 1
+            raise FramingError(f"not AMQP 0-9-1: {bytes(buffer[offset : offset + 20]).hex()}")
+        end = offset + _HEAD + size + 1
         if end > len(buffer):
             return
         if buffer[end - 1] != _LAST:
             raise FramingError("a frame of AMQP without its end")
-        yield kind, channel, bytes(buffer[at + _HEAD : end - 1]), end
-        at = end
+        yield kind, channel, bytes(buffer[offset + _HEAD : end - 1]), end
+        offset = end
 
 
 def _end(buffer: bytes | bytearray) -> int:
@@ -144,24 +144,24 @@ def _label(data: bytes) -> str:
     if name != "basic.publish":
         return name
     said = _arguments(name, content)
-    return fit(f"{name} {said['key'] or said['exchange']}".rstrip())
+    return make_label(f"{name} {said['key'] or said['exchange']}".rstrip())
 
 
 def _arguments(name: str, content: bytes) -> dict[str, Any]:
     """Decode the leading arguments of a method frame."""
     found: dict[str, Any] = {}
-    at = 4
+    offset = 4
     for word in _ARGUMENTS.get(name, "").split():
         argument, _, form = word.partition(":")
         if argument == "-":
-            at += 2
+            offset += 2
         elif form:
-            (found[argument],) = struct.unpack_from(f">{form}", content, at)
-            at += struct.calcsize(f">{form}")
+            (found[argument],) = struct.unpack_from(f">{form}", content, offset)
+            offset += struct.calcsize(f">{form}")
         else:
-            end = at + 1 + content[at]
-            found[argument] = value_of(content[at + 1 : end])
-            at = end
+            end = offset + 1 + content[offset]
+            found[argument] = value_of(content[offset + 1 : end])
+            offset = end
     return found
 
 
@@ -176,6 +176,8 @@ def _read(data: bytes) -> Any:
     name = _name(content)
     said = _arguments(name, content)
     if name in _WITH_CONTENT:
-        body = b"".join(part for one, on, part, _ in frames if one == _BODY and on == channel)
+        body = b"".join(
+            part for frame_type, on, part, _ in frames if frame_type == _BODY and on == channel
+        )
         said["data"] = json_or_text(body) if len(body) <= _SHOWN else value_of(body)
     return said

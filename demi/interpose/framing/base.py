@@ -108,20 +108,20 @@ class Header:
 
     def _cut(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove and yield the complete messages at the start of the buffer."""
-        at, size, end = 0, self.size, len(buffer)
+        offset, size, end = 0, self.size, len(buffer)
         try:
-            while end - at >= size:
-                header = bytes(buffer[at : at + size])
+            while end - offset >= size:
+                header = bytes(buffer[offset : offset + size])
                 whole = self.total(header)
                 if not size <= whole <= FRAME_MAX:
                     raise FramingError(f"a header {header.hex()} announces {whole} bytes")
-                if end - at < whole:
+                if end - offset < whole:
                     break
-                message = bytes(buffer[at : at + whole])
-                at += whole
+                message = bytes(buffer[offset : offset + whole])
+                offset += whole
                 yield Frame(compute_label(self.label, message), message)
         finally:
-            del buffer[:at]
+            del buffer[:offset]
 
 
 def length_prefixed(
@@ -174,10 +174,10 @@ class Lines:
 
     def _cut(self, scan: ScanPosition, buffer: bytearray) -> Iterator[Frame]:
         """Remove and yield the complete lines at the start of the buffer."""
-        while (at := buffer.find(self.end, scan.offset)) >= 0:
+        while (offset := buffer.find(self.end, scan.offset)) >= 0:
             scan.offset = 0
-            line = bytes(buffer[: at + len(self.end)])
-            del buffer[: at + len(self.end)]
+            line = bytes(buffer[: offset + len(self.end)])
+            del buffer[: offset + len(self.end)]
             yield Frame(compute_label(self.label, line[: -len(self.end)]), line)
         scan.offset = max(0, len(buffer) - len(self.end) + 1)
         if len(buffer) > FRAME_MAX:
@@ -264,7 +264,7 @@ def compute_label(
             f"{error}{raised_at(error)}"
         )
         return "message"
-    return fit(text)
+    return make_label(text)
 
 
 _FIT: set[str] = set()  # labels that need no change; labels are types of messages, so there are few
@@ -272,7 +272,7 @@ _FIT: set[str] = set()  # labels that need no change; labels are types of messag
 _FIT_MAX = 10_000
 
 
-def fit(text: str) -> str:
+def make_label(text: str) -> str:
     """Make a text usable as an event label: short, printable and without `#`."""
     if text in _FIT:
         return text

@@ -136,20 +136,20 @@ def _snapshot_end(buffer: bytearray) -> int:
         mark = bytes(buffer[5:line])
         if len(mark) != _MARK:
             raise FramingError("a snapshot without the mark of its end")
-        at = buffer.find(mark, line)
-        return at + _MARK if at >= 0 else 0
+        offset = buffer.find(mark, line)
+        return offset + _MARK if offset >= 0 else 0
     end = line + 2 + _size(buffer, 0, line)
     return end if end <= len(buffer) else 0
 
 
-def _size(buffer: bytes | bytearray, at: int, line: int) -> int:
-    """Parse the length in the RESP header line at `at`. Raises FramingError if it is invalid."""
+def _size(buffer: bytes | bytearray, offset: int, line: int) -> int:
+    """Parse the length in the RESP header line at `offset`. Raises FramingError if it is invalid."""
     try:
-        size = int(buffer[at + 1 : line])
+        size = int(buffer[offset + 1 : line])
     except ValueError:
         size = FRAME_MAX + 1
     if size > FRAME_MAX:
-        raise FramingError(f"not a size: {bytes(buffer[at : min(line, at + 40)])!r}")
+        raise FramingError(f"not a size: {bytes(buffer[offset : min(line, offset + 40)])!r}")
     return size
 
 
@@ -204,10 +204,10 @@ def read(data: bytes) -> Any:
     return _value(data, 0)[0]
 
 
-def _value(data: bytes, at: int) -> tuple[Any, int]:
-    """Decode the RESP value at offset `at`, and return it with its end offset."""
-    line = data.index(b"\r\n", at)
-    kind, head, here = data[at], data[at + 1 : line], line + 2
+def _value(data: bytes, offset: int) -> tuple[Any, int]:
+    """Decode the RESP value at offset `offset`, and return it with its end offset."""
+    line = data.index(b"\r\n", offset)
+    kind, head, here = data[offset], data[offset + 1 : line], line + 2
     if kind in b"-":
         return {"error": value_of(head)}, here
     if kind in _LINES:
@@ -261,7 +261,7 @@ class Postgres(WireProtocol):
 
     def pair(self) -> Pair:
         """Return new decoders for the client and server directions of a connection."""
-        talk = _Talk(self._as_version_2)
+        talk = _ConnectionState(self._as_version_2)
         return _Direction(talk, False), _Direction(talk, True)
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -270,7 +270,7 @@ class Postgres(WireProtocol):
         return not answers and code in _UNTYPED and 8 <= size <= len(data)
 
 
-class _Talk:
+class _ConnectionState:
     """The state that both directions of a PostgreSQL connection share.
 
     Attributes:
@@ -291,7 +291,7 @@ def _code(data: bytes | bytearray, only_3_0: bool) -> int:
 class _Direction(Buffered):
     """The decoder for one direction of a PostgreSQL connection."""
 
-    def __init__(self, talk: _Talk, answers: bool) -> None:
+    def __init__(self, talk: _ConnectionState, answers: bool) -> None:
         super().__init__(self._messages)
         self._talk, self._answers = talk, answers
 
@@ -315,7 +315,7 @@ class _Direction(Buffered):
             if word:
                 yield Frame(word, FramedMessage(data, partial(_fixed_text, word)))
             else:
-                read = _read_response if self._answers else _asked
+                read = _read_response if self._answers else _read_request
                 yield Frame(compute_label(self._label, data), FramedMessage(data, read))
 
     def _end(self, buffer: bytearray) -> tuple[int, str]:
@@ -372,17 +372,19 @@ def _fixed_text(word: str, data: bytes) -> str:
     return word
 
 
-def postgres_messages(buffer: bytes | bytearray, at: int = 0) -> Iterator[tuple[int, bytes, int]]:
+def postgres_messages(
+    buffer: bytes | bytearray, offset: int = 0
+) -> Iterator[tuple[int, bytes, int]]:
     """Yield (type, body, end offset) for each complete protocol message. Raises FramingError."""
-    while at + 5 <= len(buffer):
-        size = int.from_bytes(buffer[at + 1 : at + 5], "big")
-        if not 4 <= size <= FRAME_MAX or not 48 < buffer[at] < 123:
-            raise FramingError(f"not PostgreSQL: {bytes(buffer[at : at + 20]).hex()}")
-        end = at + 1 + size
+    while offset + 5 <= len(buffer):
+        size = int.from_bytes(buffer[offset + 1 : offset + 5], "big")
+        if not 4 <= size <= FRAME_MAX or not 48 < buffer[offset] < 123:
+            raise FramingError(f"not PostgreSQL: {bytes(buffer[offset : offset + 20]).hex()}")
+        end = offset + 1 + size
         if end > len(buffer):
             return
-        yield buffer[at], bytes(buffer[at + 5 : end]), end
-        at = end
+        yield buffer[offset], bytes(buffer[offset + 5 : end]), end
+        offset = end
 
 
 def _text(data: bytes) -> str:
@@ -395,7 +397,7 @@ def _types(data: bytes) -> str:
     return "".join(chr(kind) for kind, _, _ in postgres_messages(data))
 
 
-def _asked(data: bytes) -> Any:
+def _read_request(data: bytes) -> Any:
     """Decode a request for display: its SQL, or else its message types."""
     for kind, body, _ in postgres_messages(data):
         if kind in b"QP":
@@ -421,10 +423,10 @@ def _read_response(data: bytes) -> Any:
 def _row(body: bytes) -> list[str | None]:
     """Decode the values of a DataRow message, with None for NULL."""
     row: list[str | None] = []
-    at = 2
-    while at + 4 <= len(body):
-        size = int.from_bytes(body[at : at + 4], "big", signed=True)
-        at += 4
-        row.append(None if size < 0 else value_of(body[at : at + size]))
-        at += max(size, 0)
+    offset = 2
+    while offset + 4 <= len(body):
+        size = int.from_bytes(body[offset : offset + 4], "big", signed=True)
+        offset += 4
+        row.append(None if size < 0 else value_of(body[offset : offset + size]))
+        offset += max(size, 0)
     return row

@@ -19,8 +19,8 @@ from demi.interpose.framing.base import (
     FramedMessage,
     FramingError,
     ScanPosition,
-    fit,
     json_or_text,
+    make_label,
     quickly,
     whole_frames,
 )
@@ -87,6 +87,7 @@ class Direction:
         self._scan = ScanPosition()  # the first chunk of the body that is not complete
 
     def feed(self, data: bytes) -> list[Frame]:
+        """Add bytes, and return the HTTP messages, or after an upgrade the WebSocket frames, now complete."""
         if self._exchange.upgraded and self._frames is None:
             self._frames = WebSocketFrames(self._inflater())
             data = bytes(self._buffer) + data  # written before the answer was there (RFC 9931)
@@ -109,12 +110,12 @@ class Direction:
         if self._begun is not None:
             return self._begun.whole(data)
         read_one = _known_message if len(data) <= _KNOWN_SIZE else _one_message
-        found = read_one(bytes(data), self._responses, self._to_head())
+        found = read_one(bytes(data), self._responses, self._is_response_to_head())
         if found is None:
             return None
         return quickly(Frame, (self._label(found[0], found[1]), found[2]))
 
-    def _to_head(self) -> bool:
+    def _is_response_to_head(self) -> bool:
         """Return whether the next message is a response to HEAD, which never has a body."""
         asked = self._exchange.asked
         return self._responses and len(asked) > 0 and asked[0][0] == "HEAD"
@@ -148,7 +149,7 @@ class Direction:
         if body is None and (end := buffer.find(b"\r\n\r\n")) >= 0:
             start, headers = head_of(bytes(buffer[:end]))
             label = self._label(start, int(start[1]) if self._responses else 0)
-            body = self._begun = _Body(fit(f"part of {label}"), headers)
+            body = self._begun = _Body(make_label(f"part of {label}"), headers)
             del buffer[: end + 4]
             self._scan.offset = 0
             body.skip(buffer)
@@ -167,7 +168,9 @@ class Direction:
                 if self._begun.over:
                     self._begun = None
                 continue
-            found = _first(buffer, self._responses, self._to_head(), self._scan)
+            found = _parse_first_message(
+                buffer, self._responses, self._is_response_to_head(), self._scan
+            )
             if found is None:
                 if len(buffer) > HEAD_MAX and b"\r\n\r\n" not in buffer:
                     raise FramingError(
@@ -196,38 +199,42 @@ class Direction:
         if not self._responses:
             method, path = start[0], start[1].split("?", 1)[0]
             asked.append((method, path))
-            return fit(f"{method} {path}")
+            return make_label(f"{method} {path}")
         if not asked:
             return str(status)
         interim = status < 200 and status != UPGRADES
         method, path = asked[0] if interim else asked.popleft()
-        return fit(f"{status} {method} {path}")
+        return make_label(f"{status} {method} {path}")
 
 
-def _first(
+def _parse_first_message(
     data: bytes | bytearray, response: bool, to_head: bool, scan: ScanPosition
 ) -> tuple[Sequence[str], int, int, Headers] | None:
     """Parse the first HTTP message in `data` into (start line, status, size, headers).
 
     Returns None while the message is incomplete.
     """
-    at = data.find(b"\r\n\r\n") + 4
-    if at < 4:
+    offset = data.find(b"\r\n\r\n") + 4
+    if offset < 4:
         return None
-    start, headers = head_of(bytes(data[: at - 4]))
+    start, headers = head_of(bytes(data[: offset - 4]))
     status = int(start[1]) if response else 0
     size: int | None
     if response and (status < 200 or status in (204, 304) or to_head):
         size = 0
     elif b"chunked" in headers.get(b"transfer-encoding", b"").lower():
-        size = chunked_size(data, at, scan)
+        size = chunked_size(data, offset, scan)
     elif b"content-length" in headers:
         size = int(headers[b"content-length"])
         if size < 0:
             raise FramingError(f"a body of {size} bytes")
     else:
         size = None if response else 0
-    return None if size is None or at + size > len(data) else (start, status, at + size, headers)
+    return (
+        None
+        if size is None or offset + size > len(data)
+        else (start, status, offset + size, headers)
+    )
 
 
 def _one_message(
@@ -238,7 +245,7 @@ def _one_message(
     A response that upgrades the connection to another protocol also gives None.
     """
     try:
-        found = _first(data, response, to_head, ScanPosition())
+        found = _parse_first_message(data, response, to_head, ScanPosition())
     except (FramingError, ValueError):  # `feed` says so
         return None
     if found is None or found[2] != len(data) or found[1] == UPGRADES:
@@ -329,33 +336,33 @@ def chunked_size(buffer: bytes | bytearray, start: int, scan: ScanPosition) -> i
         scan.offset += size
 
 
-def next_chunk(buffer: bytes | bytearray, at: int) -> tuple[int, bool]:
-    """Return (size, is last) for the chunk at offset `at`; the size is 0 while it is incomplete.
+def next_chunk(buffer: bytes | bytearray, offset: int) -> tuple[int, bool]:
+    """Return (size, is last) for the chunk at offset `offset`; the size is 0 while it is incomplete.
 
     The size includes the length line and the trailing CRLF.
     """
-    line = buffer.find(b"\r\n", at)
+    line = buffer.find(b"\r\n", offset)
     if line < 0:
         return 0, False
-    size = int(bytes(buffer[at:line]).split(b";")[0], 16)
+    size = int(bytes(buffer[offset:line]).split(b";")[0], 16)
     if size < 0:
         raise ValueError(f"a chunk of {size} bytes")
     if not size:
         end = buffer.find(b"\r\n\r\n", line)  # trailers end with an empty line
-        return (0, False) if end < 0 else (end + 4 - at, True)
-    whole = line + 2 + size + 2 - at
-    return (whole, False) if at + whole <= len(buffer) else (0, False)
+        return (0, False) if end < 0 else (end + 4 - offset, True)
+    whole = line + 2 + size + 2 - offset
+    return (whole, False) if offset + whole <= len(buffer) else (0, False)
 
 
 def dechunked(body: bytes) -> bytes:
     """Decode a body that has chunked transfer encoding."""
-    out, at = bytearray(), 0
-    while (line := body.find(b"\r\n", at)) >= 0:
-        size = int(body[at:line].split(b";")[0], 16)
+    out, offset = bytearray(), 0
+    while (line := body.find(b"\r\n", offset)) >= 0:
+        size = int(body[offset:line].split(b";")[0], 16)
         out += body[line + 2 : line + 2 + size]
         if not size:
             break
-        at = line + 2 + size + 2
+        offset = line + 2 + size + 2
     return bytes(out)
 
 

@@ -53,26 +53,31 @@ def read_protobuf(data: bytes) -> Any:
 def _fields(data: bytes, depth: int) -> dict[str, Any] | None:
     """Decode the fields of a protocol buffer, or return None if `data` is not one."""
     shown: dict[str, Any] = {}
-    at = 0
-    while at < len(data):
-        key, at = _read_varint(data, at)
+    offset = 0
+    while offset < len(data):
+        key, offset = _read_varint(data, offset)
         number, wire = key >> 3, key & 7
-        if at < 0 or not number or depth > DEPTH_MAX:
+        if offset < 0 or not number or depth > DEPTH_MAX:
             return None
         value: Any
         if wire == 0:
-            value, at = _read_varint(data, at)
+            value, offset = _read_varint(data, offset)
         elif wire == 2:
-            size, at = _read_varint(data, at)
+            size, offset = _read_varint(data, offset)
             value = (
-                _field_bytes(data[at : at + size], depth) if 0 <= at <= len(data) - size else None
+                _field_bytes(data[offset : offset + size], depth)
+                if 0 <= offset <= len(data) - size
+                else None
             )
-            at += size
+            offset += size
         elif wire in _FIXED:
-            value, at = int.from_bytes(data[at : at + _FIXED[wire]], "little"), at + _FIXED[wire]
+            value, offset = (
+                int.from_bytes(data[offset : offset + _FIXED[wire]], "little"),
+                offset + _FIXED[wire],
+            )
         else:
             return None
-        if at < 0 or at > len(data) or value is None:
+        if offset < 0 or offset > len(data) or value is None:
             return None
         name = str(number)
         if name in shown:
@@ -94,14 +99,14 @@ def _field_bytes(data: bytes, depth: int) -> Any:
     return value_of(data) if found is None else found
 
 
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Read the varint at offset `at` and return (value, end offset); the end is -1 if it is invalid."""
+def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
+    """Read the varint at offset `offset` and return (value, end offset); the end is -1 if it is invalid."""
     value = shift = 0
-    while 0 <= at < len(data) and shift < 70:
-        value |= (data[at] & 0x7F) << shift
-        at, shift = at + 1, shift + 7
-        if not data[at - 1] & 0x80:
-            return value, at
+    while 0 <= offset < len(data) and shift < 70:
+        value |= (data[offset] & 0x7F) << shift
+        offset, shift = offset + 1, shift + 7
+        if not data[offset - 1] & 0x80:
+            return value, offset
     return 0, -1
 
 
@@ -168,7 +173,7 @@ class Half:
         if body:
             call.partial[self._answers] = body
 
-    def said_something(self) -> bool:
+    def has_complete_messages(self) -> bool:
         """Return whether complete gRPC messages were read, so that more data starts a new one."""
         call = self._call
         return bool(self._messages) and call is not None and self._answers not in call.partial
@@ -246,10 +251,12 @@ class Http2(WireProtocol):
     """The HTTP/2 wire protocol, without TLS and without an upgrade from HTTP/1.1."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
         calls: dict[int, Http2Call] = {}
         return _Direction(calls, False), _Direction(calls, True)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are the client's preface or the server's SETTINGS frame."""
         if not answers:
             return data.startswith(PREFACE[:16])
         size = int.from_bytes(data[:3], "big")  # some servers send their settings at once
@@ -278,6 +285,7 @@ class _Direction:
         )
 
     def feed(self, data: bytes) -> list[Frame]:
+        """Add bytes, and return the messages that they complete."""
         self._buffer += data
         return whole_frames(self._cut())
 
@@ -339,7 +347,9 @@ class _Direction:
             return True
         if half is None or kind not in (DATA, HEADERS):
             return False
-        return half.stream != stream or (kind == DATA and size > HEAD and half.said_something())
+        return half.stream != stream or (
+            kind == DATA and size > HEAD and half.has_complete_messages()
+        )
 
     def _read(self, kind: int, flags: int, stream: int, body: bytes) -> bool:
         """Process one HTTP/2 frame, and return True if it ends a message."""
@@ -352,7 +362,7 @@ class _Direction:
             if kind == DATA:
                 half.data(body)
             elif flags & _END_HEADERS:
-                half.headers(self._decompressed(body))
+                half.headers(self._decode_headers(body))
             else:
                 self._block = body
             half.over = half.over or bool(flags & _END_STREAM)
@@ -360,7 +370,7 @@ class _Direction:
         elif kind == CONTINUATION and self._block is not None and self._half is not None:
             self._block += body
             if flags & _END_HEADERS:
-                self._half.headers(self._decompressed(self._block))
+                self._half.headers(self._decode_headers(self._block))
                 self._block = None
         name = _NAMES[kind] if kind < len(_NAMES) else f"frame{kind}"
         if kind in (SETTINGS, PING) and flags & _ACK:
@@ -373,7 +383,7 @@ class _Direction:
         ended = self._half is not None and self._half.over and self._block is None
         return ended or kind in (RESET, GOAWAY)
 
-    def _decompressed(self, block: bytes) -> dict[str, str] | None:
+    def _decode_headers(self, block: bytes) -> dict[str, str] | None:
         """Decode an HPACK header block, or return None if `hpack` is not installed."""
         if self._headers is None:
             return None
@@ -407,12 +417,12 @@ def first_frame(data: bytes) -> int:
 
     Returns -1 if there is none or the bytes are not whole HTTP/2 frames.
     """
-    at, found = len(PREFACE) if data.startswith(PREFACE) else 0, -1
-    while len(data) - at >= HEAD:
-        if found < 0 and data[at + 3] in (DATA, HEADERS):
-            found = at
-        at += HEAD + int.from_bytes(data[at : at + 3], "big")
-    return found if at == len(data) else -1
+    offset, found = len(PREFACE) if data.startswith(PREFACE) else 0, -1
+    while len(data) - offset >= HEAD:
+        if found < 0 and data[offset + 3] in (DATA, HEADERS):
+            found = offset
+        offset += HEAD + int.from_bytes(data[offset : offset + 3], "big")
+    return found if offset == len(data) else -1
 
 
 def without_answer(data: bytes) -> FramedMessage:
@@ -420,7 +430,9 @@ def without_answer(data: bytes) -> FramedMessage:
 
     The response is still sent to keep the client's HPACK table in sync.
     """
-    at = first_frame(data)
-    reset = (4).to_bytes(3, "big") + bytes([RESET, 0]) + data[at + 5 : at + HEAD]
+    offset = first_frame(data)
+    reset = (4).to_bytes(3, "big") + bytes([RESET, 0]) + data[offset + 5 : offset + HEAD]
     reset += _INTERNAL_ERROR.to_bytes(4, "big")
-    return FramedMessage(data[:at] + reset + data[at:], lambda data: {"reset": "INTERNAL_ERROR"})
+    return FramedMessage(
+        data[:offset] + reset + data[offset:], lambda data: {"reset": "INTERNAL_ERROR"}
+    )

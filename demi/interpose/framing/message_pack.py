@@ -21,7 +21,7 @@ from demi.interpose.framing.base import (
     Frame,
     FramedMessage,
     FramingError,
-    fit,
+    make_label,
     value_of,
 )
 
@@ -81,16 +81,20 @@ def _measure(data: bytes | bytearray, start: int) -> tuple[int, int] | None:
 
 
 class _Values(Buffered):
+    """The decoder that splits one direction of a connection into MessagePack values."""
+
     def __init__(self) -> None:
         self._progress = _Scan()
         super().__init__(partial(_cut_values, self._progress))
 
     def rest(self) -> bytes:
+        """Remove and return the bytes of the incomplete value, and start scanning anew."""
         self._progress.offset, self._progress.values_left = 0, 1
         return super().rest()
 
 
 def _cut_values(scan: _Scan, buffer: bytearray) -> Iterator[Frame]:
+    """Remove the complete MessagePack values from the buffer, and yield each as a frame."""
     while end := scan.find_end(buffer):
         data = bytes(buffer[:end])
         del buffer[:end]
@@ -102,14 +106,16 @@ class MessagePack:
     """A framing in which each MessagePack value is a message, named by its `op`, `type` or `method`."""
 
     def __call__(self) -> Decoder:
+        """Create a decoder for one direction of a connection."""
         return _Values()
 
 
 def _label(value: Any) -> str:
+    """Return a value's event label: its name field or, for a list, an early string in it."""
     names = [value.get(key) for key in _NAME_KEYS] if isinstance(value, dict) else []
     if isinstance(value, list):  # In msgpack-rpc, the method is the first string of an array.
         names = value[:3]
-    return fit(next((name for name in names if isinstance(name, str)), "message"))
+    return make_label(next((name for name in names if isinstance(name, str)), "message"))
 
 
 def read_value(data: bytes) -> Any:
@@ -139,6 +145,7 @@ def _mark_binary_strings(data: bytes) -> Iterator[bytes]:
 
 
 def _as_json(value: Any) -> Any:
+    """Convert a decoded MessagePack value to JSON data, with binary data as text or hexadecimal."""
     if isinstance(value, dict):
         return {str(_as_json(key)): _as_json(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
@@ -180,6 +187,7 @@ def _guess_values(data: bytes) -> Any:
 
 
 def _has_named_map(value: Any) -> bool:
+    """Tell whether a value is, or directly contains, a map whose keys all look like field names."""
     return any(
         isinstance(item, dict) and item and all(len(key) > 1 and key[0].isalpha() for key in item)
         for item in (value if isinstance(value, list) else [value])

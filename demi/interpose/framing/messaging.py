@@ -96,11 +96,11 @@ class WebSocketFrames(Buffered):
     def _frames(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove the complete WebSocket frames from `buffer` and yield them."""
         while (layout := frame_layout(buffer)) is not None:
-            at, size, _ = layout
-            if len(buffer) < at + size:
+            offset, size, _ = layout
+            if len(buffer) < offset + size:
                 return
-            data = bytes(buffer[: at + size])
-            del buffer[: at + size]
+            data = bytes(buffer[: offset + size])
+            del buffer[: offset + size]
             content = self._content(data)
             read_it = read_frame if content is None else partial(read_frame, content=content)
             yield Frame(frame_label(data, content), FramedMessage(data, read_it))
@@ -113,26 +113,30 @@ def frame_layout(buffer: bytes | bytearray) -> tuple[int, int, bytes] | None:
     """
     if len(buffer) < 2:
         return None
-    size, at = buffer[1] & 0x7F, 2
+    size, offset = buffer[1] & 0x7F, 2
     wide = {126: 2, 127: 8}.get(size, 0)
-    if len(buffer) < at + wide:
+    if len(buffer) < offset + wide:
         return None
     if wide:
-        size = int.from_bytes(buffer[at : at + wide], "big")
-        at += wide
+        size = int.from_bytes(buffer[offset : offset + wide], "big")
+        offset += wide
     if size > FRAME_MAX:
         raise FramingError(f"a WebSocket frame announces {size} bytes")
     if not buffer[1] & 0x80:
-        return at, size, b""
-    return (at + 4, size, bytes(buffer[at : at + 4])) if len(buffer) >= at + 4 else None
+        return offset, size, b""
+    return (
+        (offset + 4, size, bytes(buffer[offset : offset + 4]))
+        if len(buffer) >= offset + 4
+        else None
+    )
 
 
 def frame_body(data: bytes) -> bytes:
     """Return the unmasked payload of a complete WebSocket frame."""
     layout = frame_layout(data)
     assert layout is not None  # the frame is complete
-    at, size, mask = layout
-    body = data[at : at + size]
+    offset, size, mask = layout
+    body = data[offset : offset + size]
     return bytes(byte ^ mask[i & 3] for i, byte in enumerate(body)) if mask else body
 
 
@@ -174,9 +178,11 @@ class Nats(WireProtocol):
     """The NATS wire protocol, between clients and servers and between servers."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
         return Buffered(_cut), Buffered(_cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are NATS's `INFO` or, from a client, `CONNECT`."""
         return data.startswith(b"INFO {" if answers else (b"CONNECT {", b"INFO {"))
 
 
@@ -261,14 +267,16 @@ class Mqtt(WireProtocol):
     """The MQTT wire protocol between a client and its broker."""
 
     def pair(self) -> Pair:
-        talk = _Talk()
+        """Return new decoders for the client and server directions of a connection."""
+        talk = _MqttState()
         return Buffered(talk.cut), Buffered(talk.cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are a client's MQTT CONNECT packet."""
         return not answers and data[:1] == b"\x10" and data[2:12].find(b"MQ") in (2, 3, 4, 5)
 
 
-class _Talk:
+class _MqttState:
     """The state that both directions of an MQTT connection share: the protocol version."""
 
     def __init__(self) -> None:
@@ -277,13 +285,13 @@ class _Talk:
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove the complete MQTT packets from `buffer` and yield them."""
         while (layout := _layout(buffer)) is not None:
-            at, size = layout
-            if len(buffer) < at + size:
+            offset, size = layout
+            if len(buffer) < offset + size:
                 return
-            data = bytes(buffer[: at + size])
-            del buffer[: at + size]
+            data = bytes(buffer[: offset + size])
+            del buffer[: offset + size]
             if data[0] >> 4 == 1:
-                after = at + 2 + int.from_bytes(data[at : at + 2], "big")
+                after = offset + 2 + int.from_bytes(data[offset : offset + 2], "big")
                 self._version = data[after] if after < len(data) else 4
             read_it = partial(_read_mqtt, version=self._version)
             yield Frame(compute_label(_mqtt_label, data), FramedMessage(data, read_it))
@@ -294,19 +302,19 @@ def _layout(buffer: bytes | bytearray) -> tuple[int, int] | None:
     size = 0
     if buffer and not buffer[0] >> 4:
         raise FramingError(f"not MQTT: {bytes(buffer[:20]).hex()}")
-    for at in range(1, 5):
-        if at >= len(buffer):
+    for offset in range(1, 5):
+        if offset >= len(buffer):
             return None
-        size |= (buffer[at] & 0x7F) << 7 * (at - 1)
-        if not buffer[at] & 0x80:
-            return at + 1, size
+        size |= (buffer[offset] & 0x7F) << 7 * (offset - 1)
+        if not buffer[offset] & 0x80:
+            return offset + 1, size
     raise FramingError(f"an MQTT packet has an invalid length: {bytes(buffer[1:5]).hex()}")
 
 
-def _text(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read the length-prefixed MQTT string at offset `at` and return (string, end offset)."""
-    end = at + 2 + int.from_bytes(data[at : at + 2], "big")
-    return data[at + 2 : end], end
+def _text(data: bytes, offset: int) -> tuple[bytes, int]:
+    """Read the length-prefixed MQTT string at offset `offset` and return (string, end offset)."""
+    end = offset + 2 + int.from_bytes(data[offset : offset + 2], "big")
+    return data[offset + 2 : end], end
 
 
 def _mqtt_label(data: bytes) -> str:
@@ -324,55 +332,57 @@ def _read_mqtt(data: bytes, version: int) -> Any:
     kind = _TYPES[data[0] >> 4]
     layout = _layout(data)
     assert layout is not None  # the packet is complete
-    at = layout[0]
+    offset = layout[0]
     if kind == "PUBLISH":
-        topic, at = _text(data, at)
+        topic, offset = _text(data, offset)
         shown: dict[str, Any] = {"topic": value_of(topic)}
         qos = data[0] >> 1 & 3
         if qos:
-            shown |= {"qos": qos, "id": int.from_bytes(data[at : at + 2], "big")}
-            at += 2
+            shown |= {"qos": qos, "id": int.from_bytes(data[offset : offset + 2], "big")}
+            offset += 2
         shown |= {name: True for name, bit in (("dup", 8), ("retain", 1)) if data[0] & bit}
-        body = data[_past_properties(data, at, version) :]
+        body = data[_past_properties(data, offset, version) :]
         return {**shown, "data": json_or_text(body) if len(body) <= 1000 else value_of(body)}
     if kind == "CONNECT":
-        _, at = _text(data, at)
-        client, _ = _text(data, _past_properties(data, at + 4, version))
+        _, offset = _text(data, offset)
+        client, _ = _text(data, _past_properties(data, offset + 4, version))
         return {"version": version, "client": value_of(client)}
     if kind not in _NUMBERED:
-        return data[at:].hex()
-    shown = {"id": int.from_bytes(data[at : at + 2], "big")}
+        return data[offset:].hex()
+    shown = {"id": int.from_bytes(data[offset : offset + 2], "big")}
     if kind in ("SUBSCRIBE", "UNSUBSCRIBE"):
-        at, topics = _past_properties(data, at + 2, version), []
-        while at < len(data):
-            topic, at = _text(data, at)
-            at += kind == "SUBSCRIBE"
+        offset, topics = _past_properties(data, offset + 2, version), []
+        while offset < len(data):
+            topic, offset = _text(data, offset)
+            offset += kind == "SUBSCRIBE"
             topics.append(value_of(topic))
         shown["topics"] = topics
-    elif len(data) > at + 2:
-        shown["codes"] = data[at + 2 :].hex()
+    elif len(data) > offset + 2:
+        shown["codes"] = data[offset + 2 :].hex()
     return shown
 
 
-def _past_properties(data: bytes, at: int, version: int) -> int:
-    """Return the offset after the MQTT 5 properties at `at`; older versions have none."""
+def _past_properties(data: bytes, offset: int, version: int) -> int:
+    """Return the offset after the MQTT 5 properties at `offset`; older versions have none."""
     if version < 5:
-        return at
+        return offset
     size = shift = 0
     while True:
-        size |= (data[at] & 0x7F) << shift
-        shift, at = shift + 7, at + 1
-        if not data[at - 1] & 0x80:
-            return at + size
+        size |= (data[offset] & 0x7F) << shift
+        shift, offset = shift + 7, offset + 1
+        if not data[offset - 1] & 0x80:
+            return offset + size
 
 
 class Maelstrom(WireProtocol):
     """Maelstrom's wire protocol: one JSON object per line, with `src`, `dest` and `body`."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
         return Readable(_LINES(), json_or_text), Readable(_LINES(), json_or_text)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether the first line is a JSON object with `src`, `dest` and `body`."""
         line = data.partition(b"\n")[0]
         if not line.startswith(b"{") or b'"body"' not in line:
             return False

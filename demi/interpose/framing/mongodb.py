@@ -26,7 +26,7 @@ from demi.interpose.framing.base import (
     FramingError,
     Pair,
     WireProtocol,
-    fit,
+    make_label,
     value_of,
 )
 
@@ -46,17 +46,19 @@ class Mongo(WireProtocol):
     _as_version_2 = False  # see `Rules.naive_database_labels`
 
     def pair(self) -> Pair:
-        talk = _Talk(self._as_version_2)
+        """Return new decoders for the client and server directions of a connection."""
+        talk = _ConnectionState(self._as_version_2)
         return Buffered(talk.cut), Buffered(talk.cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are a client's complete OP_QUERY or OP_MSG request."""
         if answers or len(data) < _HEAD + 5:
             return False
         size, _, answered, code = struct.unpack_from("<4i", data)
         return not answered and code in (_QUERY, _MESSAGE) and _HEAD < size <= len(data)
 
 
-class _Talk:
+class _ConnectionState:
     """The state that both directions of a MongoDB connection share: commands by request id."""
 
     def __init__(self, as_version_2: bool) -> None:
@@ -87,12 +89,14 @@ class _Talk:
             if len(self._asked) >= _KEPT:
                 self._asked.clear()
             self._asked[number] = command
-            return fit(command)
+            return make_label(command)
         command = self._asked.pop(answered, "")
         if code == _MESSAGE and data[_HEAD] & _MORE:
             self._asked[number] = command
         unacknowledged = "writeConcernError" in said and not self._as_version_2
-        return "error" if unacknowledged or _is_error(said) else fit(f"ok {command}".rstrip())
+        return (
+            "error" if unacknowledged or _is_error(said) else make_label(f"ok {command}".rstrip())
+        )
 
 
 def _is_error(said: dict[str, Any]) -> bool:
@@ -106,10 +110,10 @@ def _body(data: bytes, code: int) -> int:
         return data.index(b"\0", _HEAD + 4) + 9
     if code == _REPLY:
         return _HEAD + 20
-    at = _HEAD + 4
-    while data[at]:  # documents of a list
-        at += 1 + int.from_bytes(data[at + 1 : at + 5], "little")
-    return at + 1
+    offset = _HEAD + 4
+    while data[offset]:  # documents of a list
+        offset += 1 + int.from_bytes(data[offset + 1 : offset + 5], "little")
+    return offset + 1
 
 
 def _read(data: bytes) -> Any:
@@ -140,20 +144,20 @@ def _decompress(data: bytes) -> tuple[bytes, int]:
 
 def unsnappy(data: bytes) -> bytes:
     """Decompress data in the Snappy format."""
-    at = next(at for at, byte in enumerate(data) if byte < 0x80) + 1  # behind the size
+    position = next(index for index, byte in enumerate(data) if byte < 0x80) + 1  # behind the size
     found = bytearray()
-    while at < len(data):
-        kind, size = data[at] & 3, data[at] >> 2
-        at += 1
+    while position < len(data):
+        kind, size = data[position] & 3, data[position] >> 2
+        position += 1
         if not kind:
             wide = max(0, size - 59)
-            size = int.from_bytes(data[at : at + wide], "little") if wide else size
-            at += wide + size + 1
-            found += data[at - size - 1 : at]
+            size = int.from_bytes(data[position : position + wide], "little") if wide else size
+            position += wide + size + 1
+            found += data[position - size - 1 : position]
             continue
         wide = (0, 1, 2, 4)[kind]
-        back = int.from_bytes(data[at : at + wide], "little")
-        at += wide
+        back = int.from_bytes(data[position : position + wide], "little")
+        position += wide
         if kind == 1:
             back, size = back | size >> 3 << 8, (size & 7) + 3
         if not 0 < back <= len(found):
@@ -166,37 +170,37 @@ def unsnappy(data: bytes) -> bytes:
 def _document_sequences(data: bytes) -> dict[str, Any]:
     """Return the document sequences of an OP_MSG message, by their identifier."""
     found: dict[str, Any] = {}
-    at = _HEAD + 4
+    offset = _HEAD + 4
     end = len(data) - 4 * (data[_HEAD] & 1)  # a checksum
-    while at < end:
-        size = int.from_bytes(data[at + 1 : at + 5], "little")
-        if data[at]:
-            name_end = data.index(b"\0", at + 5)
-            one, listed = name_end + 1, list[Any]()
-            while one < at + 1 + size:
-                said, one = document(data, one)
+    while offset < end:
+        size = int.from_bytes(data[offset + 1 : offset + 5], "little")
+        if data[offset]:
+            name_end = data.index(b"\0", offset + 5)
+            cursor, listed = name_end + 1, list[Any]()
+            while cursor < offset + 1 + size:
+                said, cursor = document(data, cursor)
                 listed.append(said)
-            found[data[at + 5 : name_end].decode()] = listed
-        at += 1 + size
+            found[data[offset + 5 : name_end].decode()] = listed
+        offset += 1 + size
     return found
 
 
 # ---- BSON
 
 
-def document(data: bytes, at: int) -> tuple[dict[str, Any], int]:
-    """Decode the BSON document at offset `at` and return (document, end offset).
+def document(data: bytes, offset: int) -> tuple[dict[str, Any], int]:
+    """Decode the BSON document at offset `offset` and return (document, end offset).
 
     Raises ValueError, IndexError or struct.error for invalid BSON.
     """
-    end = at + int.from_bytes(data[at : at + 4], "little")
-    if not at + 5 <= end <= len(data):
+    end = offset + int.from_bytes(data[offset : offset + 4], "little")
+    if not offset + 5 <= end <= len(data):
         raise ValueError("not a document")
-    at, found = at + 4, dict[str, Any]()
-    while data[at]:
-        stop = data.index(b"\0", at + 1)
-        name = data[at + 1 : stop].decode("utf-8", "replace")
-        found[name], at = _value(data[at], data, stop + 1)
+    offset, found = offset + 4, dict[str, Any]()
+    while data[offset]:
+        stop = data.index(b"\0", offset + 1)
+        name = data[offset + 1 : stop].decode("utf-8", "replace")
+        found[name], offset = _value(data[offset], data, stop + 1)
     return found, end
 
 
@@ -206,28 +210,28 @@ _WORDS = {0x06: None, 0x0A: None, 0x7F: "the largest", 0xFF: "the smallest"}
 _NUMBERS = {0x01: "<d", 0x08: "<?", 0x09: "<q", 0x10: "<i", 0x11: "<II", 0x12: "<q"}
 
 
-def _value(kind: int, data: bytes, at: int) -> tuple[Any, int]:
-    """Decode the BSON value of type `kind` at offset `at` and return (value, end offset)."""
+def _value(kind: int, data: bytes, offset: int) -> tuple[Any, int]:
+    """Decode the BSON value of type `kind` at offset `offset` and return (value, end offset)."""
     if kind in _NUMBERS:
-        found = struct.unpack_from(_NUMBERS[kind], data, at)
-        end = at + struct.calcsize(_NUMBERS[kind])
+        found = struct.unpack_from(_NUMBERS[kind], data, offset)
+        end = offset + struct.calcsize(_NUMBERS[kind])
         if kind == 0x09:
             return _date(found[0]), end
         return found[0] if len(found) == 1 else f"{found[1]}.{found[0]}", end
     if kind in (3, 4):
-        said, end = document(data, at)
+        said, end = document(data, offset)
         return (said if kind == 3 else [*said.values()]), end
     if kind in _SIZED:
-        size, begin = int.from_bytes(data[at : at + 4], "little"), at + _SIZED[kind]
+        size, begin = int.from_bytes(data[offset : offset + 4], "little"), offset + _SIZED[kind]
         return value_of(data[begin : begin + size - (kind != 5)]), begin + size
     if kind in _FIXED:
-        return data[at : at + _FIXED[kind]].hex(), at + _FIXED[kind]
+        return data[offset : offset + _FIXED[kind]].hex(), offset + _FIXED[kind]
     if kind in _WORDS:
-        return _WORDS[kind], at
+        return _WORDS[kind], offset
     if kind == 0x0B:  # a regular expression and its options
-        first = data.index(b"\0", at)
+        first = data.index(b"\0", offset)
         end = data.index(b"\0", first + 1)
-        return f"/{value_of(data[at:first])}/{value_of(data[first + 1 : end])}", end + 1
+        return f"/{value_of(data[offset:first])}/{value_of(data[first + 1 : end])}", end + 1
     raise ValueError(f"no type {kind}")
 
 

@@ -24,7 +24,7 @@ from demi.interpose.framing.base import (
     FramingError,
     Pair,
     WireProtocol,
-    fit,
+    make_label,
     value_of,
 )
 from demi.interpose.framing.databases import without_leading_comments
@@ -66,8 +66,9 @@ class MySql(WireProtocol):
     _as_version_2 = False  # see `Rules.naive_database_labels`
 
     def pair(self) -> Pair:
-        talk = _Talk(self._as_version_2)
-        return Buffered(talk.asked), Buffered(talk.answered)
+        """Return new decoders for the client and server directions of a connection."""
+        talk = _ConnectionState(self._as_version_2)
+        return Buffered(talk.cut_requests), Buffered(talk.cut_responses)
 
     def begins(self, data: bytes, answers: bool) -> bool:
         """Return whether `data` is a server greeting: protocol version 10, then the server version."""
@@ -93,7 +94,7 @@ _ANY = _Request(_QUERY, "", False)
 _LOGIN = _Request(_USER, "login", False)
 
 
-class _Talk:
+class _ConnectionState:
     """The state that both directions of a MySQL connection share: the unanswered requests."""
 
     def __init__(self, as_version_2: bool) -> None:
@@ -103,7 +104,7 @@ class _Talk:
         self._walk: _Walk | None = None  # through the answer that is not complete
         self._at = 0  # how far it came
 
-    def asked(self, buffer: bytearray) -> Iterator[Frame]:
+    def cut_requests(self, buffer: bytearray) -> Iterator[Frame]:
         """Yield the complete client messages in `buffer`: first the login, then commands.
 
         Up to machine version 2, raises FramingError if the client switches to TLS.
@@ -129,17 +130,17 @@ class _Talk:
             if command in (_QUERY, _PREPARE):
                 sql = _sql(data) if self._as_version_2 else without_leading_comments(_sql(data))
                 words = sql.split(None, 1)
-                label = fit(words[0].upper().rstrip(";")) if words else "query"
+                label = make_label(words[0].upper().rstrip(";")) if words else "query"
             if command not in _SILENT:
                 self._waiting.append(_Request(command, label, bool(self._short)))
             yield Frame(label, FramedMessage(data, _read_command))
 
-    def answered(self, buffer: bytearray) -> Iterator[Frame]:
+    def cut_responses(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove the complete server responses from `buffer` and yield them."""
         while buffer:
             asked = self._waiting[0] if self._waiting else _ANY
             alone = asked is _ANY or asked.command in _ENDLESS or asked.command == _USER
-            end = _packet_end(buffer, 0) if alone else self._answer_ends(buffer, asked)
+            end = _packet_end(buffer, 0) if alone else self._response_end(buffer, asked)
             if not end:
                 return
             data = bytes(buffer[:end])
@@ -154,9 +155,9 @@ class _Talk:
             if asked is not _ANY:
                 self._waiting.popleft()
             label = "error" if first == _ERROR else f"ok {asked.label}".rstrip()
-            yield Frame(fit(label), FramedMessage(data, partial(_read_answer, asked)))
+            yield Frame(make_label(label), FramedMessage(data, partial(_read_answer, asked)))
 
-    def _answer_ends(self, buffer: bytearray, asked: _Request) -> int:
+    def _response_end(self, buffer: bytearray, asked: _Request) -> int:
         """Return the end offset of the response to `asked`, or 0 while it is incomplete."""
         if self._walk is None:
             self._walk, self._at = _packets(asked), 0
@@ -172,27 +173,27 @@ class _Talk:
         return 0
 
 
-def _packet_end(buffer: bytes | bytearray, at: int) -> int:
-    """Return the end offset of the packet at `at` with its continuations; 0 while it is incomplete."""
+def _packet_end(buffer: bytes | bytearray, offset: int) -> int:
+    """Return the end offset of the packet at `offset` with its continuations; 0 while it is incomplete."""
     size = _FULL
     while size == _FULL:
-        if at + _HEAD > len(buffer):
+        if offset + _HEAD > len(buffer):
             return 0
-        size = int.from_bytes(buffer[at : at + 3], "little")
-        at += _HEAD + size
-        if at > len(buffer):
+        size = int.from_bytes(buffer[offset : offset + 3], "little")
+        offset += _HEAD + size
+        if offset > len(buffer):
             return 0
-    return at
+    return offset
 
 
-def _content(buffer: bytes | bytearray, at: int, end: int) -> bytes:
+def _content(buffer: bytes | bytearray, offset: int, end: int) -> bytes:
     """Return the payload of the packet between two offsets, without its packet headers."""
-    if end - at <= _HEAD + _FULL:
-        return bytes(buffer[at + _HEAD : end])
+    if end - offset <= _HEAD + _FULL:
+        return bytes(buffer[offset + _HEAD : end])
     return b"".join(
-        bytes(buffer[one + _HEAD : one + _HEAD + _FULL])
-        for one in range(at, end, _HEAD + _FULL)
-        if one < FRAME_MAX
+        bytes(buffer[start + _HEAD : start + _HEAD + _FULL])
+        for start in range(offset, end, _HEAD + _FULL)
+        if start < FRAME_MAX
     )
 
 
@@ -236,8 +237,8 @@ def _columns(asked: _Request, packet: bytes) -> Generator[str, bytes, bytes]:
 
     Returns empty bytes if a cursor was opened, in which case rows are fetched later.
     """
-    columns, at = _number(packet, 0)
-    known = packet[at : at + 1] == b"\0"
+    columns, offset = _number(packet, 0)
+    known = packet[offset : offset + 1] == b"\0"
     for _ in range(0 if known else columns):
         yield "column"
     if not asked.short:
@@ -252,15 +253,15 @@ def _status_flags(packet: bytes) -> int:
     """Return the server status flags of an OK or EOF packet; a five-byte packet is an EOF."""
     if packet[0] == _END and len(packet) == 5:
         return int.from_bytes(packet[3:5], "little")
-    at = _number(packet, _number(packet, 1)[1])[1]
-    return int.from_bytes(packet[at : at + 2], "little")
+    offset = _number(packet, _number(packet, 1)[1])[1]
+    return int.from_bytes(packet[offset : offset + 2], "little")
 
 
-def _number(packet: bytes, at: int) -> tuple[int, int]:
-    """Read the length-encoded integer at offset `at` and return (value, end offset)."""
-    wide = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(packet[at], 0)
-    end = at + 1 + wide
-    return int.from_bytes(packet[at + 1 : end], "little") if wide else packet[at], end
+def _number(packet: bytes, offset: int) -> tuple[int, int]:
+    """Read the length-encoded integer at offset `offset` and return (value, end offset)."""
+    wide = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(packet[offset], 0)
+    end = offset + 1 + wide
+    return int.from_bytes(packet[offset + 1 : end], "little") if wide else packet[offset], end
 
 
 # ---- for people
@@ -288,16 +289,16 @@ def _login(data: bytes) -> Any:
 def _read_answer(asked: _Request, data: bytes) -> Any:
     """Decode a response for display: its rows, the number of changed rows, or the error text."""
     shown: dict[str, Any] = {}
-    walk, at = _packets(asked), 0
+    walk, offset = _packets(asked), 0
     next(walk)
-    while at < len(data):
-        end = _packet_end(data, at)
-        packet = _content(data, at, end)
+    while offset < len(data):
+        end = _packet_end(data, offset)
+        packet = _content(data, offset, end)
         try:
             kind = walk.send(packet)
         except StopIteration as last:
             kind = last.value
-        at = end
+        offset = end
         if kind == "row":
             row = packet.hex() if asked.command in (_EXECUTE, _FETCH) else _row(packet)
             shown.setdefault("rows", []).append(row)
@@ -314,13 +315,13 @@ def _read_answer(asked: _Request, data: bytes) -> Any:
 def _row(packet: bytes) -> list[str | None]:
     """Decode a text-protocol row into its values, with None for NULL."""
     row: list[str | None] = []
-    at = 0
-    while at < len(packet):
-        if packet[at] == _FILE:  # in a row, no value
+    offset = 0
+    while offset < len(packet):
+        if packet[offset] == _FILE:  # in a row, no value
             row.append(None)
-            at += 1
+            offset += 1
             continue
-        size, at = _number(packet, at)
-        row.append(value_of(packet[at : at + size]))
-        at += size
+        size, offset = _number(packet, offset)
+        row.append(value_of(packet[offset : offset + size]))
+        offset += size
     return row

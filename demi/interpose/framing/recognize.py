@@ -63,6 +63,7 @@ class Framing:
     read: Read | None = None
 
     def __call__(self) -> Decoder:
+        """Create a decoder for one direction of a connection."""
         decoder = Chunks() if self.make is None else self.make()
         return decoder if self.read is None else Readable(decoder, self.read)
 
@@ -131,9 +132,9 @@ class _Connection:
         if not answers and http1.START.match(data):
             exchange.calls = True
             return http1.Direction(exchange, False), http1.Direction(exchange, True)
-        for one in self._known:
-            if one.begins(data, answers):
-                return one.pair()
+        for protocol in self._known:
+            if protocol.begins(data, answers):
+                return protocol.pair()
         self._unknown()
         return Chunks(), Chunks()
 
@@ -179,11 +180,11 @@ class Framed:
 
         Together with the results of `part` and `rest`, these cover every byte that was fed.
         """
-        one = self.whole(data)
-        return [one] if one is not None else self.goes_on(data)
+        single = self.whole(data)
+        return [single] if single is not None else self.goes_on(data)
 
     def goes_on(self, data: bytes) -> list[Frame]:
-        """Do the same as `feed`, for data that is known not to be exactly one message."""
+        """Add bytes that are known not to be exactly one message, and return those that they complete."""
         try:
             frames = self._decoder.feed(data)
         except Exception as error:
@@ -266,6 +267,7 @@ class RecognizedStream(Framed):
             self._use(decoder)
 
     def goes_on(self, data: bytes) -> list[Frame]:
+        """Add bytes and return the completed messages, detecting the protocol first if these begin it."""
         connection = self._connection
         if connection is None or not data:
             return Framed.goes_on(self, data)
@@ -295,7 +297,7 @@ def streams(
     return RecognizedStream(asks, report, False), RecognizedStream(answers, report, True)
 
 
-def shown(data: bytes) -> Any:
+def decode_for_display(data: bytes) -> Any:
     """Decode a message for display: with its own reader if it has one, else as HTTP, else as text."""
     read = getattr(data, "read", None)
     if read is not None:

@@ -27,6 +27,7 @@ class Suite(NamedTuple):
 
     @property
     def digest_bytes(self) -> int:
+        """The size of the suite's hash in bytes."""
         return 48 if self.digest == "sha384" else 32
 
     @property
@@ -36,6 +37,7 @@ class Suite(NamedTuple):
 
     @property
     def has_explicit_nonce(self) -> bool:
+        """Whether each record carries part of its nonce, as with AES-GCM in TLS 1.2."""
         return not self.is_tls_13 and self.cipher == "AESGCM"
 
 
@@ -78,16 +80,19 @@ def can_decrypt() -> bool:
 
 @cache
 def _cipher_class(name: str) -> Any:
+    """Import and return the named AEAD cipher class of the `cryptography` package."""
     return getattr(import_module("cryptography.hazmat.primitives.ciphers.aead"), name)
 
 
 @lru_cache(256)
 def _cipher(name: str, key: bytes) -> Any:
+    """Return an AEAD cipher of the named class for a key."""
     return _cipher_class(name)(key)
 
 
 @cache
 def _invalid_tag() -> type[Exception]:
+    """Return the exception class that `cryptography` raises when decryption fails."""
     return import_module("cryptography.exceptions").InvalidTag  # type: ignore[no-any-return]
 
 
@@ -138,6 +143,7 @@ class Keys(NamedTuple):
         return Keys.derive(suite, secret, b"", of_server=False)
 
     def _implicit_nonce(self, number: int) -> bytes:
+        """Return a record's nonce: the initialization vector XOR its sequence number."""
         return (int.from_bytes(self.iv, "big") ^ number).to_bytes(_NONCE_BYTES, "big")
 
     def decrypt(self, record: bytes, number: int) -> tuple[int, bytes] | None:
@@ -177,4 +183,5 @@ class Keys(NamedTuple):
 
 
 def _header(content_type: int, size: int) -> bytes:
+    """Encode the five-byte header of a TLS record with this content type and size."""
     return b"%c\x03\x03%b" % (content_type, size.to_bytes(2, "big"))

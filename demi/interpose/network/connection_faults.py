@@ -119,12 +119,12 @@ class MessageActions:
                 self._net.notes.append((ARRIVED, lane.src, lane.dst, packet))
             if seconds:
                 self._hold(lane, lane.dst, seconds)
-            self._arrives(lane, replace(packet, data=first))
+            self._deliver_now(lane, replace(packet, data=first))
         else:
-            self._arrives(lane, replace(packet, data=first, kind=""))
+            self._deliver_now(lane, replace(packet, data=first, kind=""))
             self._sever(lane)
 
-    def _arrives(self, lane: Lane, packet: WirePacket) -> None:
+    def _deliver_now(self, lane: Lane, packet: WirePacket) -> None:
         """Deliver a packet to the receiving end of a lane immediately."""
         self._world.work(lane.dst, partial(self._ports.arrive, lane, packet))
 

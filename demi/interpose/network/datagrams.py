@@ -52,14 +52,17 @@ class DatagramSocket(UdpSocket):
             self.wires.astray(self, data, address)
 
     def connect(self, address: Address) -> int:
+        """Set the socket's peer, and forget its cached routes."""
         self.known.clear()
         return super().connect(address)
 
     def disconnect(self) -> int:
+        """Remove the socket's peer, and forget its cached routes."""
         self.known.clear()
         return super().disconnect()
 
     def send(self, data: bytes, address: Address | None = None) -> int:
+        """Send a datagram, by a shortcut if its route is cached. Return its size or a negative errno."""
         known, size = self.known.get(address or self.remote), len(data)
         if known is None or self.error or self.shut or size > LARGEST:
             return super().send(data, address)
@@ -110,6 +113,7 @@ class DatagramSocket(UdpSocket):
             wires.net.push(lane, WirePacket(UNREACHABLE, REFUSED, args=self))
 
     def _leave(self) -> None:
+        """Release the socket's port, and forget its cached routes."""
         super()._leave()
         self.known.clear()
 

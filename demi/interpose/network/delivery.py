@@ -32,15 +32,16 @@ class Causal(Channels):
         self._stamps: dict[Event, dict[tuple[int, int], int]] = {}
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
+        """Put a message in flight, stamped with its sender's vector clock, and return its event."""
         event, _ = self._enter(src, dst, packet)
         known = self._known[src] if 0 <= src < self._nodes else {}
         self._stamps[event] = dict(known)
         known[dst, src] = self._total[dst, src]
-        if self._ready(event):
+        if self._is_deliverable(event):
             insort(self._enabled, event)
         return event
 
-    def _ready(self, event: Event) -> bool:
+    def _is_deliverable(self, event: Event) -> bool:
         """Return whether no causal predecessor of this message to its receiver is still in flight."""
         _, dst, src, k = event
         stamp = self._stamps[event]
@@ -54,6 +55,7 @@ class Causal(Channels):
         return True
 
     def take(self, event: Event, lost: list[Event]) -> Packet:
+        """Remove and return a message for delivery, and merge its stamp into the receiver's clock."""
         packet = self._leave(event)
         stamp = self._stamps.pop(event)
         node = event[1]
@@ -79,22 +81,25 @@ class Causal(Channels):
         for dst, src in self.channels():
             if dst == event[1]:
                 for waiting in self.channel(dst, src):
-                    if not self._listed(waiting) and self._ready(waiting):
+                    if not self._is_listed(waiting) and self._is_deliverable(waiting):
                         insort(self._enabled, waiting)
         return packet
 
-    def _listed(self, event: Event) -> bool:
+    def _is_listed(self, event: Event) -> bool:
         """Return whether a delivery is in the list of enabled events."""
-        at = bisect_left(self._enabled, event)
-        return at < len(self._enabled) and self._enabled[at] == event
+        index = bisect_left(self._enabled, event)
+        return index < len(self._enabled) and self._enabled[index] == event
 
     def allowed(self, event: Event) -> bool:
-        return self._in_flight(event) and self._listed(event)
+        """Return whether a message is in flight and no causal predecessor holds it back."""
+        return self._in_flight(event) and self._is_listed(event)
 
     def duplicate(self, event: Event) -> Event:
+        """Send the same content once more on the same channel, and return the copy's event."""
         return self.push(event[2], event[1], self.peek(event))
 
     def drop(self, event: Event) -> None:
+        """Drop a message in flight, together with its stamp."""
         self._leave(event)
         del self._stamps[event]
 
@@ -114,13 +119,15 @@ class Causal(Channels):
         ]
 
     def save(self) -> object:
-        known = tuple([dict(one) for one in self._known])
+        """Return a snapshot of the messages in flight, their stamps and the nodes' vector clocks."""
+        known = tuple([dict(clock) for clock in self._known])
         return super().save(), known, dict(self._stamps)  # stamps are never changed once made
 
     def load(self, saved: Any) -> None:
+        """Restore a snapshot that `save` has returned."""
         base, known, stamps = saved
         super().load(base)
-        self._known = [dict(one) for one in known]
+        self._known = [dict(clock) for clock in known]
         self._stamps = dict(stamps)
 
 
@@ -133,21 +140,26 @@ class Bag(Channels):
         super().__init__(enabled)
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
+        """Put a message in flight, enable its delivery at once, and return that event."""
         event, _ = self._enter(src, dst, packet)
         insort(self._enabled, event)
         return event
 
     def take(self, event: Event, lost: list[Event]) -> Packet:
+        """Remove a message from the network, and return it for delivery."""
         remove_sorted(self._enabled, event)
         return self._flight[event[1], event[2]].pop(event[3])
 
     def allowed(self, event: Event) -> bool:
+        """Return whether the message is in flight, since any such message may arrive next."""
         return self._in_flight(event)
 
     def duplicate(self, event: Event) -> Event:
+        """Send the same content once more on the same channel, and return the copy's event."""
         return self.push(event[2], event[1], self.peek(event))
 
     def drop(self, event: Event) -> None:
+        """Drop a message in flight."""
         self.take(event, [])
 
 
@@ -161,6 +173,7 @@ class Mailbox(Channels):
         self._inbox: list[deque[Event]] = [deque() for _ in range(nodes)]
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
+        """Append a message to its receiver's inbox, and return its delivery event."""
         event, _ = self._enter(src, dst, packet)
         inbox = self._inbox[dst]
         if not inbox:
@@ -169,6 +182,7 @@ class Mailbox(Channels):
         return event
 
     def take(self, event: Event, lost: list[Event]) -> Packet:
+        """Remove and return a message for delivery, and enable the next one in its inbox."""
         packet = self._flight[event[1], event[2]].pop(event[3])
         inbox = self._inbox[event[1]]
         inbox.remove(event)
@@ -177,21 +191,27 @@ class Mailbox(Channels):
         return packet
 
     def allowed(self, event: Event) -> bool:
+        """Return whether the message is the first in its receiver's inbox."""
         return self._in_flight(event) and self._inbox[event[1]][0] == event
 
     def duplicate(self, event: Event) -> Event:
+        """Send the same content once more on the same channel, and return the copy's event."""
         return self.push(event[2], event[1], self.peek(event))
 
     def drop(self, event: Event) -> None:
+        """Drop a message in flight."""
         self.take(event, [])
 
     def order(self) -> object:
+        """Return the senders of the messages in each inbox, in order, for a state digest."""
         return [[src for _, _, src, _ in inbox] for inbox in self._inbox]
 
     def save(self) -> object:
+        """Return a snapshot of the messages in flight and of the order in each inbox."""
         return super().save(), tuple([tuple(inbox) for inbox in self._inbox])
 
     def load(self, saved: Any) -> None:
+        """Restore a snapshot that `save` has returned."""
         base, inboxes = saved
         super().load(base)
         self._inbox = [deque(inbox) for inbox in inboxes]

@@ -256,6 +256,10 @@ class Faults(ExternalEvents):
         self._system, self._what = world, what
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Add external events, and return their events.
+
+        Raise TargetError for a kind that this world refuses, or for a link from a node to itself.
+        """
         for external in externals:
             if external.kind in self.refused:
                 raise TargetError(
@@ -270,6 +274,7 @@ class Faults(ExternalEvents):
         return super().offer(externals)
 
     def _holds(self, event: Event) -> bool:
+        """Return whether an external event is possible now, given which nodes are up and links are cut."""
         kind, world = event[0], self._system
         if kind not in (Kind.CUT, Kind.HEAL):
             return world.alive(event[1]) == (kind not in (Kind.START, Kind.RESTART))
@@ -282,6 +287,7 @@ class Faults(ExternalEvents):
         return cut or (a, b) in world.held or (b, a) in world.held
 
     def take(self, event: Event) -> None:
+        """Execute an enabled input, crash, start, restart, cut or heal."""
         world, kind = self._system, event[0]
         external, nodes = self._all[event[2]], self._nodes[event[2]]
         self.withdraw(event)
@@ -347,6 +353,7 @@ class Pauses(ExternalEvents):
     _world: Any
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Add external events. Raise TargetError for a timed pause unless the timer policy is `free`."""
         timers = self._world.capabilities.timers
         for external in externals:
             if external.label == PAUSE and seconds_of_pause(external) and timers != "free":
@@ -358,6 +365,7 @@ class Pauses(ExternalEvents):
         return super().offer(externals)
 
     def _holds(self, event: Event) -> bool:
+        """Return whether an external event is possible now. A paused node takes no ordinary inputs."""
         world: Pausing = self._world
         node, label = event[1], self._all[event[2]].label
         paused = node in world.paused
@@ -369,6 +377,7 @@ class Pauses(ExternalEvents):
         return super()._holds(event)
 
     def take(self, event: Event) -> None:
+        """Execute an enabled pause or resume, and pass any other external event on."""
         world: Pausing = self._world
         external, node = self._all[event[2]], event[1]
         if event[0] != Kind.INJECT or external.label not in PAUSES:
@@ -399,6 +408,6 @@ def seconds_of_pause(external: External) -> float:
     return float(given)
 
 
-def awake(events: Sequence[Event], paused: set[int]) -> list[Event]:
+def without_paused_nodes(events: Sequence[Event], paused: set[int]) -> list[Event]:
     """Filter out the deliveries and timers of paused nodes; external events always remain."""
-    return [one for one in events if one[1] not in paused or one[0] > Kind.TIMER]
+    return [event for event in events if event[1] not in paused or event[0] > Kind.TIMER]

@@ -26,15 +26,19 @@ class Lifecycle:
         raise NotImplementedError
 
     def step(self, event: Event) -> Step:
+        """Execute an event if it is enabled, or else return a step that says that it did not happen."""
         return self.take(event) if self.allowed(event) else Step(event, False)
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Make external events available, and return their events in the same order."""
         return self._outside.offer(externals)
 
     def withdraw(self, event: Event) -> None:
+        """Remove an external event that was offered and has not been taken."""
         self._outside.withdraw(event)
 
     def external(self, event: Event) -> External:
+        """Return the input or fault that an event stands for."""
         return self._outside.external(event)
 
     def checkpoint(self) -> object:
@@ -44,4 +48,5 @@ class Lifecycle:
         )
 
     def restore(self, saved: object) -> None:
+        """Raise NotImplementedError, because this kind of world has no checkpoints."""
         self.checkpoint()

@@ -34,12 +34,15 @@ class SilentMachine(MachinePorts):
     lax = True
 
     def owns(self, address: str) -> bool:
+        """Return True, since machine version 1 let a socket bind to any address."""
         return True
 
     def taken(self, by: TcpSocket, address: Address) -> bool:
+        """Return whether the port has a listener, on whichever address."""
         return address[1] in self.listening
 
     def listener(self, address: Address) -> TcpSocket | None:
+        """Return the first socket that listens on the port, on whichever address, or None."""
         return next(iter(self.listening.get(address[1], ())), None)
 
 
@@ -53,6 +56,7 @@ class SilentSocket(NodeSocket):
         self.silenced = True
 
     def tell(self, op: str, data: bytes = b"") -> None:
+        """Send a control packet. Before a FIN or a reset, send what is left of an incomplete message."""
         if self.joined and op in (FIN, RESET):
             self.wires.unfinished.pop(self, None)
             for frame in self.framing.rest():
@@ -62,10 +66,12 @@ class SilentSocket(NodeSocket):
             super().tell(op, data)
 
     def push(self, packet: WirePacket) -> None:
+        """Put a packet in flight, or discard it silently if the peer no longer listens."""
         if not self.out.deaf:
             self.net.push(self.out, packet)
 
     def close(self) -> None:
+        """Close the socket, discarding unread data so that the peer gets no reset for it."""
         self.buffer.clear()
         if self.joined and self.state == SYN_SENT:
             self.gone = True
@@ -73,13 +79,15 @@ class SilentSocket(NodeSocket):
             TcpSocket.close(self)
 
     def _deafen(self) -> None:
+        """Stop listening, and close the connections that were waiting to be accepted."""
         waiting = [*self.backlog]
         self.backlog.clear()
         super()._deafen()
-        for one in waiting:
-            one.close()
+        for connection in waiting:
+            connection.close()
 
     def receive(self, packet: WirePacket) -> bool:
+        """Handle a packet that has arrived, and return False if no program receives it."""
         op, before = packet.op, self.state
         if self.gone:
             self.host.serving = self.serving
@@ -92,6 +100,7 @@ class SilentSocket(NodeSocket):
         return found
 
     def severed(self) -> None:
+        """Stop sending, and send this socket a reset, because its link was cut."""
         self.out.deaf = True
         self.net.push(self.inn, WirePacket(RESET, RESET))
 
@@ -100,6 +109,7 @@ class SilentPorts(NodePorts):
     """The network of machine version 1, where a partition or crash reset both ends of a connection."""
 
     def machine(self, host: Any) -> MachinePorts:
+        """Create the ports of a starting node, whose connections have no flow control."""
         made = SilentMachine(
             (host.address,),
             self.leaves,
@@ -112,6 +122,7 @@ class SilentPorts(NodePorts):
         return made
 
     def connects(self, end: Any) -> None:
+        """Fill in a client socket's numeric addresses, and start connecting it."""
         found = self.named(end.host, end.remote[0])
         if found is not None:
             end.remote = found.address, end.remote[1]
@@ -119,6 +130,10 @@ class SilentPorts(NodePorts):
         super().connects(end)
 
     def cut(self, a: int, b: int, one_way: bool) -> None:
+        """Partition two nodes, dropping their messages and resetting their connections.
+
+        With `one_way`, only hold back the messages from `a` to `b`.
+        """
         if one_way:
             self.net.hold_way(a, b)
             return
@@ -129,12 +144,12 @@ class SilentPorts(NodePorts):
 
     def _break(self, a: int, b: int) -> None:
         """Reset all connections between two nodes."""
-        one, other = self.kernel.hosts[a], self.kernel.hosts[b]
-        one.past.append(("broken", other.name))
-        other.past.append(("broken", one.name))
+        first, other = self.kernel.hosts[a], self.kernel.hosts[b]
+        first.past.append(("broken", other.name))
+        other.past.append(("broken", first.name))
         for lane in (*self.net.lanes(a, b), *self.net.lanes(b, a)):
             self.net.unhold(lane, "delay")
-        asked = [end for host in (one, other) for end in self._between(host, {a, b})]
+        asked = [end for host in (first, other) for end in self._between(host, {a, b})]
         joined = [(end, end.out.end) for end in asked if end.out.end is not None]
         joined.sort(key=lambda ends: [(end.host.index, end.local) for end in ends])
         for ends in joined:
@@ -153,11 +168,12 @@ class SilentPorts(NodePorts):
 
     def _reset(self, end: Any) -> None:
         """Send a reset to one end of a connection, unless it is down or already has one."""
-        told = any(self.net.flight[one].op == RESET for one in self.net.on(end.inn))
+        told = any(self.net.flight[event].op == RESET for event in self.net.on(end.inn))
         if end.host.up and not (end.lost or told or end.out.deaf):
             end.severed()
 
     def dies(self, host: Any, off: bool) -> None:
+        """Drop the messages to a crashed node, and reset all of its connections."""
         self.flush()
         for other in self.kernel.hosts:
             if other is not host:

@@ -114,23 +114,29 @@ class Channels:
         """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def peek(self, event: Event) -> Packet:
+        """Return a message in flight without removing it. Raise KeyError if it is not in flight."""
         return self._flight[event[1], event[2]][event[3]]
 
     def channel(self, dst: int, src: int) -> list[Event]:
+        """Return the delivery events of the messages in flight from `src` to `dst`, oldest first."""
         flight = self._flight.get((dst, src))
         return [(DELIVER, dst, src, k) for k in flight] if flight else []
 
     def channels(self) -> list[tuple[int, int]]:
+        """Return the sorted (receiver, sender) pairs of the channels with a message in flight."""
         return sorted(key for key, flight in self._flight.items() if flight)
 
     def contents(self) -> list[tuple[int, int, list[Packet]]]:
+        """Return (receiver, sender, packets from oldest to newest) for each non-empty channel."""
         found = [(key, self._flight[key]) for key in self.channels()]
         return [(dst, src, list(flight.values())) for (dst, src), flight in found]
 
     def order(self) -> object:
+        """Return no further state, since the channels' contents alone determine the delivery order."""
         return ()
 
     def digests(self, mark: Mark) -> list[bytes]:
+        """Return byte strings that describe each channel and the delivery order, for a state digest."""
         parts = [part_of(dst, src, packets, mark) for dst, src, packets in self.contents()]
         return [*parts, canonical(self.order()).encode()]
 
@@ -140,10 +146,12 @@ class Channels:
         return flight is not None and event[3] in flight
 
     def save(self) -> object:
+        """Return a snapshot of the messages in flight and of each channel's message count."""
         flights = tuple([(key, tuple(flight.items())) for key, flight in self._flight.items()])
         return flights, tuple(self._total.items())
 
     def load(self, saved: Any) -> None:
+        """Restore a snapshot that `save` has returned."""
         flights, totals = saved
         self._flight = {key: dict(items) for key, items in flights}
         self._total = dict(totals)
@@ -288,20 +296,22 @@ class Fifo:
         self._kept: list[Flight | None] = [None] * (nodes * nodes)  # None: changed since
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
-        at = dst * self._nodes + src
-        queue = self._queues[at]
-        k = self._total[at]
-        self._total[at] = k + 1
+        """Append a message to its channel, enabling it if it is the oldest, and return its event."""
+        channel = dst * self._nodes + src
+        queue = self._queues[channel]
+        k = self._total[channel]
+        self._total[channel] = k + 1
         if not k:
-            self._used.append(at)
+            self._used.append(channel)
         event = (DELIVER, dst, src, k)
         if not queue:
             insort(self._enabled, event)
         queue.append((k, packet))
-        self._kept[at] = None
+        self._kept[channel] = None
         return event
 
     def take(self, event: Event, lost: list[Event]) -> Packet:
+        """Remove and return a message for delivery. Older ones on its channel are added to `lost`."""
         _, dst, src, k = event
         channel = dst * self._nodes + src
         queue, oldest = self._queues[channel], event
@@ -313,17 +323,18 @@ class Fifo:
                 found, packet = queue.popleft()
         self._kept[channel] = None
         enabled = self._enabled
-        at = bisect_left(enabled, oldest)
+        index = bisect_left(enabled, oldest)
         if queue:  # the successor takes the same place in the canonical order
-            enabled[at] = (DELIVER, dst, src, queue[0][0])
+            enabled[index] = (DELIVER, dst, src, queue[0][0])
         else:
-            del enabled[at]
+            del enabled[index]
         return packet
 
     def missed(self) -> None:
         """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def allowed(self, event: Event) -> bool:
+        """Return whether a message is the oldest on its channel or, if lossy, anywhere on it."""
         queue, k = self._queues[event[1] * self._nodes + event[2]], event[3]
         if not queue or k < queue[0][0]:
             return False
@@ -335,6 +346,7 @@ class Fifo:
         return any(found == k for found, _ in queue)
 
     def peek(self, event: Event) -> Packet:
+        """Return a message in flight without removing it. Raise KeyError if it is not in flight."""
         _, dst, src, k = event
         queue = self._queues[dst * self._nodes + src]
         try:
@@ -349,12 +361,15 @@ class Fifo:
         raise KeyError(event)
 
     def channel(self, dst: int, src: int) -> list[Event]:
+        """Return the delivery events of the messages in flight from `src` to `dst`, oldest first."""
         return [(DELIVER, dst, src, k) for k, _ in self._queues[dst * self._nodes + src]]
 
     def channels(self) -> list[tuple[int, int]]:
-        return [divmod(at, self._nodes) for at, queue in enumerate(self._queues) if queue]
+        """Return the sorted (receiver, sender) pairs of the channels with a message in flight."""
+        return [divmod(index, self._nodes) for index, queue in enumerate(self._queues) if queue]
 
     def contents(self) -> list[tuple[int, int, list[Packet]]]:
+        """Return (receiver, sender, packets from oldest to newest) for each non-empty channel."""
         nodes, queues = self._nodes, self._queues
         return [
             (dst, src, [packet for _, packet in queues[dst * nodes + src]])
@@ -363,25 +378,28 @@ class Fifo:
         ]
 
     def duplicate(self, event: Event) -> Event:
+        """Send the same content once more on the same channel, and return the copy's event."""
         return self.push(event[2], event[1], self.peek(event))
 
     def drop(self, event: Event) -> None:
+        """Drop a message in flight, and enable the next one if it was the oldest."""
         _, dst, src, k = event
-        at = dst * self._nodes + src
-        queue = self._queues[at]
-        self._kept[at] = None
+        channel = dst * self._nodes + src
+        queue = self._queues[channel]
+        self._kept[channel] = None
         queue.remove(next(item for item in queue if item[0] == k))
         if remove_sorted(self._enabled, event) and queue:
             insort(self._enabled, (DELIVER, dst, src, queue[0][0]))
 
     def order(self) -> object:
+        """Return no further state, since the channels' contents alone determine the delivery order."""
         return ()
 
-    def _flight(self, at: int) -> Flight:
-        """Return the current snapshot of channel number `at`, from the cache if possible."""
-        kept = self._kept[at]
+    def _flight(self, channel: int) -> Flight:
+        """Return the current snapshot of channel number `channel`, from the cache if possible."""
+        kept = self._kept[channel]
         if kept is None:
-            kept = self._kept[at] = Flight(tuple(self._queues[at]), self._total[at])
+            kept = self._kept[channel] = Flight(tuple(self._queues[channel]), self._total[channel])
         return kept
 
     def digests(self, mark: Mark) -> list[bytes]:
@@ -399,20 +417,23 @@ class Fifo:
         return parts
 
     def save(self) -> object:
-        return self._used[:], [self._kept[at] or self._flight(at) for at in self._used]
+        """Return a snapshot of the channels that have been used, sharing those that are unchanged."""
+        return self._used[:], [
+            self._kept[channel] or self._flight(channel) for channel in self._used
+        ]
 
     def load(self, saved: Any) -> None:
         """Restore a snapshot from `save`, touching only the channels that have changed since."""
         used, flights = saved
         kept, queues, total = self._kept, self._queues, self._total
         if used != self._used:
-            for at in self._used:
-                queues[at].clear()
-                total[at], kept[at] = 0, None
+            for channel in self._used:
+                queues[channel].clear()
+                total[channel], kept[channel] = 0, None
             self._used[:] = used
-        for at, flight in zip(used, flights, strict=True):
-            if kept[at] is not flight:
-                queue = queues[at]
+        for channel, flight in zip(used, flights, strict=True):
+            if kept[channel] is not flight:
+                queue = queues[channel]
                 queue.clear()
                 queue.extend(flight.items)
-                total[at], kept[at] = flight.total, flight
+                total[channel], kept[channel] = flight.total, flight

@@ -67,14 +67,17 @@ class NodeSocket(StreamSocket):
         self.serving = ""
 
     def wakes(self) -> None:
+        """Wake the threads that wait for this socket, because something has arrived."""
         self.ports.changed(self)
 
     # ---- calls
 
     def begins(self) -> None:
+        """Record which call the node is serving as this socket starts to connect."""
         self.serving = self.needed_by = self.host.serving
 
     def begins_call(self, alone: bool) -> str:
+        """Return a new call id for an outgoing request, below the call that the node is serving."""
         host = self.host
         self.serving = serving = host.serving
         call: str = self.wires.new_call(serving or host.name)
@@ -82,11 +85,13 @@ class NodeSocket(StreamSocket):
         return call
 
     def answers_call(self) -> str:
+        """Return the id of the call that an outgoing response answers."""
         return self.serving
 
     # ---- messages
 
     def writes(self, data: bytes) -> None:
+        """Send the bytes that the program has written, decrypting them first on a TLS connection."""
         if self.joined:
             exchange = self.framing.exchange
             if exchange is None or not exchange.calls:
@@ -106,6 +111,7 @@ class NodeSocket(StreamSocket):
         return True
 
     def _write_tls(self, data: bytes) -> None:
+        """Decrypt written TLS records, and send their plaintext as messages and the rest as packets."""
         parts = self.out.tls.decrypt(data)
         for part in parts if self.room > 0 else [*parts, window_full_packet()]:
             if isinstance(part, WirePacket):
@@ -115,6 +121,10 @@ class NodeSocket(StreamSocket):
                 StreamSocket.writes(self, part)
 
     def receive(self, packet: WirePacket) -> bool:
+        """Handle a packet that has arrived: note its call, encrypt it again for TLS, and buffer it.
+
+        Return False if no program receives it.
+        """
         op, kind = packet.op, packet.kind
         if kind == REQUEST:
             self.serving = packet.call
@@ -150,6 +160,7 @@ class NodeDatagrams(DatagramSocket):
         self.timeout: float | None = None
 
     def wakes(self) -> None:
+        """Wake the threads that wait for this socket, because a datagram or an error has arrived."""
         self.ports.changed(self)
 
 
@@ -166,9 +177,11 @@ class InputLines:
         self._host = host
 
     def wants(self, address: Address, sender: Address) -> bool:
+        """Return whether the node's program has a standard input that can receive lines."""
         return self._host.stdin is not None
 
     def hears(self, data: bytes, sender: Address) -> None:
+        """Write a line that has arrived to the program's standard input."""
         self._host.stdin.out(data)
 
 
@@ -243,6 +256,7 @@ class NodePorts(Ports):
         return NodeDatagrams(host.machine, host, self)
 
     def dies(self, host: Any, off: bool) -> None:
+        """Send the incomplete messages, and then close the connections of a crashed node."""
         self.flush()
         super().dies(host, off)
 
@@ -253,22 +267,31 @@ class NodePorts(Ports):
         return host if name in EVERYWHERE or is_local(name) else self.kernel.by_address.get(name)
 
     def find(self, host: Any, address: Address) -> int | None:
+        """Return the index of the node that has an address as seen from `host`, or None.
+
+        If all nodes share one machine, a loopback address leads to whichever listens on the port.
+        """
         found = self.named(host, address[0])
         if found is host and self.one_machine and is_local(address[0]):
             port = address[1]
             if port not in host.machine.listening:
-                hosts = (one for one in self.kernel.hosts if one.machine is not None)  # which began
-                near = [one for one in hosts if port in one.machine.listening]
+                hosts = (
+                    host for host in self.kernel.hosts if host.machine is not None
+                )  # which began
+                near = [host for host in hosts if port in host.machine.listening]
                 found = near[0] if near else host
         return None if found is None else int(found.index)
 
     def rests(self, host: Any) -> bool:
+        """Return whether a node is idle, because none of its threads can run."""
         return not host.runnable
 
     def name_of_end(self, end: Any) -> str:
+        """Return the label of the message that says that a socket has stopped sending."""
         return FIN
 
     def name_datagram(self, data: bytes, port: int) -> tuple[str, Any]:
+        """Return a datagram's label and its decoder for display, using the port's framing if it has one."""
         make = self._framing(-port)
         frames = make().feed(data) if make is not None else []
         if len(frames) != 1:
@@ -276,12 +299,15 @@ class NodePorts(Ports):
         return frames[0].label, getattr(frames[0].data, "read", None)
 
     def reports(self, host: Any, port: int) -> tuple[Callable[[str], None], Callable[[], None]]:
+        """Return the callbacks for a framing error, which warns, and an unknown protocol, which does not."""
         return self._report, lambda: None
 
     def tells(self, why: str) -> None:
+        """Report a warning to the user."""
         self._report(why)
 
     def numeric(self, host: Any, address: Address) -> Address:
+        """Return an address with a wildcard host replaced by the loopback address."""
         return ("127.0.0.1" if address[0] in EVERYWHERE else address[0]), address[1]
 
     # ---- what leaves and arrives
@@ -295,6 +321,7 @@ class NodePorts(Ports):
             self.net.push(lane, WirePacket(DATAGRAM, label, bytes(data), read=read, args=ends))
 
     def leaves(self, op: str, src: TcpSocket, dst: TcpSocket | None, data: bytes) -> None:
+        """Send a control packet of a node's TCP stack: over the network, or at once within one node."""
         end: Any = src
         if op == CONNECT:
             self.connects(end)
@@ -313,6 +340,7 @@ class NodePorts(Ports):
                     near.popleft()
 
     def connects(self, end: Any) -> None:
+        """Start connecting a client socket: directly within its own node, or else over the network."""
         host = end.host
         index = self.find(host, end.remote)
         if index == host.index:

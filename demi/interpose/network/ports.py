@@ -39,7 +39,7 @@ from demi.machine.tcp import (
     MachinePorts,
     TcpSocket,
 )
-from demi.machine.udp import hearer, nearest
+from demi.machine.udp import find_receiver, nearest
 
 if TYPE_CHECKING:
     from demi.interpose.python.tls import TlsConnections
@@ -63,6 +63,7 @@ class PendingConnection(msgspec.Struct, frozen=True):
 
     @property
     def port(self) -> int:
+        """The server's port that the client asks for."""
         return self.address[1]
 
 
@@ -377,7 +378,7 @@ class Ports:
             if sock.local[0] == ANYWHERE and not sock.remote[1]:  # as most: it hears everybody
                 sock.hears(packet.data, sender)
                 return True
-        sock = nearest(there) if self.rules.silent else hearer(there, address, sender)
+        sock = nearest(there) if self.rules.silent else find_receiver(there, address, sender)
         if sock is not None:
             sock.hears(packet.data, sender)
             return True

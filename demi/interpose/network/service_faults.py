@@ -101,6 +101,7 @@ class ServiceFaults(ExternalEvents):
     _world: Any
 
     def _resolve(self, external: External) -> list[int]:
+        """Return the indexes of an external event's nodes, validating the arguments of a message fault."""
         if external.label not in SERVICE:
             return super()._resolve(external)
         index = self._world.index
@@ -115,12 +116,14 @@ class ServiceFaults(ExternalEvents):
         return [index[name] for name in external.nodes]
 
     def refresh(self) -> None:
+        """Update which offered events are enabled, and keep watching while a message fault is on offer."""
         super().refresh()
         self.watching = self.watching or any(
             self._all[event[2]].label in SERVICE or event[0] in _KINDS for event in self._open
         )
 
     def _holds(self, event: Event) -> bool:
+        """Return whether an external event is possible. A message fault needs a message that it can hit."""
         external, nodes = self._all[event[2]], self._nodes[event[2]]
         if external.label == STALE_DNS:
             return bool(self._world.alive(nodes[0]))
@@ -135,7 +138,7 @@ class ServiceFaults(ExternalEvents):
         wire, (client, server) = self._wire, nodes
         ways = (server, client) if word in TO_ANSWERS else (client, server)
         waiting = wire.between(*ways)
-        for at, event in enumerate(waiting):
+        for index, event in enumerate(waiting):
             packet = wire.packet(event)
             if word == DELAY:
                 return event
@@ -145,7 +148,7 @@ class ServiceFaults(ExternalEvents):
                     fits = len(packet.data) > 1 and not wire.datagram(packet)
                 if fits and word in HALVING:  # its first half arrives at once
                     way = wire.way(event)
-                    fits = all(wire.way(one) is not way for one in waiting[:at])
+                    fits = all(wire.way(earlier) is not way for earlier in waiting[:index])
             elif word in (DUPLICATE, DROP):
                 fits = wire.datagram(packet) or (packet.kind == REQUEST and word == DUPLICATE)
             else:
@@ -177,6 +180,7 @@ class ServiceFaults(ExternalEvents):
         )
 
     def take(self, event: Event) -> None:
+        """Apply an enabled fault to its message, and pass any other external event on."""
         external, nodes = self._all[event[2]], self._nodes[event[2]]
         word = _KINDS[Kind(event[0])] if event[0] in _KINDS else external.label
         if event[0] not in _KINDS and word not in SERVICE:
@@ -216,16 +220,18 @@ class ServiceFaults(ExternalEvents):
             label = RESET + packet.label.partition(" ")[2]
             wire.replace(victim, label, http2.without_answer(packet.data))
         elif word == FAIL_AFTER:
-            wire.replace(victim, _labelled(504, packet.label), http1.answer(504, "Gateway Timeout"))
+            wire.replace(
+                victim, _with_status_label(504, packet.label), http1.answer(504, "Gateway Timeout")
+            )
         elif word == WRONG_STATUS:
             status = status_of(external)
             data = http1.with_status(bytes(packet.data), status)
-            wire.replace(victim, _labelled(status, packet.label), data)
+            wire.replace(victim, _with_status_label(status, packet.label), data)
         else:
             wire.halve(victim, seconds_of(external, SECONDS[word]) if word == SLOW_BODY else 0.0)
 
 
-def _labelled(status: int, label: str) -> str:
+def _with_status_label(status: int, label: str) -> str:
     """Replace the status in a response label: `200 POST /charge` becomes `504 POST /charge`."""
     return f"{status} {label.partition(' ')[2]}".strip()
 

@@ -22,7 +22,7 @@ from socket import (
 )
 from typing import Any
 
-from demi.machine.options import ABSENT, absent
+from demi.machine.options import ABSENT, unsupported_option_name
 from demi.machine.tcp import ANYWHERE, LISTEN, Address, TcpSocket
 
 # Members of an enumeration would make each call microseconds longer.
@@ -55,9 +55,11 @@ class SocketCalls:
     # ---- names and options
 
     def getsockname(self) -> Any:
+        """Return the socket's own address."""
         return self.end.local
 
     def getpeername(self) -> Any:
+        """Return the address of the peer. Raise OSError if the socket is not connected."""
         return self.end.remote if self.end.connected else self.ask(lambda: -ENOTCONN)
 
     def refuses(self, what: str, remedy: str) -> Exception:
@@ -65,9 +67,15 @@ class SocketCalls:
         raise NotImplementedError
 
     def setsockopt(self, level: int, option: int, value: Any, length: int = 0) -> None:
+        """Apply the options for address reuse and lingering, and ignore harmless others.
+
+        Raise an error for an option whose effect is not simulated.
+        """
         end = self.end
         if (level, option) in ABSENT:
-            name = absent(level, option, value if isinstance(value, int | None) else bytes(value))
+            name = unsupported_option_name(
+                level, option, value if isinstance(value, int | None) else bytes(value)
+            )
             if name:
                 raise self.refuses(f"the socket option {name} is not supported", "do without it")
         if level != _LEVEL:
@@ -81,6 +89,7 @@ class SocketCalls:
             end.abrupt = bool(on) and not seconds
 
     def getsockopt(self, level: int, option: int, length: int = 0) -> Any:
+        """Return the pending error or the socket's type, and zero for any other option."""
         if level == _LEVEL and option == _ERROR:
             return self.end.blame()
         if level == _LEVEL and option == _TYPE:
@@ -90,10 +99,12 @@ class SocketCalls:
     # ---- connections
 
     def bind(self, address: Any) -> None:
+        """Bind the socket to an address. Raise OSError if that fails."""
         self.ask(self.end.bind, self.numeric(address, ANYWHERE))
         self._seen_by_others()
 
     def listen(self, backlog: int = 128) -> None:
+        """Start listening for connections. The backlog's size is ignored."""
         self.ask(self.end.listen)
         self._seen_by_others()
 
@@ -102,6 +113,7 @@ class SocketCalls:
         self.end.wires.net.step.wide = True
 
     def shutdown(self, how: int) -> None:
+        """Shut down reading, writing or both."""
         self.ask(self.end.shutdown, how + 1)
 
     def ends(self) -> None:
@@ -114,28 +126,34 @@ class SocketCalls:
     # ---- bytes
 
     def recv(self, size: int, flags: int = 0) -> Any:
+        """Receive up to `size` bytes. Of the flags, only `MSG_PEEK` has an effect."""
         return self.ask(self.end.recv, size, flags & PEEK != 0)
 
     def recv_into(self, buffer: Any, size: int = 0, flags: int = 0) -> int:
+        """Receive bytes into a buffer, and return their number."""
         return _put(self.recv(size or memoryview(buffer).nbytes, flags), buffer)
 
     def recvfrom(self, size: int, flags: int = 0) -> Any:
+        """Receive up to `size` bytes, and return them with the sender's address, which is None for TCP."""
         if isinstance(self.end, TcpSocket):
             return self.recv(size, flags), None
         found = self.ask(self.end.receive, size, flags & PEEK != 0)
         return found[0], found[1] if isinstance(found[1], tuple) else None
 
     def recvfrom_into(self, buffer: Any, size: int = 0, flags: int = 0) -> Any:
+        """Receive bytes into a buffer, and return their number and the sender's address."""
         data, sender = self.recvfrom(size or memoryview(buffer).nbytes, flags)
         return _put(data, buffer), sender
 
     def send(self, data: Any, flags: int = 0) -> int:
+        """Send bytes, and return how many were taken. Urgent data is not supported."""
         if flags & URGENT:
             raise self.refuses("urgent data (MSG_OOB) is not supported", "send it as ordinary data")
         found: int = self.ask(self.end.send, data if type(data) is bytes else bytes(data))
         return found
 
     def sendto(self, data: Any, *where: Any) -> int:
+        """Send a datagram to the address in the last argument, and return its size. TCP ignores that."""
         if isinstance(self.end, TcpSocket) or not where or where[-1] is None:
             return self.send(data)
         to = where[-1]

@@ -139,6 +139,7 @@ class StreamSocket(TcpSocket):
     # ---- what leaves
 
     def tell(self, op: str, data: bytes = b"") -> None:
+        """Send a control packet to the peer. Before a FIN or a reset, send any incomplete message."""
         if not self.joined:
             super().tell(op, data)
             return
@@ -147,15 +148,16 @@ class StreamSocket(TcpSocket):
         self.push(WirePacket(op, self.wires.name_of_end(self) if op == FIN else op))
 
     def writes(self, data: bytes) -> None:
+        """Split the bytes that the program has written into messages, and send the complete ones."""
         if not self.joined:
             super().writes(data)
             return
         if self.outgoing is not None:
             self.outgoing.append((self.out.dst, self.out.number, data))
         framing = self.framing
-        one = framing.whole(data)
-        if one is not None:
-            self._send(one)
+        single = framing.whole(data)
+        if single is not None:
+            self._send(single)
             return
         for frame in framing.goes_on(data):
             self._send(frame)
@@ -230,6 +232,7 @@ class StreamSocket(TcpSocket):
     # ---- what ends it
 
     def close(self) -> None:
+        """Close the socket, mark its unanswered calls as broken, and drop packets that can have no effect."""
         if self.gone:
             return
         if not self.joined:
@@ -256,7 +259,7 @@ class StreamSocket(TcpSocket):
                 if lane.queue:
                     net.clear(lane)
         elif inn.queue:
-            for event in [one for one in net.on(inn) if net.flight[one].op != DATA]:
+            for event in [event for event in net.on(inn) if net.flight[event].op != DATA]:
                 net.drop(event)
 
     def unanswered(self) -> None:
@@ -275,7 +278,7 @@ class StreamSocket(TcpSocket):
                 self.close()
                 net = self.net
                 if not self.silenced and any(
-                    net.flight[one].op == DATA for one in net.on(self.inn)
+                    net.flight[event].op == DATA for event in net.on(self.inn)
                 ):
                     self.silenced = True
                     self.push(WirePacket(RESET, RESET))

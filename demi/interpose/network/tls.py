@@ -77,6 +77,7 @@ class _Counter:
         self.keys, self.number = keys, number
 
     def advance(self, content_type: int, content: bytes) -> None:
+        """Count one record. After a key update, switch to the new keys and start again from 0."""
         keys = self.keys.after(content_type, content)
         self.keys, self.number = keys, self.number + 1 if keys is self.keys else 0
 
@@ -111,6 +112,7 @@ class TlsDirection:
         return parts
 
     def _read_record(self, record: bytes) -> bytes | WirePacket:
+        """Convert one TLS record into the application's plaintext, or into a packet of TLS itself."""
         session, kind = self._session, record[0]
         is_tls_13 = session.suite is not None and session.suite.is_tls_13
         if not (kind == APPLICATION_DATA or (self._has_changed_cipher and not is_tls_13)):
@@ -145,11 +147,12 @@ class TlsDirection:
         derive = partial(Keys.derive, suite, randoms=randoms, of_server=self._is_of_server)
 
         def fits(secret: bytes) -> bool:
-            return _number_of(record, derive(secret), numbers) is not None
+            """Return whether the keys that derive from a secret decrypt the record."""
+            return _find_sequence_number(record, derive(secret), numbers) is not None
 
         query = SecretQuery(record, session.client_random, suite.secret_bytes, fits)
         secret = session.master_secret or session.find_secret(query)
-        number = None if secret is None else _number_of(record, derive(secret), numbers)
+        number = None if secret is None else _find_sequence_number(record, derive(secret), numbers)
         if secret is not None and number is not None:
             session.master_secret = None if suite.is_tls_13 else secret
             self._sender = _Counter(derive(secret), number + has_passed)
@@ -180,11 +183,13 @@ def window_full_packet() -> WirePacket:
     return _packet("tls window full", b"", WINDOW_FULL)
 
 
-def _number_of(record: bytes, keys: Keys, numbers: Iterable[int]) -> int | None:
+def _find_sequence_number(record: bytes, keys: Keys, numbers: Iterable[int]) -> int | None:
+    """Return the first of the sequence numbers with which the keys decrypt a record, or None."""
     return next((number for number in numbers if keys.decrypt(record, number)), None)
 
 
 def _decrypted_part(content_type: int, content: bytes) -> bytes | WirePacket:
+    """Return decrypted application data as bytes, and an alert, key update or ticket as a packet."""
     if content_type == APPLICATION_DATA:
         return content
     if content_type == ALERT:
@@ -194,20 +199,24 @@ def _decrypted_part(content_type: int, content: bytes) -> bytes | WirePacket:
 
 
 def _alert_label(alert: bytes) -> str:
+    """Return the event label of a TLS alert, from its description code."""
     code = alert[1] if len(alert) > 1 else -1
     return f"tls {_ALERTS.get(code, f'alert {code}')}"
 
 
 def _is_verbatim(part: bytes | WirePacket | None) -> bool:
+    """Tell whether a part is a TLS record that is forwarded without being decrypted."""
     return isinstance(part, WirePacket) and part.record_type == VERBATIM
 
 
 def _packet(label: str, data: bytes, record_type: int) -> WirePacket:
+    """Build the packet for a message of TLS itself, whose content is shown only by its size."""
     read = _describe_nothing if record_type == ALERT else _describe_size
     return WirePacket(DATA, label, data, read=read, record_type=record_type)
 
 
 def _describe_size(data: bytes) -> str:
+    """Describe data by its length, as in `32 bytes`."""
     return f"{len(data)} bytes"
 
 

@@ -22,7 +22,7 @@ from demi.core.invariant import Violation
 from demi.core.world import Capabilities, RunDiagnostics, Step
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.message_pack import with_message_pack
-from demi.interpose.framing.recognize import shown
+from demi.interpose.framing.recognize import decode_for_display
 from demi.interpose.network.lifecycle import Lifecycle
 from demi.interpose.network.machine_v1 import SilentPorts
 from demi.interpose.network.model import Armed, TimerPolicy, may_fire
@@ -68,7 +68,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     """How this run has departed from the timer policy, or "" if it has not."""
     seed = 0
     _log: list[str]
-    _show: Callable[[bytes], Any] = staticmethod(shown)
+    _show: Callable[[bytes], Any] = staticmethod(decode_for_display)
 
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now."""
@@ -165,7 +165,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         self._condition = f"a timer of {self.names[timer[1]]} expires before {overtaken}"
 
     def qualify(self, violation: Violation) -> Violation:
-        """See `SupportsConditions`."""
+        """Return the violation, annotated with the target's assumptions that this run has broken."""
         known = [text for text in (violation.detail.condition, self._condition) if text]
         return violation.with_condition(", and ".join(known)) if self._condition else violation
 
@@ -195,12 +195,14 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         return found
 
     def fingerprint(self, event: Event) -> object:
+        """Return a delivery's label and bytes, which identify it across runs, or None for other events."""
         if event[0] != DELIVER:
             return None
         packet = self.packet(event)
         return packet.label, packet.data
 
     def payload(self, event: Event) -> Any:
+        """Return the JSON form of a message or of an input's arguments, or None for a timer."""
         if event[0] != DELIVER:
             return None if event[0] == TIMER else self.external(event).args
         return self.payload_of(self.packet(event))
@@ -214,7 +216,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
 
     def _decode_packet(self, packet: WirePacket) -> Any:
         """Decode a packet for display as JSON or text, falling back to hexadecimal."""
-        read = packet.read if self._show is shown else None
+        read = packet.read if self._show is decode_for_display else None
         try:
             said = to_json((read or self._show)(packet.data))
             return said if self.rules.hexadecimal_message_pack else with_message_pack(said)
@@ -222,9 +224,11 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
             return packet.data.hex()
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the delivery events of the messages in flight from `src` to `dst`, oldest first."""
         return self.links.channel(dst, src)
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return the sorted (receiver, sender) pairs of the channels with a message in flight."""
         return self.links.channels()
 
     # ---- digests
@@ -238,9 +242,11 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         raise NotImplementedError
 
     def node_digest(self, node: int) -> str:
+        """Return a short hexadecimal hash of one node's state."""
         return f"{crc32(self._text(node).encode('utf-8', 'surrogatepass')):08x}"
 
     def digest(self) -> bytes:
+        """Return a 16-byte hash of the nodes, messages in flight, timers, faults and offered inputs."""
         flight = [
             (lane.dst, lane.src, DELAY in lane.holds, [*map(self.fingerprint, lane.queue)])
             for lane in self.links.busy()
@@ -262,6 +268,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     # ---- what the outside does
 
     def alive(self, node: int) -> bool:
+        """Return whether a node is up."""
         up: bool = self.kernel.hosts[node].up
         return up
 

@@ -42,7 +42,7 @@ from demi.core.world import Reply
 from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.launch import Command, ids_of
 from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
-from demi.machine.synced import give
+from demi.machine.synced import change_owner
 
 if TYPE_CHECKING:
     _Content = str | bytes
@@ -401,7 +401,7 @@ def write_files(server: Server, folder: Path, beside: Path, addresses: Mapping[s
             text if isinstance(text, bytes) else with_addresses(text, addresses).encode()
         )
     if (ids := ids_of(server.user)) is not None:
-        give(str(folder), *ids[1:])
+        change_owner(str(folder), *ids[1:])
 
 
 def value_of(text: str) -> Any:

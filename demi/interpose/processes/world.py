@@ -13,7 +13,7 @@ from demi.core.errors import TargetError
 from demi.core.events import NEXT_TURN, Event, Kind
 from demi.core.world import CALLS, Capabilities, PlaceVisit, RunDiagnostics, Step, World, node_names
 from demi.interpose.framing.base import MakeDecoder
-from demi.interpose.network.faults import awake, turns_of
+from demi.interpose.network.faults import turns_of, without_paused_nodes
 from demi.interpose.network.model import DELIVERY_SECONDS, TURN, parse_policy, timer_slot
 from demi.interpose.network.ports import PendingConnection
 from demi.interpose.network.streams import WirePacket
@@ -305,7 +305,7 @@ class ProcessWorld(ProcessInspection):
     def enabled(self) -> Sequence[Event]:
         events, paused = self.events, self.paused
         if paused:
-            events = awake(events, paused)
+            events = without_paused_nodes(events, paused)
         if not self._clocks:
             return events
         middle, ordered = bisect_left(events, _TIMERS), self._policy.word == "ordered"
@@ -490,7 +490,9 @@ class ProcessWorld(ProcessInspection):
 
     def _is_overtaking(self, node: int) -> bool:
         """Return whether the timer of a node may fire only because timers were allowed to race."""
-        has_message = any(event[0] == DELIVER for event in awake(self.events, self.paused))
+        has_message = any(
+            event[0] == DELIVER for event in without_paused_nodes(self.events, self.paused)
+        )
         return has_message or self._due[node] > self._held_until()
 
     def _end_stall(self, host: ProcessNode, stall: Stall) -> None:

@@ -32,11 +32,11 @@ from demi.machine.disk import (
     FileLock,
     OpenFile,
     Raw,
-    behind,
-    buffered,
-    failed,
     open_folder,
-    prepared,
+    os_error,
+    prepare_for_writing,
+    resolve_descriptor,
+    wrap_raw_file,
 )
 
 
@@ -114,22 +114,22 @@ def held_open(
     """Replace `open`. A file that the node has not written is read from the real disk."""
     host = running()
     if isinstance(file, int) and file not in OPEN_FILES and (other := _no_file(file)) is not None:
-        return buffered(other, mode, buffering, encoding, errors, newline)
+        return wrap_raw_file(other, mode, buffering, encoding, errors, newline)
     if host is None or (isinstance(file, int) and file not in OPEN_FILES):
         return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
     text = mode.replace("b", "").replace("t", "")
     if opener is not None and not isinstance(file, int):
         file = opener(file, FLAGS[text])
     if isinstance(file, int):  # a descriptor from `os.open`
-        found = behind(file)[1]
+        found = resolve_descriptor(file)[1]
         if not closefd and isinstance(found, Raw):
             found = found.copy(own=False)
-        return buffered(found, mode, buffering, encoding, errors, newline)
+        return wrap_raw_file(found, mode, buffering, encoding, errors, newline)
     name, disk = _path(file), host.disk
     if not set(mode) & set("wax+") and disk.find(name) == FILE and name not in disk.files:
         return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
-    raw = Raw(disk, name, prepared(disk, name, mode), text)
-    return buffered(raw, mode, buffering, encoding, errors, newline)
+    raw = Raw(disk, name, prepare_for_writing(disk, name, mode), text)
+    return wrap_raw_file(raw, mode, buffering, encoding, errors, newline)
 
 
 # ---- os
@@ -143,7 +143,7 @@ def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
 def stat(host: FileHost, path: object, **options: object) -> Any:
     """Implement `os.stat`, `os.lstat` and `os.fstat` on a node's simulated disk."""
     if isinstance(path, int):
-        disk, opened_file = behind(path)
+        disk, opened_file = resolve_descriptor(path)
         if disk is None:
             return REAL["stat"](path)
         return _stat_result(disk, opened_file.file if isinstance(opened_file, Raw) else None)
@@ -172,7 +172,7 @@ def remove(host: FileHost, path: object, **options: object) -> None:
     """Implement `os.remove` and `os.unlink` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
-        raise failed(errno.EISDIR, name)
+        raise os_error(errno.EISDIR, name)
     disk.remove(name)
 
 
@@ -186,17 +186,17 @@ def rename(host: FileHost, src: object, dst: object, **options: object) -> None:
     if name == to:
         return
     if name.startswith(f"{to}/"):
-        raise failed(errno.ENOTEMPTY, name, to)
+        raise os_error(errno.ENOTEMPTY, name, to)
     if f"{to}/".startswith(f"{name}/") and kind == FOLDER:
-        raise failed(errno.EINVAL, name, to)
+        raise os_error(errno.EINVAL, name, to)
     if there == FOLDER:
         if kind == FILE:
-            raise failed(errno.EISDIR, name, to)
+            raise os_error(errno.EISDIR, name, to)
         if disk.names(to):
-            raise failed(errno.ENOTEMPTY, name, to)
+            raise os_error(errno.ENOTEMPTY, name, to)
         _forget_folder(disk, to)
     elif there and kind == FOLDER:
-        raise failed(errno.ENOTDIR, name, to)
+        raise os_error(errno.ENOTDIR, name, to)
     elif there and disk.own(to) is disk.own(name):  # two names of one file: nothing happens
         return
     disk.move(name, to)
@@ -212,7 +212,7 @@ def _forget_folder(disk: Disk, name: str) -> None:
 def fsync(host: FileHost, fd: Any) -> None:
     """Implement `os.fsync` and `os.fdatasync`, for files and folders."""
     fd = fd if isinstance(fd, int) else fd.fileno()
-    disk, opened_file = behind(fd)
+    disk, opened_file = resolve_descriptor(fd)
     if disk is None:
         REAL["fsync"](fd)
     elif isinstance(opened_file, Raw):
@@ -229,11 +229,13 @@ def low_open(host: FileHost, path: object, flags: int, mode: int = 0o777, **opti
     if kind == FOLDER and not writes and not new:  # its listing always comes from the node's disk
         return open_folder(disk, name)
     if kind == FILE and flags & os.O_DIRECTORY:
-        raise failed(errno.ENOTDIR, name)
+        raise os_error(errno.ENOTDIR, name)
     if not writes and not new and name not in disk.files:
         disk.find(name)
         return int(REAL["open"](path, flags, mode, **options))
-    file = prepared(disk, name, "x" if new and flags & os.O_EXCL else "a" if new else "r+")
+    file = prepare_for_writing(
+        disk, name, "x" if new and flags & os.O_EXCL else "a" if new else "r+"
+    )
     if flags & os.O_TRUNC:
         file.cut(0)
         file.changed = disk.now()
@@ -245,7 +247,7 @@ def low_open(host: FileHost, path: object, flags: int, mode: int = 0o777, **opti
 
 def close(host: FileHost, fd: int) -> None:
     """Implement `os.close` on a node's simulated disk."""
-    disk, opened_file = behind(fd)
+    disk, opened_file = resolve_descriptor(fd)
     if disk is None:
         REAL["close"](fd)
     elif isinstance(opened_file, Raw):
@@ -257,17 +259,17 @@ def close(host: FileHost, fd: int) -> None:
 
 def _to_write(fd: int) -> Any:
     """Return the file of a descriptor, or None for a real one. Raise OSError if it is not writable."""
-    _, raw = behind(fd)
+    _, raw = resolve_descriptor(fd)
     if isinstance(raw, str) or (raw is not None and not raw.writable()):
-        raise failed(errno.EBADF)
+        raise os_error(errno.EBADF)
     return raw
 
 
 def _to_read(fd: int) -> Any:
     """Return the file of a descriptor, or None for a real one. Raise OSError if it is not readable."""
-    _, raw = behind(fd)
+    _, raw = resolve_descriptor(fd)
     if isinstance(raw, str) or (raw is not None and not raw.readable()):
-        raise failed(errno.EISDIR if isinstance(raw, str) else errno.EBADF)
+        raise os_error(errno.EISDIR if isinstance(raw, str) else errno.EBADF)
     return raw
 
 
@@ -320,7 +322,7 @@ def write_at(host: FileHost, fd: int, data: bytes, offset: int) -> int:
 
 def duplicate(host: FileHost, fd: int) -> int:
     """Implement `os.dup`. Both descriptors share one position and one lock."""
-    disk, opened_file = behind(fd)
+    disk, opened_file = resolve_descriptor(fd)
     if disk is None:
         return int(REAL["dup"](fd))
     if isinstance(opened_file, Raw):
@@ -336,7 +338,7 @@ def lock(host: FileHost, fd: Any, operation: int, *args: object) -> Any:
 
 def take_lock(fd: Any, operation: int) -> bool:
     """Lock or unlock an open file or folder. Return False if that would block."""
-    _, opened_file = behind(fd if isinstance(fd, int) else fd.fileno())
+    _, opened_file = resolve_descriptor(fd if isinstance(fd, int) else fd.fileno())
     if opened_file is None:  # a real file
         return True
     opened: OpenFile = opened_file.opened
@@ -348,7 +350,7 @@ def take_lock(fd: Any, operation: int) -> bool:
 
 def lock_of(fd: Any) -> FileLock:
     """Return the lock of a node's open file or folder."""
-    found: FileLock = behind(fd if isinstance(fd, int) else fd.fileno())[1].opened.lock
+    found: FileLock = resolve_descriptor(fd if isinstance(fd, int) else fd.fileno())[1].opened.lock
     return found
 
 
@@ -360,16 +362,16 @@ def no_lock(host: FileHost, fd: object, *args: object) -> object:
 def truncate(host: FileHost, path: object, size: int) -> None:
     """Implement `os.truncate` and `os.ftruncate` on a node's simulated disk."""
     if size < 0:
-        raise failed(errno.EINVAL)
+        raise os_error(errno.EINVAL)
     if isinstance(path, int):
-        raw = behind(path)[1]
+        raw = resolve_descriptor(path)[1]
         if not isinstance(raw, Raw) or not raw.writable():  # real files are read-only
-            raise failed(errno.EINVAL)
+            raise os_error(errno.EINVAL)
         raw.truncate(size)
         return
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
-        raise failed(errno.EISDIR, name)
+        raise os_error(errno.EISDIR, name)
     file = disk.own(name)
     file.cut(size)
     file.changed = disk.now()
@@ -377,7 +379,7 @@ def truncate(host: FileHost, path: object, size: int) -> None:
 
 def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
     """Implement `os.lseek` on a node's simulated disk."""
-    _, raw = behind(fd)
+    _, raw = resolve_descriptor(fd)
     if isinstance(raw, str):
         return offset
     return int(REAL["lseek"](fd, offset, whence) if raw is None else raw.seek(offset, whence))
@@ -408,9 +410,9 @@ def link(host: FileHost, src: object, dst: object, **options: object) -> None:
     kind, to = disk.find(name), _path(dst)
     disk.check_folder(to)
     if disk.kind(to):
-        raise failed(errno.EEXIST, name, to)
+        raise os_error(errno.EEXIST, name, to)
     if kind == FOLDER:
-        raise failed(errno.EPERM, name, to)
+        raise os_error(errno.EPERM, name, to)
     disk.files[to] = disk.own(name)
 
 
@@ -451,10 +453,10 @@ def listdir(host: FileHost, path: object = ".") -> Any:
     if isinstance(path, int):
         if path not in OPEN_FILES:
             return REAL["listdir"](path)
-        path = behind(path)[1]
+        path = resolve_descriptor(path)[1]
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
-        raise failed(errno.ENOTDIR, name)
+        raise os_error(errno.ENOTDIR, name)
     return disk.names(name)
 
 
@@ -518,7 +520,7 @@ def mkdir(host: FileHost, path: object, mode: int = 0o777, **options: object) ->
     disk, name = on_disk(host, path)
     disk.check_folder(name)
     if disk.kind(name):
-        raise failed(errno.EEXIST, name)
+        raise os_error(errno.EEXIST, name)
     disk.dirs.add(name)
 
 
@@ -526,9 +528,9 @@ def rmdir(host: FileHost, path: object, **options: object) -> None:
     """Implement `os.rmdir` on a node's simulated disk."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
-        raise failed(errno.ENOTDIR, name)
+        raise os_error(errno.ENOTDIR, name)
     if disk.names(name):
-        raise failed(errno.ENOTEMPTY, name)
+        raise os_error(errno.ENOTEMPTY, name)
     _forget_folder(disk, name)
 
 
@@ -543,7 +545,7 @@ def remove_tree(
     disk, name = on_disk(host, path)
     try:
         if disk.find(name) == FILE:
-            raise failed(errno.ENOTDIR, name)
+            raise os_error(errno.ENOTDIR, name)
     except OSError:
         if ignore_errors:
             return

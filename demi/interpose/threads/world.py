@@ -16,9 +16,9 @@ from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Violation
 from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, RunDiagnostics, Step, node_names
 from demi.interpose.framing.base import MakeDecoder
-from demi.interpose.framing.recognize import shown
+from demi.interpose.framing.recognize import decode_for_display
 from demi.interpose.network.connection_faults import ConnectionFaults
-from demi.interpose.network.faults import DURATIONS_MAX, awake
+from demi.interpose.network.faults import DURATIONS_MAX, without_paused_nodes
 from demi.interpose.network.model import (
     DELIVERY_SECONDS,
     TIMER,
@@ -110,7 +110,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._free = self._policy.word == "free"
         self._observe = observe or (lambda threads, modules: dict(threads))
         self._inputs = dict(inputs or {})
-        self._show = show or shown
+        self._show = show or decode_for_display
         self._budget = WallBudget(wall)
         self.kernel = Kernel(self.names, shared=not self._free)
         self.kernel.on_arm, self.kernel.on_disarm = self._armed, self._disarmed
@@ -175,7 +175,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def enabled(self) -> Sequence[Event]:
         events, paused = self.events, self.paused
         if paused:
-            events = awake(events, paused)
+            events = without_paused_nodes(events, paused)
         if self._free or not self.kernel.sleepers:
             return events
         kernel = self.kernel

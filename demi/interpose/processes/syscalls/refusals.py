@@ -11,7 +11,7 @@ import errno
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.stacks import stack_of
 from demi.interpose.processes.syscalls.basic import node_of
-from demi.machine.options import absent
+from demi.machine.options import unsupported_option_name
 
 _UNIX, _INET, _INET6 = 1, 2, 10
 _PLAIN = {(1, 0), (1, 6), (1, 262), (2, 0), (2, 17)}
@@ -59,5 +59,5 @@ def refuse_socket(thread: Thread, family: int, kind: int, protocol: int) -> int:
 
 def refuse_option(thread: Thread, level: int, option: int, on: bool) -> int:
     """Return the negative errno for enabling an unsupported socket option, or else 0."""
-    name = absent(level, option, on)
+    name = unsupported_option_name(level, option, on)
     return 0 if not name else refuse(thread, f"the socket option {name}", errno.ENOPROTOOPT)
