@@ -38,7 +38,8 @@ from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
-from demi.interpose.processes.program import NodeOutput, Server, split_command, unknown_names
+from demi.interpose.processes.node_output import NodeOutput
+from demi.interpose.processes.program import Server, split_command, unknown_names
 from demi.interpose.processes.start_date import START_DATE
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program

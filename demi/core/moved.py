@@ -532,8 +532,8 @@ NAMES: dict[str, dict[str, str]] = {
         "ProcessNode": "demi.interpose.processes.node:ProcessNode",
         "Thread": "demi.interpose.processes.process:Thread",
         "Server": "demi.interpose.processes.program:Server",
-        "Speech": "demi.interpose.processes.program:NodeOutput",
-        "Workspace": "demi.interpose.processes.program:Workspace",
+        "Speech": "demi.interpose.processes.node_output:NodeOutput",
+        "Workspace": "demi.interpose.processes.workspace:Workspace",
         "Supervisor": "demi.interpose.processes.supervisor:Supervisor",
     },
     "demi.interpose.processes.calls": {
@@ -581,6 +581,14 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "demi.interpose.processes.calls.readiness": {
         "Bell": "demi.interpose.processes.syscalls.readiness:IntervalTimer"
+    },
+    "demi.interpose.processes.program": {
+        "Speech": "demi.interpose.processes.node_output:NodeOutput",
+        "Workspace": "demi.interpose.processes.workspace:Workspace",
+        "copy_data": "demi.interpose.processes.project_files:copy_data",
+        "copy_files": "demi.interpose.processes.project_files:copy_files",
+        "with_imports": "demi.interpose.processes.project_files:with_imports",
+        "write_files": "demi.interpose.processes.project_files:write_files",
     },
     "demi.interpose.processes.young": {
         "Youth": "demi.interpose.processes.startup_state:StartupState"

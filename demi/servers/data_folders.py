@@ -21,7 +21,7 @@ from pathlib import Path
 
 from demi.core.errors import TargetError
 from demi.interpose.processes.launch import ids_of
-from demi.interpose.processes.program import copy_data
+from demi.interpose.processes.project_files import copy_data
 from demi.servers.installed import installed
 from demi.servers.rows.base import quote_name
 

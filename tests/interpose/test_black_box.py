@@ -113,7 +113,7 @@ def test_where_nothing_can_be_intercepted_programs_run_as_black_boxes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sys, "platform", "darwin")
-    launch._tried.cache_clear()
+    launch._probe_tracing.cache_clear()
     target = demi.processes("one", {"n1": "true"}).target
     made = target.make(configure(target))
     assert isinstance(made, BlackBoxWorld)

@@ -12,7 +12,8 @@ from demi.core.world import Capabilities, Step
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
 from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.processes.lifecycle import SKEW
-from demi.interpose.processes.program import command_of, copy_files
+from demi.interpose.processes.program import command_of
+from demi.interpose.processes.project_files import copy_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine.disk import CRASHES
 from demi.machine.synced import DISK_FAULTS
@@ -107,9 +108,9 @@ class BlackBoxWorld(ProcessWorld):
         super().settle(node)
         for other, host in enumerate(self.kernel.hosts):
             if host.ended and host.up:
-                self._ended(other)
+                self._handle_exit(other)
 
-    def _time_passes(self, node: int) -> None:
+    def _advance_time(self, node: int) -> None:
         """Let real time pass until a program sends or prints something, or silence sets in."""
         step = self.current
         happened = self.kernel.wait(SILENCE_SECONDS, lambda: bool(step.sent or self._log))

@@ -35,9 +35,9 @@ from demi.interpose.processes.ptrace import (
 )
 
 CLOCK_READ_COST_NS = 100  # nanoseconds
-PAGE_FD = 511  # where a program inherits the page: the last descriptor that it may have
+PAGE_FD = 511  # Programs inherit the page as the highest descriptor that they may have.
 CLOCKS = 16
-_AT = 0x6FFF_0000_0000  # where it is mapped: the code below names it
+_AT = 0x6FFF_0000_0000  # the address of the page, which is hard-coded in the code below
 _MMAP, _SHARED_FIXED, _READ_WRITE = 9, 0x11, 3
 _AUXV_VDSO = 33
 _DYNAMIC, _STRINGS, _SYMBOLS = 2, 5, 6
@@ -48,10 +48,11 @@ _CODE = bytes.fromhex(
     "488b0566000000e8350000004885ff7403488907c3"  # time
     "31c04885ff740289074885f674028906c3"  # getcpu
     "31c04885f6740b48890648c7460801000000c3"  # clock_getres
-    "48c7c0daffffffc3"  # getrandom: there is none here, so that the call is made
-    "ba6400000048b900000000ff6f0000f0480fc111488d44106431d2b900ca9a3b48f7f1c3"  # a look
-    "0f05660f1f440000"  # a system call, for us
-)  # behind it: what each clock shows at virtual time 0, in nanoseconds
+    "48c7c0daffffffc3"  # getrandom: ENOSYS, so that the system call is made
+    # Advance and read the clock.
+    "ba6400000048b900000000ff6f0000f0480fc111488d44106431d2b900ca9a3b48f7f1c3"
+    "0f05660f1f440000"  # a `syscall` instruction for `_map_page`
+)  # The code is followed by the value of each clock at virtual time 0, in nanoseconds.
 LOOKS = {"clock_gettime": 228, "gettimeofday": 96, "time": 201}
 """The vDSO functions that read the time, with the numbers of their system calls."""
 _ENTRIES = {
@@ -63,8 +64,8 @@ _ENTRIES = {
     "getrandom": 124,
 }
 _CALL = 168
-_JUMP = 8  # bytes of each function that lead to its code
-_TRAPPED = b"\x0f\x05\xc3"  # a system call, and back
+_JUMP = 8  # the bytes at the start of each function that the jump may overwrite
+_TRAPPED = b"\x0f\x05\xc3"  # syscall; ret
 _CLOSED_BY_EXEC = 1
 
 
@@ -80,7 +81,7 @@ class ProcessClock:
     __slots__ = ("_now", "address", "descriptor", "page", "words")
 
     def __init__(self) -> None:
-        # not by `os`, which lacks it in Pythons that were built for old systems, as conda-forge's are
+        # `os.memfd_create` is missing in builds of Python for old systems, such as conda-forge's.
         self.descriptor = libc().syscall(NUMBERS["memfd_create"], b"clock", _CLOSED_BY_EXEC)
         os.ftruncate(self.descriptor, mmap.PAGESIZE)
         self.page = mmap.mmap(self.descriptor, mmap.PAGESIZE)
@@ -98,7 +99,7 @@ class ProcessClock:
         @now.setter
         def now(self, value: int) -> None: ...
 
-    else:  # it is read so often that a function in Python would count
+    else:  # It is read so often that a getter written in Python would be noticeable.
         now = property(
             attrgetter("_now.value"), lambda self, value: self.words.__setitem__(0, value)
         )
@@ -218,7 +219,7 @@ def _map_page(machine: Registers, call: int) -> bool:
     }
     for register, value in {RIP: call, RAX: _MMAP, NR: SKIPPED, **arguments}.items():
         regs[register] = value
-    machine.perform()  # to its beginning
+    machine.perform()  # up to the entry of the call
     result = machine.perform()
     regs[:] = kept
     machine.put()

@@ -14,24 +14,24 @@ from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
 from demi.interpose.processes.ptrace import NR, NUMBERS, RDX, RSI
 
-_GO = b"\4\0\0\0Go\0\0"  # the note that its linker leaves in the first page of a program
-_FIRST_NAP = 20_000  # nanoseconds; it takes that before any code of the program has run
-_LATE = 10 * 10**9
-_PRIVATE_WAIT, _POLL, _EVENTS = 128, NUMBERS["epoll_pwait"], 128
+_GO_ELF_NOTE = b"\4\0\0\0Go\0\0"  # the ELF note that Go's linker puts in a program's first page
+_FIRST_SLEEP_NS = 20_000  # the monitor's first sleep, before any code of the program has run
+_IDLE_INTERVAL_NS = 10 * 10**9
+_PRIVATE_WAIT, _POLL, _GO_POLL_EVENTS = 128, NUMBERS["epoll_pwait"], 128
 
 
 def is_of_go(process: Process) -> bool:
     """Return whether a process runs a program written in Go."""
     for one in mapped(process.pid):
         if one.inode and not one.offset:
-            return _GO in process.read(one.first, 4096)
+            return _GO_ELF_NOTE in process.read(one.first, 4096)
     return False
 
 
 def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
     """Recognize Go's monitor thread by the `duration`, in nanoseconds, of its first sleep."""
     process = thread.process
-    if duration != _FIRST_NAP or process.monitor is not None or node.network.rules.watchful:
+    if duration != _FIRST_SLEEP_NS or process.monitor is not None or node.network.rules.watchful:
         return
     if is_of_go(process):
         process.monitor = thread
@@ -47,8 +47,8 @@ def time_monitors(node: ProcessNode) -> bool:
         if thread.nap and thread.process.monitor is thread:
             until = thread.deadline or 0
             if len(node.sleepers) > 1 and _has_no_work(thread):
-                thread.deadline = until + -until % _LATE
-            elif not until % _LATE and until > node.time.now:
+                thread.deadline = until + -until % _IDLE_INTERVAL_NS
+            elif not until % _IDLE_INTERVAL_NS and until > node.time.now:
                 thread.deadline, sooner = node.time.now, True
     return sooner
 
@@ -59,7 +59,7 @@ def _has_no_work(monitor: Thread) -> bool:
         if not thread.rests and thread is not monitor:
             regs = thread.machine.regs
             if thread.name == "epoll":
-                thread.rests = regs[NR] == _POLL and regs[RDX] == _EVENTS
+                thread.rests = regs[NR] == _POLL and regs[RDX] == _GO_POLL_EVENTS
             elif thread.name == "futex":
                 thread.rests = regs[RSI] == _PRIVATE_WAIT and not regs[RDX]
             if not thread.rests:

@@ -40,7 +40,7 @@ _EXECVE, _KILL, _CHDIR, _UMASK = 59, 62, 80, 95
 _IOCTL, _TIOCNOTTY = 16, 0x5422
 _SETPGID, _PERSONALITY, _PRCTL, _PRLIMIT = 109, 135, 157, 302
 _SETGROUPS, _SETRESUID, _SETRESGID = 116, 117, 119
-BUSY_SECONDS = 4  # of processor time without a system call: more is a thread that spins
+BUSY_SECONDS = 4  # A thread that uses more CPU time without a system call is spinning.
 _WHY = {
     errno.ENOENT: "its interpreter or loader is missing; check its first line, or run `ldd` on it",
     errno.ENOEXEC: "it is not an executable for this machine",
@@ -98,28 +98,27 @@ def launch(command: Command, memory_of: Callable[[int], int], page: int = -1) ->
     TargetError if the program cannot be started.
     """
     library = libc()
-    with closing(_Kept()) as kept:
+    with closing(_LaunchResources()) as kept:
         everything, before = kept.put(b"\xff" * 8), kept.put(bytes(8))
         native.make_calls((_SIGPROCMASK, signal.SIG_BLOCK, everything, before, 8))
         try:
-            calls = _preparation(command, page, kept)
+            calls = _startup_calls(command, page, kept)
             pid, made = native.begin_process(calls)
         finally:
             native.make_calls((_SIGPROCMASK, signal.SIG_SETMASK, before, 0, 8))
-        status = _stop(pid)
+        status = _wait_for_stop(pid)
         if os.WIFSTOPPED(status):
             library.ptrace(native.SETOPTIONS, pid, None, native.OPTIONS)
             while os.WIFSTOPPED(status) and status >> 16 != native.EXEC:
                 library.ptrace(native.CONT, pid, None, None)
-                status = _stop(pid)
-    if (
-        command.user
-    ):  # until it was a program it was in our memory, which the kernel took for secret
+                status = _wait_for_stop(pid)
+    if command.user:  # Changing user while it shared demi's memory has made demi undumpable.
         native.make_calls((_PRCTL, _PR_SET_DUMPABLE, 1))
     if os.WIFSTOPPED(status):
         return pid, memory_of(pid)
     failed = next((call for call in range(len(calls)) if made[8 * call + 7] < 0), None)
-    if failed is not None and command.seen_as and calls[failed][0] in MOUNTS:  # not allowed here
+    # Mounts are not allowed.
+    if failed is not None and command.seen_as and calls[failed][0] in MOUNTS:
         less = replace(command, layers=False) if command.layers else replace(command, seen_as="")
         return launch(less, memory_of, page)
     code = -made[8 * failed + 7] if failed is not None else 0
@@ -134,7 +133,7 @@ def make_space(command: Command, begins: Callable[[int], None]) -> None:
     """
     place = os.path.dirname(command.folder)
     for layers in (True, False):
-        with closing(_Kept()) as kept:
+        with closing(_LaunchResources()) as kept:
             mounts = own_mounts(place, command.seen_as, layers, kept.put)
             pid, _made = native.begin_process([*mounts, (_KILL, native.OWN, signal.SIGSTOP)])
             status = os.waitpid(pid, native.WALL | os.WUNTRACED)[1]
@@ -147,12 +146,12 @@ def make_space(command: Command, begins: Callable[[int], None]) -> None:
             return
 
 
-def _stop(pid: int) -> int:
+def _wait_for_stop(pid: int) -> int:
     """Wait until a process stops or ends, and return its wait status."""
     return os.waitpid(pid, native.WALL)[1]
 
 
-class _Kept:
+class _LaunchResources:
     """The buffers and descriptors that a new process needs until it calls `exec`.
 
     Attributes:
@@ -184,7 +183,7 @@ class _Kept:
             os.close(descriptor)
 
 
-def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ...]]:
+def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[tuple[int, ...]]:
     """Return the list of system calls that a new process makes, ending with `execve`."""
     put = kept.put
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
@@ -196,7 +195,7 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
     }
     place, name = os.path.split(command.folder)
     folder, mounts = command.folder, []
-    if command.seen_as:  # a constant path, where mounts of our own are allowed
+    if command.seen_as:  # With a private mount, its path is constant.
         folder = os.path.join(command.seen_as, name)
         joins = command.space >= 0
         mounts = join_users(command.user_namespace) + (
@@ -228,7 +227,7 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
         *([(_IOCTL, kept.terminal, _TIOCNOTTY)] if kept.terminal is not None else []),
         *mounts,
         (_CHDIR, put(os.fsencode(folder))),
-        *[(_CLOSE, descriptor) for descriptor in _inherited()],
+        *[(_CLOSE, descriptor) for descriptor in _inheritable_descriptors()],
         *([(_DUP2, page, PAGE_FD)] if page >= 0 else []),
         (_DUP2, kept.ends[0], 0),  # without a position, so that shells do not read ahead
         (_DUP2, kept.nothing, 1),
@@ -243,14 +242,14 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
         *[(_PRLIMIT, 0, what, put(struct.pack("QQ", *both))) for what, both in limits.items()],
         *user,
         # The kernel ends what is traced with its tracer, but only from the first stop on.
-        (_PRCTL, _PR_SET_PDEATHSIG, signal.SIGKILL),  # which another user would take away
+        (_PRCTL, _PR_SET_PDEATHSIG, signal.SIGKILL),  # after the change of user, which clears it
         *([(_PERSONALITY, _NO_RANDOMIZE)] if can_fix_addresses() else []),
         (_PRCTL, _PR_SET_NO_NEW_PRIVS, 1),
         *_restrict_writes(command.writable, kept),
         (native.SYS_PTRACE, native.TRACEME),
         (_KILL, native.OWN, signal.SIGSTOP),
         *[(_PRCTL, _PR_SET_SECCOMP, _FILTER, address) for address in filters],
-        (_PRCTL, _PR_SET_TSC, _TSC_FAULTS),  # from here on no clock can be read in this process
+        (_PRCTL, _PR_SET_TSC, _TSC_FAULTS),  # From here on, `rdtsc` faults.
         (_EXECVE, argv[0], *lists),
     ]
 
@@ -273,7 +272,7 @@ def can_fix_addresses() -> bool:
     return True
 
 
-def _restrict_writes(folder: str, kept: _Kept) -> list[tuple[int, ...]]:
+def _restrict_writes(folder: str, kept: _LaunchResources) -> list[tuple[int, ...]]:
     """Return the call that keeps a new process from writing outside a folder, if Landlock can."""
     abi = landlock.abi_version() if folder else 0
     if (
@@ -286,11 +285,11 @@ def _restrict_writes(folder: str, kept: _Kept) -> list[tuple[int, ...]]:
     return [(native.NUMBERS["landlock_restrict_self"], kept.ruleset.descriptor, 0)]
 
 
-def _inherited() -> list[int]:
+def _inheritable_descriptors() -> list[int]:
     """Return the descriptors above 2 that a new program would inherit from this process."""
     found = []
     for descriptor in map(int, os.listdir("/proc/self/fd")):
-        with suppress(OSError):  # that of the list itself
+        with suppress(OSError):  # The descriptor of the listing is closed by now.
             if descriptor > 2 and os.get_inheritable(descriptor):
                 found.append(descriptor)
     return found
@@ -304,7 +303,7 @@ def prepare_image(memory: int, stack: int, chance: bytes) -> tuple[int, int]:
     """
     found, vdso = bytearray(), (0, 0)
     at = skipped = 0
-    while True:  # argc, the arguments and 0, the environment and 0, then pairs
+    while True:  # The stack holds argc, argv and envp (each ending with 0), then the vector.
         found += os.pread(memory, 4096, stack + len(found))
         while skipped < 2 and at + 8 <= len(found):
             word = int.from_bytes(found[at : at + 8], "little")
@@ -327,7 +326,7 @@ def hide_vdso(memory: int, place: int) -> None:
         os.pwrite(memory, _AT_IGNORE.to_bytes(8, "little"), place)
 
 
-_KERNEL = (4, 8)  # before it, a tracer could not skip a call that seccomp stopped
+_KERNEL = (4, 8)  # Earlier, a tracer could not skip a call that seccomp had stopped.
 _ELSEWHERE = "asyncio services and threaded Python programs can be tested on every operating system"
 
 
@@ -353,11 +352,11 @@ def missing() -> tuple[str, str]:
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
     if scope.is_file() and scope.read_text().strip() == "3":
         return "ptrace is switched off on this machine (kernel.yama.ptrace_scope is 3)", _ELSEWHERE
-    return _tried()
+    return _probe_tracing()
 
 
 @cache
-def _tried() -> tuple[str, str]:
+def _probe_tracing() -> tuple[str, str]:
     """Try to launch a small program under tracing; return (problem, remedy) or two empty strings."""
     try:
         pid, _ = launch(Command(("/proc/self/exe", "--version"), "/"), lambda pid: pid)

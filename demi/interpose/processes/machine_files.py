@@ -17,7 +17,8 @@ _OLD_DEVICE_BYTES = 65536
 _MEMORY = "MemTotal: 4194304 kB\nMemFree: 2097152 kB\nMemAvailable: 2097152 kB\nSwapTotal: 0 kB\n"
 _MOUNTS = "/dev/root / ext4 rw 0 0\n"
 SAME_EVERYWHERE = {
-    "/proc/self/mountinfo": "1 0 8:1 / / rw - ext4 /dev/root rw\n",  # no limits of a container, as below
+    # Shows no container's cgroup limits.
+    "/proc/self/mountinfo": "1 0 8:1 / / rw - ext4 /dev/root rw\n",
     "/proc/self/mounts": _MOUNTS,
     "/proc/mounts": _MOUNTS,
     "/etc/mtab": _MOUNTS,
@@ -135,7 +136,8 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
         is none.
         """
         if path == _UUID and path in written and not is_old:
-            Path(written.pop(path)).unlink()  # whoever still has it open keeps the earlier value
+            # A program that still has it open keeps the earlier value.
+            Path(written.pop(path)).unlink()
             texts[path] = _draw_uuid(node.random, version_4=True)
         if path in written:
             return written[path]

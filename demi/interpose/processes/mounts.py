@@ -49,7 +49,7 @@ def own_mounts(place: str, seen: str, layers: bool, put: Callable[[bytes], int])
     return [
         (NUMBERS["unshare"], _NEW_MOUNTS),
         (_MOUNT, 0, text("/"), 0, _PRIVATE),
-        (_CHDIR, text(place)),  # a layer may hide its path
+        (_CHDIR, text(place)),  # An overlay may hide this path.
         *(_layers(place, seen, text) if layers else []),
         (_MOUNT, text("."), text(seen), 0, _BIND),
     ]
@@ -107,7 +107,8 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
         ]
     for above in dict.fromkeys(map(os.path.dirname, (seen, place))):
         if above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
-            made.append((_CHMOD, text(above), 0o711))  # in the layer: servers of other users pass
+            # This lets servers of other users in, only in the overlay.
+            made.append((_CHMOD, text(above), 0o711))
     return [*made, (_MOUNT, text("."), text(place), 0, _BIND)]
 
 

@@ -1,16 +1,16 @@
-/* Calls that a program answers itself.  `own_answers.py` has these bytes, and says what they are for.
+/* The code with which a program answers system calls itself.  `own_answers.py` contains it, assembled.
 
-   A jump in the place of a `syscall` instruction leads here, with the registers of that call; as a system call,
-   this changes no others than rax, rcx and r11.  At 0x6fff00000000 is the page that programs share with demi:
+   A jump that replaces a `syscall` instruction leads here, with the registers of that call.  Like a system call,
+   it clobbers only rax, rcx and r11.  The page that programs share with demi lies at 0x6fff00000000:
 
      0   the time, in nanoseconds
      8   how many more calls of its turn the thread may answer itself
-    16   the descriptor of an epoll that has nothing to tell
+    16   an epoll descriptor that has no events
     20   a descriptor from which nothing can be read now
-    24   the number of the process
+    24   the virtual process id
     28   1 if it is known to have no child
-    32   calls that were answered here, a wait twice: when it began, and when it was over
-    40   waits that may still be over here
+    32   the calls answered here; a wait counts twice, at its beginning and at its end
+    40   how many more waits may end here
     48   nothing else happens before this time, if the thread waits; 0: unknown
     56   the same if it only naps
     64   a descriptor from which something can be read now
@@ -19,10 +19,10 @@
     80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written;
          for each option its value, its level and its number in two bytes each, the descriptor, and 0
     88   two registers, while bytes are copied
-   104   a descriptor of a file, whose number would stop the thread; 0: none
-   112   the id of the thread
+   104   a real file whose descriptor is trapped, but may go straight to the kernel; 0: none
+   112   the virtual thread id
 
-   `rounds.c` says when those from 40 to 56 are set; then nothing is to be read.  */
+   Only `rounds.c` sets the words from 40 to 56, and there is no data to read then.  */
 
         .set    PAGE, 0x6fff00000000
         .set    TURN, 200
@@ -30,7 +30,7 @@
         .set    WRITTEN, 2048
         .set    ROOM, 2048
 
-unseen: syscall                         /* the filters for descriptors let it through: `native.py` */
+unseen: syscall                         /* `filter_of` in ptrace.py lets this call pass */
         jmp     *behind(%rip)
 
         movabs  $PAGE + 104, %rcx       /* the jump leads here */
@@ -93,7 +93,7 @@ child:  movabs  $PAGE, %rcx
         mov     $-10, %rax              /* ECHILD */
         jmp     answered
 
-read:   test    %rdx, %rdx              /* it wants nothing */
+read:   test    %rdx, %rdx              /* a read of 0 bytes */
         je      ask
         test    %edi, %edi              /* in the page, 0 stands for no descriptor */
         je      ask
@@ -107,7 +107,7 @@ read:   test    %rdx, %rdx              /* it wants nothing */
 
 unread: cmp     64(%rcx), %edi
         jne     ask
-        cmpq    $0, 80(%rcx)            /* demi takes the read to have come first */
+        cmpq    $0, 80(%rcx)            /* demi applies reads before buffered writes */
         jne     ask
         test    %eax, %eax
         je      1f
@@ -174,7 +174,7 @@ write:  movabs  $PAGE, %rcx
         lea     16(%rax), %rdi
         mov     %rdx, %r11
 
-copy:   mov     %r11, %rax              /* so many bytes, which is what the call gives */
+copy:   mov     %r11, %rax              /* the number of bytes, which is also the result */
         xchg    %r11, %rcx
         rep movsb
         mov     %r11, %rcx
@@ -213,7 +213,7 @@ epoll:  movabs  $PAGE, %rcx
 1:      imul    $1000000, %rax, %rax
         jmp     wait
 
-clock:  test    %esi, %esi              /* it says until when */
+clock:  test    %esi, %esi              /* an absolute deadline */
         jne     ask
         mov     %eax, %r11d
         mov     %rdx, %rcx
@@ -232,12 +232,12 @@ futex:  cmp     $128, %esi              /* FUTEX_WAIT, private */
         je      ask
         mov     %eax, %r11d
 
-time:   cmpl    $0, 4(%rcx)             /* not so many seconds */
+time:   cmpl    $0, 4(%rcx)             /* 2^32 seconds or more */
         jne     again
         imul    $1000000000, (%rcx), %rax
         add     8(%rcx), %rax
         jle     again
-        mov     %rax, %rcx              /* after 60 seconds Go only looks around */
+        mov     %rax, %rcx              /* longer waits include Go's idle 60 seconds */
         shr     $32, %rcx
         jne     again
         movabs  $PAGE, %rcx
@@ -253,7 +253,7 @@ time:   cmpl    $0, 4(%rcx)             /* not so many seconds */
 wait:   add     (%rcx), %rax
         cmp     48(%rcx), %rax
 2:      jae     again
-        cmpq    $0, 80(%rcx)            /* what it has sent ends the event */
+        cmpq    $0, 80(%rcx)            /* a buffered write ends the event */
         jne     again
         decq    40(%rcx)
         js      none
@@ -277,4 +277,4 @@ answered:
 ask:    syscall
         jmp     *behind(%rip)
         .balign 8, 0
-behind:                                 /* the address behind the instruction: eight bytes that follow */
+behind:                                 /* the return address is appended here */

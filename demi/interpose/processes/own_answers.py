@@ -71,27 +71,28 @@ CODE = bytes.fromhex(
     "48c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff251f00000048ff41284489d8eb0e48"
     "ff490848ff4120ff25080000000f05ff2500000000"
 )
-_SYSCALL, _ENTRY = CODE.rindex(b"\x0f\x05"), 8  # where it asks, and where it begins
+# The offsets of its trapped `syscall` and of its entry point.
+_SYSCALL, _ENTRY = CODE.rindex(b"\x0f\x05"), 8
 _MAP = (
     7,
     0x100022,
     -1,
     0,
-)  # readable, writable, code; private, without a file, and in the place of nothing
-_OFTEN = 16  # such calls of a process at one place: a short one is not worth the change
-_REACH = 126  # bytes that a short jump goes over, less its own
+)  # The arguments of `mmap`: rwx, and MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE.
+_CALLS_BEFORE_PATCH = 16  # A site is patched after so many calls; fewer are not worth it.
+_REACH = 126  # the range of a short jump, in bytes
 _CANCELLED = b"\x0f\x05\xc3"
 """The code that ends the cancellable system call functions of musl and of glibc 2.41 and later."""
-_JUMP = 7  # bytes of one to an address of four
-_TRAPS = re.compile(rb"\xcc{%d,}" % _JUMP)  # Go and LLVM fill with them
-_NOTHING = re.compile(
+_JUMP = 7  # the size of `mov ecx, address; jmp rcx`
+_INT3_PADDING = re.compile(rb"\xcc{%d,}" % _JUMP)  # Go and LLVM pad with `int3`.
+_NOP_PADDING = re.compile(
     rb"(?:\x66*\x2e?\x0f\x1f\x84\x00{5}|\x0f\x1f\x80\x00{4}|\x66?\x0f\x1f\x44\x00\x00"
     rb"|\x0f\x1f\x40\x00|\x0f\x1f\x00|\x66?\x90)*"
-)  # and GCC with instructions that do nothing
-_ALIGNED = 16  # where functions of GCC begin
+)  # GCC pads with the various forms of `nop`.
+_ALIGNED = 16  # the alignment of GCC's functions
 _SEGMENT = struct.Struct("<IIQQQQQQ")
-_LOADED, _TABLE = 1, 0x6474E550  # kinds of segments: PT_LOAD, PT_GNU_EH_FRAME
-_OFFSETS = b"\x01\x1b\x03\x3b"  # the table has pairs of four bytes, as all have
+_PT_LOAD, _PT_GNU_EH_FRAME = 1, 0x6474E550
+_OFFSETS = b"\x01\x1b\x03\x3b"  # the usual header of that table, with pairs of 32-bit offsets
 
 _POLLS = frozenset({NUMBERS["epoll_wait"], NUMBERS["epoll_pwait"]})
 _READS = frozenset({NUMBERS["read"], NUMBERS["recvfrom"]})
@@ -104,15 +105,16 @@ ON_FILES = frozenset(NUMBERS[name] for name in ("read", "write", "close", "lseek
 """The file calls that a process may pass to the kernel itself, without a stop."""
 _GET_IDS = frozenset({NUMBERS["getpid"], NUMBERS["gettid"]})
 _WAIT = NUMBERS["wait4"]
-_CALL = struct.Struct("<112xI4xQQ")  # of the registers: the first argument, the call, the address
-_KNOWN = struct.Struct("<Q4I")  # what the page has from its second word on
+_CALL = struct.Struct("<112xI4xQQ")  # unpacks the registers rdi, orig_rax and rip
+_KNOWN = struct.Struct("<Q4I")  # bytes 8 to 31 of the page; see `own_answers.S`
 _LEFT, _READABLE, _WRITABLE, _USED, _FILE, _THREAD_ID = 1, 8, 9, 10, 13, 14  # words of the page
-_UNREAD, _WRITTEN = 128, 2048  # bytes of the page: the first ends, and the second begins, at 2048
-_WRITE = struct.Struct("<QII")  # before what was written: when, where, how much
-_OPTION = struct.Struct("<4sHH")  # in the place of the time: value, level, number
-_STREAMS = 4  # connections that a process wrote to last, behind what came or went at a descriptor
-_BITS = 64  # descriptors that a word of the page can name
-NONE_YET = -1  # the source in a step in which nothing has come or gone
+# Unread data lies between these offsets of the page, and written data after them.
+_UNREAD, _WRITTEN = 128, 2048
+_WRITE = struct.Struct("<QII")  # the header of a buffered write: time, descriptor and size
+_OPTION = struct.Struct("<4sHH")  # replaces the time for a socket option: value, level and name
+_STREAMS = 4  # the connections that `Process.written` keeps for each descriptor
+_BITS = 64  # the descriptors that fit in the bit mask of writable ones
+NONE_YET = -1  # the value of `source` before any data has moved in a step
 
 
 class SyscallBuffer:
@@ -125,7 +127,8 @@ class SyscallBuffer:
 
     def __init__(self, clock: ProcessClock) -> None:
         self._page, self._words = clock.page, clock.words
-        self._unread: OpenFileDescription | None = None  # whose bytes are in the page
+        # The connection whose unread data is in the page.
+        self._unread: OpenFileDescription | None = None
         self.given, self.source = 0, NONE_YET
 
     def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
@@ -137,7 +140,7 @@ class SyscallBuffer:
         source = file = 0
         if call in ON_FILES and fd not in process.files:
             file = fd
-            # The first change of a program takes the place of its call, which the kernel still has to make.
+            # The first patch injects an `mmap`, which would displace this call before the kernel makes it.
             own = fd in process.low and bool(process.sites)
         elif call in _POLLS:
             if result >= 0:
@@ -148,7 +151,7 @@ class SyscallBuffer:
             source = fd if result > 0 else 0
             own = result == -errno.EAGAIN or (result > 0 and _is_polled(process.files.get(fd)))
         elif call in _WRITES:
-            own = 0 < result < _WRITTEN and _notes_write(process, fd, self.source)
+            own = 0 < result < _WRITTEN and _note_write(process, fd, self.source)
             source = fd if own else 0
         elif call in _PREPARES:
             source, own = fd, call == _SETS
@@ -163,7 +166,7 @@ class SyscallBuffer:
         if process.sites and left > 0:
             self.given, self._words[_FILE] = left, file if file in process.low else 0
             self._words[_THREAD_ID] = thread.number
-            drained = self._tell_of(node, process, source) if source else 0
+            drained = self._publish_descriptor(node, process, source) if source else 0
             _KNOWN.pack_into(
                 self._page,
                 8,
@@ -174,14 +177,14 @@ class SyscallBuffer:
                 process.childless,
             )
 
-    def _tell_of(self, node: ProcessNode, process: Process, fd: int) -> int:
+    def _publish_descriptor(self, node: ProcessNode, process: Process, fd: int) -> int:
         """Put into the page what a descriptor has to read and which descriptors may be written.
 
         Returns the descriptor if a read on it would find nothing and change nothing, else 0.
         """
-        writable = _writable(process, fd) if fd in process.written else 0
+        writable = _writable_mask(process, fd) if fd in process.written else 0
         known, drained = process.files.get(fd), 0
-        if known is not None and isinstance(end := known.thing, NodeSocket) and _takes(end):
+        if known is not None and isinstance(end := known.thing, NodeSocket) and _has_room(end):
             if end.joined and fd < _BITS:
                 writable |= 1 << fd
             if known.flags & NON_BLOCKING and not end.finished:
@@ -212,7 +215,7 @@ class SyscallBuffer:
     def may_write(self, process: Process | None) -> None:
         """Allow a process to write where it wrote first in earlier steps; with None, allow no writes."""
         self._words[_WRITABLE] = (
-            _writable(process, NONE_YET) if process and NONE_YET in process.written else 0
+            _writable_mask(process, NONE_YET) if process and NONE_YET in process.written else 0
         )
 
     def write(self, thread: Thread) -> None:
@@ -238,7 +241,7 @@ class SyscallBuffer:
         self._page[8:_UNREAD] = bytes(_UNREAD - 8)
 
 
-def _notes_write(process: Process, fd: int, source: int) -> bool:
+def _note_write(process: Process, fd: int, source: int) -> bool:
     """Remember that a process wrote to `fd` after `source`; return whether `fd` leads to another node."""
     opened = process.files.get(fd)
     if opened is None or not isinstance(opened.thing, NodeSocket) or not opened.thing.joined:
@@ -254,16 +257,16 @@ def _notes_write(process: Process, fd: int, source: int) -> bool:
     return True
 
 
-def _writable(process: Process, source: int) -> int:
+def _writable_mask(process: Process, source: int) -> int:
     """Return a bit mask of the connections written after `source` that still have room."""
     found = 0
     for fd, opened in process.written[source].items():
-        if _takes(opened.thing) and process.files.get(fd) is opened:
+        if _has_room(opened.thing) and process.files.get(fd) is opened:
             found |= 1 << fd
     return found
 
 
-def _takes(end: NodeSocket) -> bool:
+def _has_room(end: NodeSocket) -> bool:
     """Return whether a connection is open and has room for everything that fits in the page."""
     return end.state in OPEN and not (end.error or end.shut) and end.room >= _WRITTEN
 
@@ -289,29 +292,30 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
         return
     process.answerable[site] = often = process.answerable.get(site, 0) + 1
     is_debugged = node.debugger is not None or node.debug_setup is not None
-    if often == _OFTEN and process.clocks and not is_debugged and not OFF:
-        _lead_there(thread, site)
+    if often == _CALLS_BEFORE_PATCH and process.clocks and not is_debugged and not OFF:
+        _patch_site(thread, site)
 
 
-def _lead_there(thread: Thread, site: int) -> None:
+def _patch_site(thread: Thread, site: int) -> None:
     """Replace the `syscall` instruction at `site` with a jump to the injected code, if there is room."""
     process = thread.process
     if process.read(site, 3) == _CANCELLED and thread.machine.regs[NR] not in _GET_IDS:
         return
     used = sum(one < OWN_CODE + OWN_CODE_SIZE for one in process.sites)
-    free = next(_free(process, site), None)
+    free = next(_find_padding(process, site), None)
     if free is None or (used + 1) * OWN_ROOM > OWN_CODE_SIZE:
         return
     if not used and thread.machine.make("mmap", OWN_CODE, OWN_CODE_SIZE, *_MAP) != OWN_CODE:
         return
     at = OWN_CODE + used * OWN_ROOM
     process.write(at, CODE + struct.pack("<Q", site + SYSCALL_SIZE))
-    process.write(free, b"\xb9" + struct.pack("<I", at + _ENTRY) + b"\xff\xe1")  # by way of rcx
+    # A system call clobbers rcx anyway.
+    process.write(free, b"\xb9" + struct.pack("<I", at + _ENTRY) + b"\xff\xe1")
     process.write(site, b"\xeb" + struct.pack("<b", free - site - SYSCALL_SIZE))
     process.sites[at + _SYSCALL] = process.sites[site] = site
 
 
-def _free(process: Process, site: int) -> Iterator[int]:
+def _find_padding(process: Process, site: int) -> Iterator[int]:
     """Yield addresses of unused padding within a short jump of an instruction."""
     parts = mapped(process.pid, " r-x")
     here = next((one for one in parts if one.first <= site < one.last), None)
@@ -319,13 +323,13 @@ def _free(process: Process, site: int) -> Iterator[int]:
         return
     first, last = max(here.first, site - _REACH), min(here.last, site + _REACH)
     code = process.read(first, last - first)
-    for found in _TRAPS.finditer(code):
+    for found in _INT3_PADDING.finditer(code):
         yield first + found.start()
     parts = mapped(process.pid, f" {here.inode} ")
     start = next(one.first for one in parts if one.inode == here.inode)
     for end in _function_ends(process, start, first, last - _JUMP):
         size = -end % _ALIGNED
-        if size >= _JUMP and _NOTHING.fullmatch(code, end - first, end - first + size):
+        if size >= _JUMP and _NOP_PADDING.fullmatch(code, end - first, end - first + size):
             yield end
 
 
@@ -339,9 +343,9 @@ def _function_ends(process: Process, start: int, first: int, last: int) -> Itera
     for kind, _, offset, address, *_ in _SEGMENT.iter_unpack(
         process.read(start + headers, _SEGMENT.size * count)
     ):
-        if kind == _LOADED and not offset:
+        if kind == _PT_LOAD and not offset:
             moved = start - address
-        elif kind == _TABLE:
+        elif kind == _PT_GNU_EH_FRAME:
             table = address
     if not table or process.read(table + moved, 4) != _OFFSETS:
         return

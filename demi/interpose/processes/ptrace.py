@@ -11,6 +11,7 @@ descriptors, whose numbers no real file of the program can get.
 from __future__ import annotations
 
 import ctypes
+import errno
 import mmap
 import os
 import resource
@@ -31,13 +32,13 @@ of one copy.
 _LOAD, _EQUAL, _AT_LEAST, _ABOVE, _ANY_OF, _AND, _RETURN = 0x20, 0x15, 0x35, 0x25, 0x45, 0x54, 0x06
 _ALLOW, _TRACE, _REFUSE = 0x7FFF0000, 0x7FF00000, 0x00050000
 _X86_64 = 0xC000003E
-_EXECUTE = 4  # of the rights of memory
-_WHO_HAS_PART, _WHO_HAS_OPEN = 5, 36  # F_GETLK, F_OFD_GETLK
-_WAIT_FOR_PART, _WAIT_FOR_OPEN = 7, 38  # F_SETLKW, F_OFD_SETLKW
-_NO_WAIT, _UNLOCK = 4, 8  # of `flock`
+_EXECUTE = 4  # PROT_EXEC
+_F_GETLK, _F_OFD_GETLK = 5, 36
+_F_SETLKW, _F_OFD_SETLKW = 7, 38
+_NO_WAIT, _UNLOCK = 4, 8  # LOCK_NB and LOCK_UN
 ENOSYS = 38
 
-_FIRST = """
+_NAMES_FROM_0 = """
     read write open close stat fstat lstat poll lseek mmap mprotect munmap brk rt_sigaction rt_sigprocmask
     rt_sigreturn ioctl pread64 pwrite64 readv writev access pipe select sched_yield mremap msync mincore
     madvise shmget shmat shmctl dup dup2 pause nanosleep getitimer alarm setitimer getpid sendfile socket
@@ -73,7 +74,7 @@ _FIRST = """
     userfaultfd membarrier mlock2 copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free
     statx io_pgetevents rseq
 """
-_SECOND, _SECOND_FROM = (
+_NAMES_FROM_424, _AFTER_GAP = (
     """
     pidfd_send_signal io_uring_setup io_uring_enter io_uring_register open_tree move_mount fsopen fsconfig
     fsmount fspick pidfd_open clone3 close_range openat2 pidfd_getfd faccessat2 process_madvise
@@ -82,7 +83,9 @@ _SECOND, _SECOND_FROM = (
 """,
     424,
 )
-NAMES = dict(enumerate(_FIRST.split())) | dict(enumerate(_SECOND.split(), _SECOND_FROM))
+NAMES = dict(enumerate(_NAMES_FROM_0.split())) | dict(
+    enumerate(_NAMES_FROM_424.split(), _AFTER_GAP)
+)
 """The name of every system call, by number."""
 NUMBERS = {name: number for number, name in NAMES.items()}
 _FILES_AND_MEMORY = """
@@ -106,87 +109,94 @@ BY_DESCRIPTOR = _SHARED.split()
 """The calls that trap only for simulated descriptors and the standard three."""
 
 
-def _step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
+def _bpf(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
     """Encode one BPF instruction."""
     return struct.pack("HBBI", code, yes, no, value)
 
 
 @cache
 def filter_program() -> bytes:
-    """Return the seccomp BPF program that traps every system call not left to the kernel."""
+    """Return the seccomp BPF program that traps every system call not left to the kernel.
+
+    It loads words of `struct seccomp_data`: the call's number at offset 0, the architecture at 4, the
+    instruction pointer at 8, and the arguments from 16 on, eight bytes each.
+    """
     made = [
-        _step(_LOAD, 4),
-        _step(_EQUAL, _X86_64, 1, 0),
-        _step(_RETURN, _REFUSE | ENOSYS),
-        _step(_LOAD, 0),
-        _step(_EQUAL, NUMBERS["mmap"], 0, 4),
-        _step(_LOAD, 32),  # of code: see `rdrand.py`
-        _step(_ANY_OF, _EXECUTE, 0, 1),
-        _step(_RETURN, _TRACE),
-        _step(_RETURN, _ALLOW),
+        _bpf(_LOAD, 4),
+        _bpf(_EQUAL, _X86_64, 1, 0),
+        _bpf(_RETURN, _REFUSE | ENOSYS),
+        _bpf(_LOAD, 0),
+        _bpf(_EQUAL, NUMBERS["mmap"], 0, 4),
+        _bpf(_LOAD, 32),  # Executable mappings are trapped; see `rdrand.py`.
+        _bpf(_ANY_OF, _EXECUTE, 0, 1),
+        _bpf(_RETURN, _TRACE),
+        _bpf(_RETURN, _ALLOW),
     ]
-    made += [  # locks that a call waits for, and the question who has one
-        _step(_EQUAL, NUMBERS["flock"], 0, 4),
-        _step(_LOAD, 24),
-        _step(_ANY_OF, _NO_WAIT | _UNLOCK, 0, 1),
-        _step(_RETURN, _ALLOW),
-        _step(_RETURN, _TRACE),
-        _step(_EQUAL, NUMBERS["fcntl"], 0, 7),
-        _step(_LOAD, 24),
-        _step(_EQUAL, _WHO_HAS_PART, 3, 0),
-        _step(_EQUAL, _WHO_HAS_OPEN, 2, 0),
-        _step(_EQUAL, _WAIT_FOR_PART, 1, 0),
-        _step(_EQUAL, _WAIT_FOR_OPEN, 0, 1),
-        _step(_RETURN, _TRACE),
-        _step(_LOAD, 0),
+    made += [  # Blocking locks, and the queries for their owner, are trapped.
+        _bpf(_EQUAL, NUMBERS["flock"], 0, 4),
+        _bpf(_LOAD, 24),
+        _bpf(_ANY_OF, _NO_WAIT | _UNLOCK, 0, 1),
+        _bpf(_RETURN, _ALLOW),
+        _bpf(_RETURN, _TRACE),
+        _bpf(_EQUAL, NUMBERS["fcntl"], 0, 7),
+        _bpf(_LOAD, 24),
+        _bpf(_EQUAL, _F_GETLK, 3, 0),
+        _bpf(_EQUAL, _F_OFD_GETLK, 2, 0),
+        _bpf(_EQUAL, _F_SETLKW, 1, 0),
+        _bpf(_EQUAL, _F_OFD_SETLKW, 0, 1),
+        _bpf(_RETURN, _TRACE),
+        _bpf(_LOAD, 0),
     ]
     for name in KERNEL:
         action = _TRACE if name in READS_LINK else _ALLOW
-        made += [_step(_EQUAL, NUMBERS[name], 0, 1), _step(_RETURN, action)]
+        made += [_bpf(_EQUAL, NUMBERS[name], 0, 1), _bpf(_RETURN, action)]
     for name in BY_DESCRIPTOR:
         made += [
-            _step(_EQUAL, NUMBERS[name], 0, 6),
-            _step(_LOAD, 16),
-            _step(_AT_LEAST, 1 << 31, 3, 0),
-            _step(_AT_LEAST, FIRST_FD, 1, 0),
-            _step(_ABOVE, 2, 1, 0),
-            _step(_RETURN, _TRACE),
-            _step(_RETURN, _ALLOW),
+            _bpf(_EQUAL, NUMBERS[name], 0, 6),
+            _bpf(_LOAD, 16),
+            _bpf(_AT_LEAST, 1 << 31, 3, 0),
+            _bpf(_AT_LEAST, FIRST_FD, 1, 0),
+            _bpf(_ABOVE, 2, 1, 0),
+            _bpf(_RETURN, _TRACE),
+            _bpf(_RETURN, _ALLOW),
         ]
-    return b"".join([*made, _step(_RETURN, _TRACE)])
+    return b"".join([*made, _bpf(_RETURN, _TRACE)])
 
 
 def filter_of(first: int, last: int) -> bytes:
     """Return an additional seccomp filter that traps the descriptors from `first` to `last`."""
     traced = BY_DESCRIPTOR
-    made = [_step(_LOAD, 0)]
-    made += [_step(_EQUAL, NUMBERS[name], len(traced) - i) for i, name in enumerate(traced)]
-    made += [  # the call is asked for first: then the kernel knows of all others that they go through
-        _step(_RETURN, _ALLOW),
-        _step(_LOAD, 16),
-        _step(_AT_LEAST, first, 0, 7),
-        _step(_ABOVE, last, 6, 0),
-        _step(_LOAD, 12),
-        _step(_EQUAL, 0, 0, 3),  # but not from the first instruction of a copy of our code
-        _step(_LOAD, 8),
-        _step(_AND, ~(OWN_CODE_SIZE - OWN_ROOM) & 0xFFFFFFFF),
-        _step(_EQUAL, OWN_CODE + SYSCALL_SIZE, 1, 0),
+    made = [_bpf(_LOAD, 0)]
+    made += [_bpf(_EQUAL, NUMBERS[name], len(traced) - i) for i, name in enumerate(traced)]
+    # The number is tested first, so that the kernel can cache the verdict for other calls.
+    made += [
+        _bpf(_RETURN, _ALLOW),
+        _bpf(_LOAD, 16),
+        _bpf(_AT_LEAST, first, 0, 7),
+        _bpf(_ABOVE, last, 6, 0),
+        _bpf(_LOAD, 12),
+        _bpf(_EQUAL, 0, 0, 3),  # A call from the first instruction of `own_answers.S` passes.
+        _bpf(_LOAD, 8),
+        _bpf(_AND, ~(OWN_CODE_SIZE - OWN_ROOM) & 0xFFFFFFFF),
+        _bpf(_EQUAL, OWN_CODE + SYSCALL_SIZE, 1, 0),
     ]
-    return b"".join([*made, _step(_RETURN, _TRACE), _step(_RETURN, _ALLOW)])
+    return b"".join([*made, _bpf(_RETURN, _TRACE), _bpf(_RETURN, _ALLOW)])
 
 
-# nr, six arguments, result: eight words for each call; it ends behind the last, or behind one that failed
+# Executes a list of system calls, each eight words: the number, six arguments and the result.
+# It returns after the last call, or after the first that fails.
 _CODE = bytes.fromhex(
     "5341544889fb4989f4488b03488b7b08488b7310488b53184c8b53204c8b43284c8b4b30"
     "0f05488943384885c078094883c34049ffcc75d1415c5bc3"
 )
-# a new process in the same memory, on a stack of its own, does the same and exits; its id is put at a place
+# Clones a process that shares this memory, executes such a list on a stack of its own, and exits.
+# The kernel stores its id at a given address (CLONE_CHILD_SETTID).
 _BEGIN = bytes.fromhex(
-    "534154"  # keep two registers
-    "4889fb4989f44889d64889ca"  # list, length, stack, place
+    "534154"  # save rbx and r12
+    "4889fb4989f44889d64889ca"  # arguments: the list, its length, the stack, the id's address
     "bf110110004531d24531c0b8380000000f05"  # clone
-    "4885c07517"  # the parent goes on below
-    "4889df4c89e6e893ffffff"  # the code above
+    "4885c07517"  # the parent jumps to the last line
+    "4889df4c89e6e893ffffff"  # call `_CODE`
     "bf7f000000b8e70000000f05"  # exit_group
     "415c5bc3"
 )
@@ -194,11 +204,13 @@ SYS_PTRACE, SYS_WAIT4 = 101, 61
 TRACEME, CONT, SINGLE_STEP, GETREGS, SETREGS, SYSCALL = 0, 7, 9, 12, 13, 24
 SETOPTIONS, GETEVENTMSG, GETSIGINFO, SETSIGINFO = 0x4200, 0x4201, 0x4202, 0x4203
 _GETSIGMASK, _SETSIGMASK = 0x420A, 0x420B
-_GET_CALL_INFO, _CALL_INFO, _ENTRY = 0x420E, 88, 1  # the size of what it tells; its first byte
+# PTRACE_GET_SYSCALL_INFO, the size of its result, and the `op` of an entry.
+_GET_CALL_INFO, _CALL_INFO, _ENTRY = 0x420E, 88, 1
 OPTIONS = 0x01 | 0x02 | 0x04 | 0x08 | 0x10 | 0x20 | 0x80 | 0x100000
 """The ptrace options: mark system call stops; trace fork, vfork, clone, exec and seccomp; kill on exit."""
 FORK, VFORK, CLONE, EXEC, VFORK_DONE, SECCOMP = 1, 2, 3, 4, 5, 7
 WALL = 0x40000000
+# The positions of registers in `struct user_regs_struct`. NR is `orig_rax`, the number of the call.
 RBP = 4
 R10, R9, R8, RAX, RCX, RDX, RSI, RDI, NR, RIP, FLAGS, RSP = (
     7,
@@ -237,7 +249,7 @@ def libc() -> Any:
 
 
 @cache
-def _machine() -> tuple[mmap.mmap, Any, Any]:
+def _load_helpers() -> tuple[mmap.mmap, Any, Any]:
     """Load the helper machine code; return its memory and the functions that run calls and start a
     process.
     """
@@ -264,7 +276,7 @@ def executable(code: bytes) -> Any:
     return ctypes.c_char.from_buffer(memory)
 
 
-def _listed(calls: Sequence[tuple[int, ...]]) -> Any:
+def _pack_calls(calls: Sequence[tuple[int, ...]]) -> Any:
     """Pack system calls into an array of eight words each: the number, six arguments and the result."""
     words = [word for call in calls for word in (*call, *[0] * (8 - len(call)))]
     return (ctypes.c_longlong * len(words))(*words)
@@ -279,11 +291,11 @@ def current_core() -> int:
 
 def make_calls(*calls: tuple[int, ...]) -> None:
     """Execute system calls, given as (number, *arguments), in machine code until one fails."""
-    listed = _listed(calls)
-    _machine()[1](listed, len(calls))
+    listed = _pack_calls(calls)
+    _load_helpers()[1](listed, len(calls))
 
 
-_STACK = 64  # calls whose room is the stack
+_STACK = 64  # So many empty entries after the list serve as the stack.
 OWN = 1 << 62
 """A placeholder in the arguments of `begin_process` for the id of the new process."""
 
@@ -295,12 +307,12 @@ def begin_process(calls: Sequence[tuple[int, ...]]) -> tuple[int, Any]:
     run. Returns its id and the array of calls, in which the last word of each call is its result. The
     caller must keep the array until the process has called `execve` or ended.
     """
-    listed = _listed([*calls, *[(0,)] * _STACK])
+    listed = _pack_calls([*calls, *[(0,)] * _STACK])
     at = listed[:].index(OWN)
     listed[at] = 0
     base = ctypes.addressof(listed)
     top = base + ctypes.sizeof(listed) & ~15
-    pid = _machine()[2](base, len(calls), top, base + 8 * at)
+    pid = _load_helpers()[2](base, len(calls), top, base + 8 * at)
     if pid < 0:
         raise OSError(-pid, os.strerror(-pid))
     return pid, listed
@@ -332,7 +344,7 @@ class Registers:
     def __init__(self, tid: int) -> None:
         self.tid = tid
         self._resume, self.at_calls = CONT, False
-        self._made = False  # the trapped call, or another one in its place
+        self._made = False  # see `is_made`
         self.regs = (ctypes.c_ulonglong * WORDS)()
         self._status = ctypes.c_uint()
         at, status = ctypes.addressof(self.regs), ctypes.addressof(self._status)
@@ -372,7 +384,7 @@ class Registers:
         )
         self.base = ctypes.addressof(self._calls)
         self._from = [ctypes.byref(self._calls, 64 * call) for call in range(4)]
-        self._run = _machine()[1]
+        self._run = _load_helpers()[1]
 
     def answer(self, result: int) -> int:
         """Skip the trapped call, make it return `result`, and return the wait status of the next stop."""
@@ -381,6 +393,7 @@ class Registers:
         regs[RAX] = result
         self._made = False
         self._run(self._from[0], 4)
+        # Word 23 is the result of `wait4`, the third of the prepared calls.
         return self._status.value if self._calls[23] > 0 else self._wait()
 
     def go_on(self, sig: int = 0, *, changed: bool = False, to_exit: bool = False) -> int:
@@ -393,7 +406,7 @@ class Registers:
         """
         calls = self._calls
         self._made = False
-        calls[12] = sig
+        calls[12] = sig  # Words 9 and 12 are the request and the signal of the call that resumes.
         calls[9] = SYSCALL if to_exit else self._resume
         self._run(self._from[0 if changed else 1], 4 if changed else 3)
         calls[12], calls[9] = 0, self._resume
@@ -420,8 +433,10 @@ class Registers:
         The thread stops at the end of the call, and `answer` resumes it as usual.
         """
         status = self.go_on(changed=True, to_exit=True)
-        while status >> 8 != SYSCALL_STOP and status & 0x7F == 0x7F:  # a signal: it comes again
-            sent = 0 if status >> 16 else status >> 8 & 0x7F  # none at a call that is trapped
+        # A signal came first; the call is restarted.
+        while status >> 8 != SYSCALL_STOP and status & 0x7F == 0x7F:
+            # A ptrace event has no signal to pass on.
+            sent = 0 if status >> 16 else status >> 8 & 0x7F
             status = self.go_on(sent, to_exit=True)
         self._made = True
         return signed(self.regs[RAX])
@@ -438,14 +453,14 @@ class Registers:
         if not again:
             regs[NR] = NUMBERS[name]
             result = self.perform()
-        else:  # from the instruction on, which is there, and without a signal before it
+        else:  # Execute the `syscall` instruction again, with all signals blocked.
             mask, everything = ctypes.c_ulonglong(), ctypes.c_ulonglong(SKIPPED)
             ptrace, size = libc().ptrace, ctypes.sizeof(mask)
             ptrace(_GETSIGMASK, self.tid, size, ctypes.addressof(mask))
             ptrace(_SETSIGMASK, self.tid, size, ctypes.addressof(everything))
             regs[RIP] -= 2
             regs[RAX] = NUMBERS[name]
-            self.perform()  # to its beginning
+            self.perform()  # up to the entry of the call
             result = self.perform()
             ptrace(_SETSIGMASK, self.tid, size, ctypes.addressof(mask))
         regs[:] = kept
@@ -461,8 +476,8 @@ class Registers:
         for register, value in zip(_ARGUMENTS, arguments, strict=False):
             regs[register] = value & SKIPPED
         regs[RIP], regs[RAX], regs[NR] = kept[RIP] - 2, number, SKIPPED
-        self.go_on(changed=True, to_exit=True)  # to its beginning
-        while self.go_on(to_exit=True) >> 8 != SYSCALL_STOP:  # it is trapped
+        self.go_on(changed=True, to_exit=True)  # up to the entry of the call
+        while self.go_on(to_exit=True) >> 8 != SYSCALL_STOP:  # This skips the seccomp stop.
             pass
         result = signed(regs[RAX])
         regs[:] = kept
@@ -505,9 +520,9 @@ class Registers:
 
     def _wait(self) -> int:
         """Keep waiting after a signal has interrupted the wait, and return the status of the stop."""
-        while self._calls[23] == -4:
+        while self._calls[23] == -errno.EINTR:
             self._run(self._from[2], 2)
-        if self._calls[23] < 0:  # the thread is gone: as if it had been killed
+        if self._calls[23] < 0:  # A thread that has vanished counts as killed.
             return int(signal.SIGKILL)
         return self._status.value
 

@@ -17,7 +17,8 @@ from demi.interpose.processes.process import Process, Thread, mapped, mapped_fil
 from demi.interpose.processes.ptrace import FLAGS, RIP
 from demi.interpose.processes.spinning import mark_loops
 
-_ASKS, _REGISTERS_MIN = b"\x0f\xc7", 0xF0  # and a third byte, which names the register
+# The opcode, and the lowest ModRM byte of both instructions.
+_OPCODE, _MIN_MODRM = b"\x0f\xc7", 0xF0
 _MOVE = (
     rb"[\x40-\x4f\x66]{0,2}(?:[\x88-\x8b](?:[\xc0-\xff]|[\x00-\x3f].??|[\x40-\x7f].{1,2}?|[\x80-\xbf].{4,5}?)"
     rb"|[\xb8-\xbf].{4}|\x31[\xc0-\xff]|\x0f[\xb6\xb7][\xc0-\xff])"
@@ -27,55 +28,58 @@ _READS_CARRY = (
     rb"|[\x40-\x4f]?(?:[\x10-\x13\x18-\x1b]|[\x81\x83][\xd0-\xdf]))"
 )
 _IS_USED = re.compile(rb"(?:" + _MOVE + rb"){0,3}" + _READS_CARRY, re.DOTALL)
-_NEAR = 28  # bytes behind it, in which it is used
-_DISTANCES = 0xE8, 0xE9  # what stands before the distance of a call or jump, which has four bytes
-_REFUSED = b"\x0b"  # for the second byte
-_PREFIXES = range(0x40, 0x50)
-_NUMBERED = 10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0
+_LOOKAHEAD_BYTES = 28  # the bytes after the instruction in which the flag must be read
+_RELATIVE_JUMPS = 0xE8, 0xE9  # `call` and `jmp`, each followed by a 32-bit displacement
+_ILLEGAL_BYTE = b"\x0b"  # As the second byte, this makes the instruction `ud2`.
+_REX_PREFIXES = range(0x40, 0x50)
+_REGISTER_POSITIONS = 10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0
 """The position in `struct user_regs_struct` of each register, by its number in instructions."""
-_CARRY, _OTHERS = 1, 0x8D4  # flags
-_PARTS = 1 << 24  # bytes that are looked through at once
+_CARRY, _OTHER_FLAGS = 1, 0x8D4  # CF; and OF, SF, ZF, AF and PF, which are cleared
+_CHUNK_BYTES = 1 << 24
 
 
-_known: dict[tuple[int, int, int], tuple[int, ...]] = {}
+_offsets_by_file: dict[tuple[int, int, int], tuple[int, ...]] = {}
 """The offsets of these instructions in each file, by (device, inode, modification time)."""
 
 
-def _places(path: str) -> tuple[int, ...]:
+def _cached_offsets(path: str) -> tuple[int, ...]:
     """Return the offsets of the `rdrand` and `rdseed` instructions in a file, using the cache."""
     about = os.stat(path)
     key = about.st_dev, about.st_ino, about.st_mtime_ns
-    if key not in _known:
-        _known[key] = _search(path)
-    return _known[key]
+    if key not in _offsets_by_file:
+        _offsets_by_file[key] = _find_offsets(path)
+    return _offsets_by_file[key]
 
 
-def _search(path: str) -> tuple[int, ...]:
+def _find_offsets(path: str) -> tuple[int, ...]:
     """Scan a file for the offsets of `rdrand` and `rdseed` instructions."""
     found = []
     with open(path, "rb") as file:
         before, start = b"", 0
-        while part := file.read(_PARTS):
+        while part := file.read(_CHUNK_BYTES):
             text = before + part
-            at = text.find(_ASKS)
+            at = text.find(_OPCODE)
             while at >= 0:
-                if _is_meant(text, at):
+                if _is_instruction(text, at):
                     found.append(start + at)
-                at = text.find(_ASKS, at + 1)
-            before = text[-_NEAR - 8 :]
+                at = text.find(_OPCODE, at + 1)
+            before = text[-_LOOKAHEAD_BYTES - 8 :]
             start += len(text) - len(before)
     return tuple(dict.fromkeys(found))
 
 
-def _is_meant(text: bytes, at: int) -> bool:
+def _is_instruction(text: bytes, at: int) -> bool:
     """Return whether the bytes at `at` are really a `rdrand` or `rdseed` instruction."""
     end = at + 3
-    if text[end - 1 : end] < bytes([_REGISTERS_MIN]) or not _IS_USED.match(text, end, end + _NEAR):
+    if text[end - 1 : end] < bytes([_MIN_MODRM]) or not _IS_USED.match(
+        text, end, end + _LOOKAHEAD_BYTES
+    ):
         return False
     for call in range(max(0, at - 4), at):
-        if text[call] in _DISTANCES:
+        if text[call] in _RELATIVE_JUMPS:
             distance = int.from_bytes(text[call + 1 : call + 5], "little", signed=True)
-            if 0 <= call + 5 + distance < len(text):  # it leads into the same text, as a real one
+            # The bytes are the displacement of a plausible jump.
+            if 0 <= call + 5 + distance < len(text):
                 return False
     return True
 
@@ -83,13 +87,13 @@ def _is_meant(text: bytes, at: int) -> bool:
 def hide(process: Process, path: str, address: int, offset: int, size: int) -> None:
     """Patch the random instructions and mark known spin loops in a newly mapped part of the file `path`."""
     try:
-        places = _places(path)
+        places = _cached_offsets(path)
     except OSError:
         return
     for place in places:
         if offset <= place < offset + size:
             at = address + place - offset
-            process.write(at + 1, _REFUSED)
+            process.write(at + 1, _ILLEGAL_BYTE)
             process.changed_code.add(at)
     mark_loops(process, path, address, offset, size)
 
@@ -109,7 +113,7 @@ def answer(thread: Thread, chance: int) -> bool:
     start = at = regs[RIP]
     code = process.read(at, 8)
     wide = high = short = False
-    while code[at - start] in _PREFIXES or code[at - start] == 0x66:
+    while code[at - start] in _REX_PREFIXES or code[at - start] == 0x66:
         prefix = code[at - start]
         short = short or prefix == 0x66
         if prefix != 0x66:
@@ -117,13 +121,13 @@ def answer(thread: Thread, chance: int) -> bool:
         at += 1
     if at not in process.changed_code:
         return False
-    register = _NUMBERED[(code[at - start + 2] & 7) + 8 * high]
+    register = _REGISTER_POSITIONS[(code[at - start + 2] & 7) + 8 * high]
     if wide:
         regs[register] = chance
     elif short:
         regs[register] = regs[register] & ~0xFFFF | chance & 0xFFFF
     else:
         regs[register] = chance & 0xFFFFFFFF
-    regs[FLAGS] = regs[FLAGS] & ~_OTHERS | _CARRY
+    regs[FLAGS] = regs[FLAGS] & ~_OTHER_FLAGS | _CARRY
     regs[RIP] = at + 3
     return True

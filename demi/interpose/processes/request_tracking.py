@@ -38,10 +38,10 @@ class Work:
         self._readers: dict[Thread, str] = {}
         self._asked: dict[
             NodeSocket, str
-        ] = {}  # connection -> for whom something was last sent there
-        self._waiting: set[NodeSocket] = set()  # nothing has come back since
+        ] = {}  # For each connection, the request on whose behalf data was last sent.
+        self._waiting: set[NodeSocket] = set()  # those that await a response
         self._shared: set[NodeSocket] = set()
-        self._workers: dict[int, int] = {}  # port -> process
+        self._workers: dict[int, int] = {}  # the last process that served each port
         self.other = 0
         self.begin()
 

@@ -1,12 +1,12 @@
-/* Threads that wake because their time has come, look, and wait again, while nothing else happens at their node.
+/* The loop for idle rounds, in which threads wake by a timeout, poll, and wait again.
  *
- * `rounds.py` has this as machine code, and says when it runs.  It needs no library and no data:
+ * `rounds.py` contains the compiled code and decides when it runs.  It needs no library and no data section:
  *
  *     gcc -Os -fPIC -ffreestanding -fno-stack-protector -fcf-protection=none -fno-asynchronous-unwind-tables
  *         -fno-jump-tables -fno-tree-loop-distribute-patterns -nostdlib -static
  *         -Wl,--oformat=binary,--build-id=none,-e,run -o rounds.bin rounds.c
  *
- * What the calls give is defined by the functions of `calls` for them; all that is not here is left to those.
+ * The handlers in `syscalls` define the results of the calls, and get every case that is not handled here.
  */
 typedef long long word;
 typedef unsigned long long bits;
@@ -24,18 +24,18 @@ enum { EAGAIN = 11, ETIMEDOUT = 110, SECCOMP = 7, SIGXCPU = 24 };
 #define MOST_SECONDS 4000000000
 
 struct thread {
-    bits *calls;        /* those that let it go on, as `Registers` has them */
-    word memory;        /* a descriptor of that of its process */
+    bits *calls;        /* the prepared system calls that resume it: `Registers.base` */
+    word memory;        /* a descriptor of /proc/PID/mem */
     word number, process;
-    word epoll;         /* a descriptor of its process that has nothing to tell, or 0 */
-    word asks;          /* may a call that finds nothing at once be answered here? */
-    word idles;         /* are its timeouts those of a runtime? */
+    word epoll;         /* an epoll descriptor that has no events, or 0 */
+    word asks;          /* whether a poll with timeout 0 may be answered here */
+    word idles;         /* whether it is one of the JVM's service threads */
 
     word deadline, naps;
-    word state, order;  /* the n-th that began to wait */
-    word kind, expired; /* the call in which it waits, or 0; has its time come? */
+    word state, order;  /* `order` numbers the waits as they begin */
+    word kind, expired; /* the call in which it waits, or 0; whether that has timed out */
     word address, wakes;
-    word answered;      /* has it had an answer? */
+    word answered;      /* whether a call of it was answered here */
 };
 
 struct table {
@@ -54,7 +54,7 @@ static inline word call(word number, word a, word b, word c, word d) {
     return result;
 }
 
-/* The thread goes on; the status of its next stop, 0 where the wait for it was interrupted. */
+/* Resume a thread, and return the status of its next stop, or 0 if the wait was interrupted. */
 static inline word next_stop(bits *calls, int first) {
     for (int at = first; at < 32; at += 8) {
         word result = call(calls[at], calls[at + 1], calls[at + 2], calls[at + 3], calls[at + 4]);
@@ -64,14 +64,14 @@ static inline word next_stop(bits *calls, int first) {
     return (word)calls[23] > 0 ? *(unsigned *)calls[18] : 0;
 }
 
-/* Its processor time may be up at any instruction, in the middle of an answer of its own, too; that means
- * something only where it is up again before a call. */
-static inline word goes_on(struct thread *thread) {
+/* The same, but skip one SIGXCPU.  It can arrive at any instruction, and shows a spinning thread only if a
+ * second one arrives before the next call. */
+static inline word resume(struct thread *thread) {
     word status = next_stop(thread->calls, 0);
     return status >> 8 == SIGXCPU ? next_stop(thread->calls, 8) : status;
 }
 
-/* When the node wakes by itself; naps count where nothing else does. */
+/* Return the earliest deadline of the naps, or else of the other waits and the alarm. */
 static inline word earliest(struct table *table, int naps) {
     word found = naps ? NEVER : table->alarm;
     for (int i = 0; i < table->count; i++) {
@@ -81,7 +81,7 @@ static inline word earliest(struct table *table, int naps) {
     return found;
 }
 
-enum { WAITING = 1 << 20, LEFT };                   /* no results of calls */
+enum { WAITING = 1 << 20, LEFT };                   /* not results: the thread waits, or Python must answer */
 
 static inline word read_time(struct thread *thread, bits at, word *into) {
     word time[2];
@@ -91,7 +91,7 @@ static inline word read_time(struct thread *thread, bits at, word *into) {
     return 1;
 }
 
-/* What the call that a thread is stopped at gives. */
+/* Return the result of the call at which a thread is stopped. */
 static inline word answer(struct table *table, struct thread *thread) {
     bits *regs = (bits *)thread->calls[4];
     word now = table->page[0], until, duration;
@@ -143,10 +143,10 @@ static inline word answer(struct table *table, struct thread *thread) {
     return LEFT;
 }
 
-/* Until when a thread may wait without a stop: nothing else happens before that (`own_answers.S`).
+/* Return the time before which nothing else is due, so that `own_answers.S` may end a wait without a stop.
  *
- * naps: it sleeps so shortly that others are asked when something happens next. */
-static inline word alone(struct table *table, struct thread *thread, int naps) {
+ * naps: the wait is a nap, so the deadlines of other threads determine the end of the event. */
+static inline word quiet_until(struct table *table, struct thread *thread, int naps) {
     word first = table->alarm, sooner = NEVER;
     for (int i = 0; i < table->count; i++) {
         struct thread *one = &table->threads[i];
@@ -163,7 +163,7 @@ static inline word alone(struct table *table, struct thread *thread, int naps) {
     return first < sooner ? first : sooner;
 }
 
-/* One thread runs until it waits; else what `run` returns. */
+/* Run one thread until it waits, and return RESTS; or return why Python must take over. */
 static inline int turn(struct table *table, struct thread *thread) {
     word calls = 0, result, status;
     thread->state = CURRENT;
@@ -194,20 +194,20 @@ static inline int turn(struct table *table, struct thread *thread) {
         page[3] = thread->process;
         page[4] = 0;
         page[5] = table->naps;
-        page[6] = alone(table, thread, 0);
-        page[7] = thread->idles == NOT_IDLE ? alone(table, thread, 1) : 0;
+        page[6] = quiet_until(table, thread, 0);
+        page[7] = thread->idles == NOT_IDLE ? quiet_until(table, thread, 1) : 0;
         page[14] = thread->number;
-        status = goes_on(thread);
+        status = resume(thread);
         calls = TURN - page[1];
         table->traps += page[4];
         table->settled += page[4];
-        if (page[5] != table->naps) {               /* rounds of its own */
+        if (page[5] != table->naps) {               /* It has ended waits without a stop. */
             table->rounds += table->naps - page[5];
             table->naps = page[5];
             table->settled = calls;
         }
         page[1] = page[6] = page[7] = 0;
-        if (status >> 16 != SECCOMP || page[10]) {  /* or it has written, into the page */
+        if (status >> 16 != SECCOMP || page[10]) {  /* page[10] counts its buffered writes. */
             table->status = status;
             table->calls = calls;
             return STOPS;
@@ -215,7 +215,7 @@ static inline int turn(struct table *table, struct thread *thread) {
     }
 }
 
-/* Time passes up to `until`, as long as threads only look and wait again. */
+/* Advance the clock up to `until`, for as long as threads only poll and wait again. */
 __attribute__((section(".text.startup"))) int run(struct table *table) {
     for (;; table->rounds++) {
         word due = earliest(table, 0), nap = earliest(table, 1);

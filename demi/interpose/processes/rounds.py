@@ -64,15 +64,20 @@ CODE = bytes.fromhex(
     "83e980ebc2488b7424f0488b482085d2740f48b8ffffffffffffff7f4839c6750f4839ce7e1148ffc148894c24f0eb"
     "0731c04839ce7f15488b4424f8488b5424f04839d0480f4fc2eb0231c05bc3"
 )
-_ASKS, _STOPS, _RINGS = 1, 2, 3  # how the loop ends, if not at rest
-_QUEUED, _CURRENT, _WAITS = 1, 2, 3  # what a thread does then
-_NAMES = "", "sleep", "epoll", "futex"  # calls in which it waits
+_NEEDS_HANDLER, _OTHER_STOP, _ALARM_DUE = (
+    1,
+    2,
+    3,
+)  # results of the loop; 0 means that all threads wait
+_QUEUED, _CURRENT, _WAITS = 1, 2, 3  # the states in which it leaves a thread
+_NAMES = "", "sleep", "epoll", "futex"  # the calls in which a thread can wait there
 _IDLES = {False: 0, True: 1, None: 2}
 _NEVER = (1 << 63) - 1
-_THREADS = 32
-_WORTH = 3  # answers that save as much as the table costs
-_IN_VAIN, _LEFT = 8, 100  # rounds with fewer, in a row; and those that Python has then
-_GIVEN, _NODE_GIVEN = 7, 6  # words of a thread, and of the node, that the loop only reads
+_MAX_THREADS = 32
+_MIN_USEFUL_ANSWERS = 3  # So many answers pay for filling the table.
+# After this many runs with fewer answers, the loop is skipped this many times.
+_MAX_USELESS_RUNS, _SKIPPED_RUNS = 8, 100
+_GIVEN, _NODE_GIVEN = 7, 6  # the input words of `struct thread` and `struct table`
 _THREAD, _NODE = struct.Struct("<16q"), struct.Struct("<14q")
 _FOUND, _NODE_FOUND = struct.Struct("<9q"), struct.Struct("<8q")
 
@@ -93,7 +98,7 @@ class Rounds(NamedTuple):
     rests: bool
 
 
-class Going(NamedTuple):
+class RunningThread(NamedTuple):
     """The thread that was running when the loop stopped in the middle of a round.
 
     Attributes:
@@ -118,11 +123,11 @@ class Loop:
 
     def __init__(self, clock: ProcessClock, answers: SyscallBuffer) -> None:
         self._page, self._answers = clock.address, answers
-        self._table = (c_longlong * ((_NODE.size + _THREADS * _THREAD.size) // 8))()
+        self._table = (c_longlong * ((_NODE.size + _MAX_THREADS * _THREAD.size) // 8))()
         self._at = byref(self._table)
         self._run = function_at(addressof(executable(CODE)), c_int)
         self.traps = 0
-        self.going: Going | None = None
+        self.going: RunningThread | None = None
 
     def run(self, node: ProcessNode, until: int, naps: int) -> Rounds | None:
         """Run idle rounds of a node up to the time `until`; return None if Python has to do it instead."""
@@ -130,11 +135,11 @@ class Loop:
             node.rounds += 1
             return None
         threads = [one for one in node.sleepers if not (one.nap and (one.deadline or 0) > until)]
-        if not 0 < len(threads) <= _THREADS or not _is_quiet(node):
+        if not 0 < len(threads) <= _MAX_THREADS or not _is_quiet(node):
             return None
         table, place = self._table, _NODE.size
         for thread in threads:
-            if not _is_known(thread):
+            if not _is_supported(thread):
                 return None
             process, deadline = thread.process, thread.deadline or 0
             if process.sites:
@@ -185,35 +190,37 @@ class Loop:
         naps, current, status, calls, self.traps, settled, many, _ = _NODE_FOUND.unpack_from(
             table, 8 * _NODE_GIVEN
         )
-        if ended == _RINGS and not many:
+        if ended == _ALARM_DUE and not many:
             return None
-        node.rounds = 0 if self.traps >= _WORTH else node.rounds + 1
-        if node.rounds == _IN_VAIN:
-            node.rounds = -_LEFT
+        node.rounds = 0 if self.traps >= _MIN_USEFUL_ANSWERS else node.rounds + 1
+        if node.rounds == _MAX_USELESS_RUNS:
+            node.rounds = -_SKIPPED_RUNS
         node.work.waits_no_more()
-        self._learn(node, threads)
-        if ended in (_ASKS, _STOPS):
+        self._read_back_threads(node, threads)
+        if ended in (_NEEDS_HANDLER, _OTHER_STOP):
             thread = threads[current]
-            status = SECCOMP << 16 if ended == _ASKS else status or thread.machine.await_stop()
-            self.going = Going(thread, status, calls, settled)
-        return Rounds(many, naps, ended == _RINGS, not ended)
+            status = (
+                SECCOMP << 16 if ended == _NEEDS_HANDLER else status or thread.machine.await_stop()
+            )
+            self.going = RunningThread(thread, status, calls, settled)
+        return Rounds(many, naps, ended == _ALARM_DUE, not ended)
 
-    def _learn(self, node: ProcessNode, threads: list[Thread]) -> None:
+    def _read_back_threads(self, node: ProcessNode, threads: list[Thread]) -> None:
         """Update each thread from the shared table to the state that the Python loop would have left."""
         found, at = [], _NODE.size + 8 * _GIVEN
         for thread in threads:
             found.append((_FOUND.unpack_from(self._table, at), thread))
             at += _THREAD.size
         if len(found) > 1:
-            found.sort(key=lambda one: one[0][3])  # who began to wait first, stands first
+            found.sort(key=lambda one: one[0][3])  # Restore the order in which they began to wait.
         woken = []
         for (deadline, naps, state, _, kind, expired, address, wakes, answered), thread in found:
             if answered:
-                _is_over(thread)
+                _clear_wait(thread)
                 if kind:
                     thread.deadline = deadline if deadline != _NEVER else None
                     thread.nap = bool(naps)
-                    _waits(node, thread, _NAMES[kind], address, wakes)
+                    _record_wait(node, thread, _NAMES[kind], address, wakes)
             if state and (state != _WAITS or thread.deadline is None):
                 del node.sleepers[thread]
             if state == _QUEUED:
@@ -251,7 +258,7 @@ def _is_quiet(node: ProcessNode) -> bool:
     )
 
 
-def _is_known(thread: Thread) -> bool:
+def _is_supported(thread: Thread) -> bool:
     """Return whether a thread waits in a way that the machine-code loop can handle."""
     process = thread.process
     return thread.name in _NAMES and not (
@@ -264,7 +271,7 @@ def _is_known(thread: Thread) -> bool:
     )
 
 
-def _is_over(thread: Thread) -> None:
+def _clear_wait(thread: Thread) -> None:
     """Clear the wait state of a thread whose call the machine-code loop has answered."""
     thread.forget()
     if thread.futex is not None:
@@ -275,7 +282,7 @@ def _is_over(thread: Thread) -> None:
     thread.deadline, thread.name = None, ""
 
 
-def _waits(node: ProcessNode, thread: Thread, name: str, address: int, wakes: int) -> None:
+def _record_wait(node: ProcessNode, thread: Thread, name: str, address: int, wakes: int) -> None:
     """Record that a thread now waits in the sleep, epoll or futex call `name`."""
     process = thread.process
     thread.name, thread.waits, thread.full_turns = name, True, 0

@@ -32,7 +32,7 @@ from demi.machine.tcp import IN
 
 INTERRUPTED = 1 << 41
 """The result of a call that a signal has interrupted."""
-BY_KERNEL = 0, 128, 0  # a sender: number, code, user
+BY_KERNEL = 0, 128, 0  # the kernel as a sender: process id, SI_KERNEL and user id
 _HARMLESS = {
     signal.SIGCHLD,
     signal.SIGURG,
@@ -44,13 +44,13 @@ _HARMLESS = {
     signal.SIGTTOU,
 }
 """The signals that never terminate a program; stop signals have no effect here."""
-_MADE_AGAIN = """
+_RESTARTED_NAMES = """
     read readv write writev recvfrom recvmsg recvmmsg sendto sendmsg sendmmsg accept accept4 connect wait4
     waitid flock fcntl futex
 """
-_AGAIN = _MADE_AGAIN.split()
+_RESTARTED_CALLS = _RESTARTED_NAMES.split()
 """The calls that restart after a handler with `SA_RESTART`; a futex does so only without a timeout."""
-_NEVER_AGAIN = "epoll_pwait", "epoll_pwait2"  # not even where no handler runs
+_NEVER_RESTARTED = "epoll_pwait", "epoll_pwait2"  # These fail with EINTR even if no handler runs.
 _SLEEPS = {"nanosleep": RSI, "clock_nanosleep": R10}
 """For each sleep call, the register with the address for the remaining time."""
 _ERESTARTSYS, _ERESTARTNOHAND = -512, -514
@@ -88,13 +88,13 @@ def send(
 
     `sender` is (virtual process id, `si_code`, user id).
     """
-    taker = _taker(process, number, only)
+    taker = _choose_thread(process, number, only)
     thread = taker or only
     process.signal(number, sender, 0 if thread is None else thread.machine.tid)
     return arrived(node, process, number, taker)
 
 
-def _taker(process: Process, number: int, only: Thread | None = None) -> Thread | None:
+def _choose_thread(process: Process, number: int, only: Thread | None = None) -> Thread | None:
     """Return the thread that will handle a signal, or None if all of them block it."""
     for thread in [only] if only is not None else process.threads.values():
         if not thread.gone and not in_force(thread).blocked & bit(number):
@@ -116,7 +116,7 @@ def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | No
     fatal = is_fatal(masks, number)
     if not fatal and not masks.caught & bit(number):
         return False
-    if not taker.waits or taker.queued:  # it will go on, and then the kernel acts
+    if not taker.waits or taker.queued:  # The kernel delivers it when the thread resumes.
         taker.signaled = True
         if taker in node.spinning:
             node.spinning.remove(taker)
@@ -131,8 +131,8 @@ def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | No
 
 def child_ended(node: ProcessNode, parent: Process, child: Process) -> None:
     """Record a child's exit for its parent, and wake the thread that will handle SIGCHLD."""
-    parent.mourned[child.pid] = child.number, child.ended or 0
-    arrived(node, parent, signal.SIGCHLD, _taker(parent, signal.SIGCHLD))
+    parent.exited_children[child.pid] = child.number, child.ended or 0
+    arrived(node, parent, signal.SIGCHLD, _choose_thread(parent, signal.SIGCHLD))
 
 
 def notify_of_restored_child(parent: Process, child: Process) -> bool:
@@ -164,23 +164,25 @@ def end_call(node: ProcessNode, thread: Thread) -> int:
     """Interrupt a thread's blocked call so that its signal handler runs; return its next stop."""
     machine, regs = thread.machine, thread.machine.regs
     node.gives_up(thread)
-    if thread.moved:  # it gives what it has done
+    if thread.moved:  # A partial read or write returns its count.
         return machine.answer(thread.moved)
     call = regs[NR]
     name = NAMES[call]
     if name in _SLEEPS and regs[_SLEEPS[name]] and not (name == "clock_nanosleep" and regs[RSI]):
         rest = max(0, (thread.deadline or 0) - node.time.now)
         thread.process.write(regs[_SLEEPS[name]], struct.pack("<qq", *divmod(rest, 10**9)))
-    again = name in _AGAIN and not (name == "futex" and thread.deadline is not None)
+    again = name in _RESTARTED_CALLS and not (name == "futex" and thread.deadline is not None)
     blocked = thread.process.signals_at(thread.mask_at) if thread.mask_at else -1
     if (
         thread.masks().pending & ~blocked
-    ):  # there, so that this returns at once: with these signals blocked
+    ):  # The signal is pending, so this returns at once, and the handler gets the call's mask.
         machine.make("rt_sigsuspend", thread.mask_at, 8)
     elif not machine.is_made:
         regs[NR] = SKIPPED
         machine.perform()
-    result = _ERESTARTSYS if again else -errno.EINTR if name in _NEVER_AGAIN else _ERESTARTNOHAND
+    result = (
+        _ERESTARTSYS if again else -errno.EINTR if name in _NEVER_RESTARTED else _ERESTARTNOHAND
+    )
     regs[NR], regs[RAX] = call, result & SKIPPED
     return machine.go_on(changed=True)
 
@@ -201,10 +203,10 @@ def as_known(process: Process, info: bytes) -> bytes:
     number, error, code, pid, user, value = CARRIED.unpack_from(info)
     if code == QUEUED:  # see `Process.signal`
         return CARRIED.pack(number, error, value, pid, user, 0).ljust(INFO, b"\0")
-    if number != signal.SIGCHLD or pid not in process.mourned:
+    if number != signal.SIGCHLD or pid not in process.exited_children:
         return info
-    child, status = process.mourned[pid]
-    process.mourned.clear()  # of those that ended since, the kernel tells nothing
+    child, status = process.exited_children[pid]
+    process.exited_children.clear()  # The kernel merges the signals of children that exited since.
     how, value = how_ended(status)
     return CARRIED.pack(number, error, how, child, 0, value).ljust(INFO, b"\0")
 

@@ -26,33 +26,34 @@ from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped, mapped_file
 from demi.interpose.processes.ptrace import RIP, RSP
 
-_ROUNDS = 5_000  # instructions in which a loop comes round
-_SAME = 4  # times that it does before a thread waits
-_JUMP, _FIXED = 4, 0x25  # in the second byte of a jump: that it is one, and that its place is known
+_MAX_LOOP_INSTRUCTIONS = 5_000  # the instructions in which a loop must repeat
+_EQUAL_ITERATIONS = 4  # the equal iterations after which a thread is preempted
+# In the ModRM byte after 0xFF: an indirect `jmp`, and one through a fixed address.
+_JUMP, _FIXED = 4, 0x25
 _PREFIXES = b"\x3e\x41\x42\x43"
-_OTHER = 64  # times in a row that a thread comes in another way: then it is no such loop for this process
+_MAX_UNEQUAL_VISITS = 64  # After this many unequal visits in a row, the breakpoint is removed.
 _TRAP = b"\xcc"
-_CODE = 16  # bytes that tell a place
-_Places = dict[tuple[str, int], dict[int, str]]
+_SIGNATURE_BYTES = 16  # the bytes of code by which a saved loop is recognized
+_KnownLoops = dict[tuple[str, int], dict[int, str]]
 
 
-def _name(path: str) -> tuple[str, int]:
+def _identify_file(path: str) -> tuple[str, int]:
     """Return the name and size of a file. The path may be one of the links in `/proc`."""
     return os.path.basename(os.readlink(path) if os.path.islink(path) else path), os.stat(
         path
     ).st_size
 
 
-def _kept() -> str:
+def _cache_path() -> str:
     """Return the path of the file in which known spin loops are saved."""
     return os.path.join(tempfile.gettempdir(), f"demi-{os.getuid()}", "loops.txt")
 
 
 @cache
-def _places() -> _Places:
+def _known_loops() -> _KnownLoops:
     """Return the known spin loops: for each (file name, size), the code in hexadecimal by offset."""
-    found: _Places = {}
-    with suppress(OSError, ValueError), open(_kept(), encoding="utf-8") as file:
+    found: _KnownLoops = {}
+    with suppress(OSError, ValueError), open(_cache_path(), encoding="utf-8") as file:
         for line in file:
             size, place, code, name = line.rstrip("\n").split(" ", 3)
             found.setdefault((name, int(size)), {})[int(place)] = code
@@ -61,21 +62,21 @@ def _places() -> _Places:
 
 def loops_known() -> int:
     """Return the number of known spin loops; a process started earlier lacks the newer breakpoints."""
-    return sum(map(len, _places().values()))
+    return sum(map(len, _known_loops().values()))
 
 
-def _code(path: str, place: int) -> str:
+def _read_signature(path: str, place: int) -> str:
     """Return the first bytes at an offset of a file, in hexadecimal."""
     with open(path, "rb") as file:
         file.seek(place)
-        return file.read(_CODE).hex()
+        return file.read(_SIGNATURE_BYTES).hex()
 
 
-def _keep(path: str, place: int) -> None:
+def _save_loop(path: str, place: int) -> None:
     """Remember and save that a spin loop is stopped at this offset of a mapped file."""
-    name, code = _name(path), _code(path, place)
-    _places().setdefault(name, {})[place] = code
-    with suppress(OSError), open(_kept(), "a", encoding="utf-8") as file:
+    name, code = _identify_file(path), _read_signature(path, place)
+    _known_loops().setdefault(name, {})[place] = code
+    with suppress(OSError), open(_cache_path(), "a", encoding="utf-8") as file:
         file.write(f"{name[1]} {place} {code} {name[0]}\n")
 
 
@@ -87,38 +88,38 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
     thread.rounds = []
     machine.step_singly(True)
     try:
-        while len(seen) < 2 * _ROUNDS and not _comes_round(thread):
+        while len(seen) < 2 * _MAX_LOOP_INSTRUCTIONS and not _is_repeating(thread):
             status = machine.go_on()
             if status >> 8 != signal.SIGTRAP:
                 return status
             seen.append((-machine.regs[RSP], machine.regs[RIP]))
-            if len(seen) == _ROUNDS:
+            if len(seen) == _MAX_LOOP_INSTRUCTIONS:
                 place = min(seen)
             if seen[-1] == place:
                 thread.rounds.append(machine.regs[:])
     finally:
         machine.step_singly(False)
     at = place[1]
-    waits = _comes_round(thread) and not _interprets(process, seen)
+    waits = _is_repeating(thread) and not _is_interpreter_loop(process, seen)
     for one in mapped(process.pid) if waits else ():
         if one.first <= at < one.last and one.inode:
             with suppress(
                 OSError
             ):  # the file was deleted, so only this process gets the breakpoint
-                _keep(mapped_file(process.pid, one), at - one.first + one.offset)
-            _mark(process, at)
+                _save_loop(mapped_file(process.pid, one), at - one.first + one.offset)
+            _set_breakpoint(process, at)
     thread.aside = True
     node.ready(thread)
     return None
 
 
-def _comes_round(thread: Thread) -> bool:
+def _is_repeating(thread: Thread) -> bool:
     """Return whether a thread had identical registers at its last few visits of a loop."""
-    last = thread.rounds[-_SAME:]
-    return len(last) == _SAME and all(one == last[0] for one in last)
+    last = thread.rounds[-_EQUAL_ITERATIONS:]
+    return len(last) == _EQUAL_ITERATIONS and all(one == last[0] for one in last)
 
 
-def _interprets(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
+def _is_interpreter_loop(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
     """Return whether the traced instructions are an interpreter's loop: repeated computed jumps in
     one call.
     """
@@ -127,26 +128,27 @@ def _interprets(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
         code = process.read(at, 5).lstrip(_PREFIXES)
         if code[:1] == b"\xff" and code[1] >> 3 & 7 == _JUMP and code[1] != _FIXED:
             jumps.add(at)
-    open_ones: list[int] = []  # functions that have made one, by their stack, which grows downwards
+    # The negated stack pointers of the active functions that have made such a jump.
+    jumping_frames: list[int] = []
     for stack, at in seen:
-        while open_ones and open_ones[-1] > stack:
-            open_ones.pop()
+        while jumping_frames and jumping_frames[-1] > stack:
+            jumping_frames.pop()
         if at in jumps:
-            if open_ones[-1:] == [stack]:
+            if jumping_frames[-1:] == [stack]:
                 return True
-            open_ones.append(stack)
+            jumping_frames.append(stack)
     return False
 
 
 def mark_loops(process: Process, path: str, address: int, offset: int, size: int) -> None:
     """Set breakpoints at the known spin loops in a newly mapped part of a file."""
-    known = _places()
-    for place, code in sorted(known.get(_name(path), {}).items()) if known else ():
-        if offset <= place < offset + size and code == _code(path, place):
-            _mark(process, address + place - offset)
+    known = _known_loops()
+    for place, code in sorted(known.get(_identify_file(path), {}).items()) if known else ():
+        if offset <= place < offset + size and code == _read_signature(path, place):
+            _set_breakpoint(process, address + place - offset)
 
 
-def _mark(process: Process, at: int) -> None:
+def _set_breakpoint(process: Process, at: int) -> None:
     """Set a breakpoint at an address, saving the original byte."""
     process.loops[at] = process.read(at, 1)
     process.write(at, _TRAP)
@@ -163,8 +165,8 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
     at = machine.regs[RIP] = machine.regs[RIP] - 1
     machine.put()
     thread.rounds.append(machine.regs[:])
-    if not _comes_round(thread):
-        if len(thread.rounds) > _OTHER:
+    if not _is_repeating(thread):
+        if len(thread.rounds) > _MAX_UNEQUAL_VISITS:
             process.write(at, process.loops.pop(at))
         return go_on(thread)
     thread.rounds.clear()
@@ -172,7 +174,7 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
     if node.queue:
         node.ready(thread)
     else:
-        node.spinning.append(thread)  # until something happens at this node
+        node.spinning.append(thread)  # It resumes in the node's next step.
     return None
 
 

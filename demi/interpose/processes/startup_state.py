@@ -46,7 +46,7 @@ _QUERIES = {NUMBERS["fcntl"]: {1, 3}, NUMBERS["ioctl"]: {0x5401, 0x5413}}
 _FUTEX, _FUTEX_WAKES = NUMBERS["futex"], {1, 10}
 _WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 _KERNEL_FOLDERS = "/proc", "/dev", "/sys"
-_MAX_RUNTIME_BYTES = 24  # that a runtime draws without blocking, for its hash tables and canaries
+_MAX_RUNTIME_BYTES = 24  # A runtime draws at most this much for its hash tables and canaries.
 _GRND_NONBLOCK = 1
 
 

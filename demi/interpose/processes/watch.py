@@ -37,7 +37,8 @@ class _Watch(threading.Thread):
         self.stopped: set[int] = set()
 
     def run(self) -> None:
-        known: dict[int, tuple[int, int]] = {}  # thread -> (waits, processor time then)
+        # Each thread's number of waits, and its CPU time then.
+        known: dict[int, tuple[int, int]] = {}
         while True:
             sleep(1)
             now = {}

@@ -31,8 +31,9 @@ from demi.interpose.processes.launch import (
 )
 from demi.interpose.processes.lifecycle import Observe, ProcessView
 from demi.interpose.processes.node import NAP, ProcessNode, Stall
+from demi.interpose.processes.node_output import NodeOutput
 from demi.interpose.processes.process import Thread
-from demi.interpose.processes.program import NodeOutput, Server, Workspace
+from demi.interpose.processes.program import Server
 from demi.interpose.processes.start_date import (
     START_DATE,
     choose_date,
@@ -43,6 +44,7 @@ from demi.interpose.processes.start_date import (
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.targeted_faults import AimedFaults
 from demi.interpose.processes.tls_secrets import CALLS_PER_SEARCH
+from demi.interpose.processes.workspace import Workspace
 from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
@@ -53,9 +55,9 @@ BOOT: Event = (int(Kind.START), -1, -1, 0)
 
 CLOCK = "clock"
 
-SLACK = 5_000_000  # nanoseconds: timeouts as close as this are one event, as a kernel wakes late
+SLACK = 5_000_000  # Timeouts within so many nanoseconds are one event, as timers fire late.
 
-SHORT_SLEEPS = 500  # that may end before the next timeout: a runtime sleeps like this for ever
+SHORT_SLEEPS = 500  # At most so many naps end before a timeout, since runtimes nap forever.
 
 REST = 300 * 10**9
 
@@ -73,9 +75,9 @@ POLLS = 200_000_000, 1_100_000_000
 recognized after a long silence.
 """
 
-_TIMERS = TIMER, -1, -1, -1  # before all of them
+_TIMERS = TIMER, -1, -1, -1  # sorts before all timer events
 
-_NO_DATA = "connect", "accepted", "fin", "reset", "room"  # messages without
+_NO_DATA = "connect", "accepted", "fin", "reset", "room"  # the labels of messages without data
 
 _NO_ANSWER = *_NO_DATA, "refused"
 
@@ -150,7 +152,7 @@ class ProcessWorld(ProcessInspection):
         self._log = []
         self._no_messages()
         self._slot = timer_slot(CLOCK)
-        self.has_workers = False  # several could have taken a connection, in any run
+        self.has_workers = False  # whether several workers could ever have accepted a connection
         self._place: Workspace | None = None
         self._view: ProcessView | None = None
         self._senders = {}
@@ -175,15 +177,16 @@ class ProcessWorld(ProcessInspection):
         self._set_start_date()
         self._place.empty()
         self._no_messages()
-        self._active = 0  # when something was last seen to happen, in nanoseconds
-        self._clocks: dict[int, Event] = {}  # node -> its timer, while it waits for a time
+        self._active = 0  # the time of the last message, input or output, in nanoseconds
+        self._clocks: dict[int, Event] = {}  # the timer event of each node that has one
         self._due = [0.0] * len(self.names)  # when that is, in seconds
         self._rung = [0] * len(self.names)
         self._last: tuple[Event, WirePacket] | None = None
         self._aside: dict[Event, Thread] = {}
-        self._since: dict[Event, float] = {}  # when each was set aside, in seconds
-        self._arrived = set[tuple[int, int, bool]]()  # (who got it, from whom, is it no answer)
-        self._interruptions: list[int] = []  # of each node, in an exploration by turns
+        self._since: dict[Event, float] = {}  # when each thread was preempted, in seconds
+        # (receiver, sender, whether the message had no data).
+        self._arrived = set[tuple[int, int, bool]]()
+        self._interruptions: list[int] = []  # how many each node has left; see `by_turns`
         self._turned = [0] * len(self.names)
         self._log.clear()
         step = self.current = self.links.step = Step(BOOT)
@@ -253,7 +256,7 @@ class ProcessWorld(ProcessInspection):
         self._view = None
 
     def note_silent_ports(self) -> None:
-        """Say of the run that is over where clients asked and nobody listens in the end."""
+        """Add a note for each port that refused a client and had no listener at the end of the last run."""
         for (node, port), asked in self.net.refused.items():
             host, client = self.kernel.hosts[node], self.names[asked]
             if host.up and port not in host.machine.listening:
@@ -486,7 +489,7 @@ class ProcessWorld(ProcessInspection):
         host.past.append(event[3])
         self._rung[node] += 1
         del self._clocks[node]
-        self._time_passes(node)
+        self._advance_time(node)
 
     def _is_overtaking(self, node: int) -> bool:
         """Return whether the timer of a node may fire only because timers were allowed to race."""
@@ -525,7 +528,7 @@ class ProcessWorld(ProcessInspection):
             host.expire(naps=True, late=NAP)
             self.settle(node)
 
-    def _time_passes(self, node: int) -> None:
+    def _advance_time(self, node: int) -> None:
         """Advance to a node's next timeout, and on through closely following ones while nothing is visible.
 
         Short sleeps that end earlier are handled first, and their effects may end the step.
@@ -552,7 +555,7 @@ class ProcessWorld(ProcessInspection):
             if step.sent or self._log or following is None:
                 return
             if following > until:
-                if not self._only_polls(node, following, began) or self._needs_monitor(node):
+                if not self._is_idle_polling(node, following, began) or self._needs_monitor(node):
                     return
                 until = following + SLACK
             due = following
@@ -564,7 +567,7 @@ class ProcessWorld(ProcessInspection):
             self.wakes_at(node, host.earliest())
         return needed
 
-    def _only_polls(self, node: int, due: int, began: int) -> bool:
+    def _is_idle_polling(self, node: int, due: int, began: int) -> bool:
         """Return whether a node's next timeout is idle polling that can be merged into the current event.
 
         This applies after a long silence if nothing else is due first; events get longer with the
@@ -575,7 +578,8 @@ class ProcessWorld(ProcessInspection):
             return False
         if not POLLS[0] <= due - self.kernel.clock.now <= POLLS[1]:
             return False
-        if self.events and self.events[0][0] <= TIMER:  # a message, or a thread that goes on
+        # A message or a preempted thread is pending.
+        if self.events and self.events[0][0] <= TIMER:
             return False
         others = [one for one in self._clocks if one != node and one not in self.paused]
         return all(self._due[one] > (due + SLACK) / 1e9 for one in others)

@@ -15,7 +15,8 @@ import pytest
 import demi
 from demi.core.events import Kind
 from demi.interpose.processes.launch import missing
-from demi.interpose.processes.program import Server, copy_files
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.project_files import copy_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.random_stream import Stream
 from demi.machine.synced import SyncedFiles

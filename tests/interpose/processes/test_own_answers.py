@@ -61,7 +61,7 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
     """Also at their times; and the standard input is none of the streams that have nothing."""
     command = [sys.executable, "-S", "talking.py"]
     servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}
-    asked, ask = [0], Supervisor._ask
+    asked, ask = [0], Supervisor._dispatch
 
     def counted(kernel: Supervisor, thread: Thread) -> int | None:
         asked[-1] += 1
@@ -87,7 +87,7 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
         asked.append(0)
         return seen
 
-    monkeypatch.setattr(Supervisor, "_ask", counted)
+    monkeypatch.setattr(Supervisor, "_dispatch", counted)
     with_them = run()
     monkeypatch.setattr(own_answers, "OFF", True)
     assert with_them == run()

@@ -70,7 +70,7 @@ def test_a_file_is_a_target(programs: Path, tmp_path: Path) -> None:
         ("server.value", "sevrer.value", 19, "unknown name 'sevrer'.*did you mean 'server'"),
         ("steps = 200", 'steps = "many"', 1, "steps"),
         ('command = "./counter serve 700"', "command = 700", 7, "command: Expected str"),
-        (r"value (\d+)", "value (", 6, "pattern of value is no regular expression"),
+        (r"value (\d+)", "value (", 6, "pattern of value is not a valid regular expression"),
         ("[inputs.add]", "[faults]\ncrsh = 1\n[inputs.add]", 16, "no fault 'crsh'.*mean 'crash'"),
         ("lines = [700]", 'faults.cut = ["c1"]', 3, "the fault 'cut' needs two nodes"),
         ("< 3", "<", 19, "holds is no expression"),

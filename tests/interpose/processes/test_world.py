@@ -176,8 +176,8 @@ def test_a_thread_that_spins_lets_another_one_go_on(
     programs: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     kept = tmp_path / "loops.txt"
-    monkeypatch.setattr(spinning, "_kept", lambda: str(kept))
-    spinning._places.cache_clear()
+    monkeypatch.setattr(spinning, "_cache_path", lambda: str(kept))
+    spinning._known_loops.cache_clear()
     for module in (launch, stops):
         monkeypatch.setattr(module, "BUSY_SECONDS", 1)
     world = ProcessWorld({"n1": Server("./started")}, beside=programs)
@@ -193,7 +193,7 @@ def test_a_thread_that_spins_lets_another_one_go_on(
     ]
     size, place, code, name = kept.read_text().split()  # as another process finds it
     monkeypatch.setattr(stops, "leave_loop", None)
-    spinning._places.cache_clear()
+    spinning._known_loops.cache_clear()
     world = ProcessWorld({"n1": Server("./started")}, beside=programs)
     try:
         assert world.reset(0).log == ("1", "2", "3")
@@ -201,7 +201,7 @@ def test_a_thread_that_spins_lets_another_one_go_on(
         world.close()
     for other in (code, "00" + code[2:]):  # a program that was built anew
         kept.write_text(f"{size} {place} {other} {name}\n")
-        spinning._places.cache_clear()
+        spinning._known_loops.cache_clear()
         marked = SimpleNamespace(loops={}, read=lambda at, size: b"", write=lambda at, data: None)
         (tmp_path / other).symlink_to(programs / name)
         spinning.mark_loops(marked, str(tmp_path / other), 0x1000, 0, int(size))
@@ -213,8 +213,8 @@ def test_time_passes_while_a_program_only_runs(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """The loop of an interpreter is known in no other run."""
-    monkeypatch.setattr(spinning, "_kept", lambda: str(tmp_path / "loops.txt"))
-    spinning._places.cache_clear()
+    monkeypatch.setattr(spinning, "_cache_path", lambda: str(tmp_path / "loops.txt"))
+    spinning._known_loops.cache_clear()
     for module in (launch, stops):
         monkeypatch.setattr(module, "BUSY_SECONDS", 1)
     script = "(while :; do :; done) & sleep 1; kill $!; wait $!; echo $?; sleep 99"
@@ -460,9 +460,9 @@ def refused(*given: Any) -> Any:
 def test_a_system_that_cannot_intercept_processes_says_why(
     module: Any, name: str, value: Any, said: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    launch._tried.cache_clear()
+    launch._probe_tracing.cache_clear()
     monkeypatch.setattr(module, name, value)
     with pytest.raises(demi.TargetError, match=said) as raised:
         ProcessWorld({"n1": Server("true")})
     assert raised.value.remedy
-    launch._tried.cache_clear()
+    launch._probe_tracing.cache_clear()

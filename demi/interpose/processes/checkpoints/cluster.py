@@ -15,8 +15,9 @@ from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
 from demi.interpose.processes.file_identity import FileKey, inode_numbers
 from demi.interpose.processes.mounts import LAYERS
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.program import Server, Workspace
+from demi.interpose.processes.program import Server
 from demi.interpose.processes.ptrace import Registers
+from demi.interpose.processes.workspace import Workspace
 from demi.interpose.processes.world import ProcessWorld
 
 

@@ -30,29 +30,29 @@ def number(word: int) -> int:
     return word - (1 << 32) if word >> 31 else word
 
 
-_TWO = struct.Struct("<qq")
+_TIMESPEC = struct.Struct("<qq")
 
 _SECOND = 10**9
 
-_TICKS = 100  # of `times`, in a second
+_TICKS = 100  # the ticks of `times` per second
 
-_ABSOLUTE = 1
+_TIMER_ABSTIME = 1
 
 
 def node_of(thread: Thread) -> ProcessNode:
     """Return the node that a thread runs on."""
-    return thread.owner  # type: ignore[return-value]  # threads know less of their node
+    return thread.owner  # type: ignore[return-value]  # `Owner` only avoids an import cycle.
 
 
 def read_time(thread: Thread, at: int) -> int:
     """Read a `struct timespec` from a thread's memory as nanoseconds."""
-    seconds, rest = _TWO.unpack(thread.process.read(at, 16))
+    seconds, rest = _TIMESPEC.unpack(thread.process.read(at, 16))
     return int(seconds * _SECOND + rest)
 
 
 def write_time(thread: Thread, at: int, value: int) -> None:
     """Write nanoseconds to a thread's memory as a `struct timespec`."""
-    thread.process.write(at, _TWO.pack(*divmod(value, _SECOND)))
+    thread.process.write(at, _TIMESPEC.pack(*divmod(value, _SECOND)))
 
 
 def clock_gettime(thread: Thread, clock: int, at: int, *_: int) -> int:
@@ -67,7 +67,7 @@ def gettimeofday(thread: Thread, at: int, *_: int) -> int:
     node = node_of(thread)
     seconds, rest = divmod(node.time.look() + node.offset(0), _SECOND)
     if at:
-        thread.process.write(at, _TWO.pack(seconds, rest // 1000))
+        thread.process.write(at, _TIMESPEC.pack(seconds, rest // 1000))
     return 0
 
 
@@ -104,7 +104,7 @@ def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
 def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) -> int | None:
     """Answer `clock_nanosleep` by waiting in virtual time."""
     duration = read_time(thread, at)
-    if flags & _ABSOLUTE:
+    if flags & _TIMER_ABSTIME:
         node = node_of(thread)
         duration -= node.time.now + node.offset(number(clock))
     return _sleep(thread, duration)
@@ -123,7 +123,8 @@ def _sleep(thread: Thread, duration: int) -> int | None:
     return None
 
 
-_YIELDS, _APART = 5000, 100_000  # in a row, at most so many nanoseconds apart
+# A thread sleeps after this many yields that are less than this far apart.
+_MAX_YIELDS, _YIELD_GAP_NS = 5000, 100_000
 
 
 def sched_yield(thread: Thread, *_: int) -> int | None:
@@ -133,9 +134,9 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
         thread.yielded = node.time.now
         return _sleep(thread, SHORT)
     if not (thread.expired or node.network.rules.drowsy):
-        thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _APART else 0
+        thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _YIELD_GAP_NS else 0
         thread.yielded = node.time.now
-        if thread.yields > _YIELDS:
+        if thread.yields > _MAX_YIELDS:
             return _sleep(thread, SHORT)
     if node.queue and not thread.expired:
         thread.expired = True
@@ -149,8 +150,8 @@ def getrusage(thread: Thread, who: int, at: int, *_: int) -> int:
     """Answer `getrusage` with the virtual time as CPU time, and constants for the rest."""
     seconds, rest = divmod(node_of(thread).time.now, _SECOND)
     thread.process.write(at, bytes(144))
-    thread.process.write(at, _TWO.pack(seconds, rest // 1000))
-    thread.process.put(at + 32, 32 * 1024, 8)  # kilobytes resident at most
+    thread.process.write(at, _TIMESPEC.pack(seconds, rest // 1000))
+    thread.process.put(at + 32, 32 * 1024, 8)  # `ru_maxrss`, in kilobytes
     return 0
 
 
@@ -162,7 +163,7 @@ def times(thread: Thread, at: int, *_: int) -> int:
     return now
 
 
-_FILES = 7  # the resource
+_RLIMIT_NOFILE = 7
 
 _MEMORY = 4 * 1024**3
 
@@ -183,7 +184,7 @@ def getppid(thread: Thread, *_: int) -> int:
     return parent.number if parent is not None and parent.ended is None else 1
 
 
-def _process(thread: Thread, wanted: int) -> Any:
+def _find_process(thread: Thread, wanted: int) -> Any:
     """Return the process with a virtual id (0 means the caller), or None if there is none."""
     if number(wanted) in (0, thread.process.number):
         return thread.process
@@ -192,7 +193,7 @@ def _process(thread: Thread, wanted: int) -> Any:
 
 def getpgid(thread: Thread, who: int, *_: int) -> int:
     """Answer `getpgid` with the virtual process group."""
-    found = _process(thread, who)
+    found = _find_process(thread, who)
     return found.group if found is not None else -errno.ESRCH
 
 
@@ -203,7 +204,7 @@ def getpgrp(thread: Thread, *_: int) -> int:
 
 def getsid(thread: Thread, who: int, *_: int) -> int:
     """Answer `getsid` with the virtual session id."""
-    found = _process(thread, who)
+    found = _find_process(thread, who)
     return found.session if found is not None else -errno.ESRCH
 
 
@@ -218,7 +219,7 @@ def setsid(thread: Thread, *_: int) -> int:
 
 def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
     """Answer `setpgid` by moving a process to another virtual process group."""
-    found, own = _process(thread, who), thread.process
+    found, own = _find_process(thread, who), thread.process
     if found is None or (found is not own and found.parent is not own):
         return -errno.ESRCH
     if number(group) < 0:
@@ -267,7 +268,7 @@ def sysinfo(thread: Thread, at: int, *_: int) -> int:
     return 0
 
 
-def _is_there(thread: Thread, wanted: int) -> bool:
+def _has_thread(thread: Thread, wanted: int) -> bool:
     """Return whether the node has a process or thread with this virtual id; 0 means the caller."""
     known = {one.number for p in node_of(thread).processes for one in p.threads.values()}
     return number(wanted) in {0, *known}
@@ -280,7 +281,7 @@ def of_thread(position: int) -> Answer:
         """Replace the virtual id with the real one and execute the call."""
         wanted, given = number(arguments[position]), [*arguments]
         name = NAMES[thread.machine.regs[NR]]
-        if wanted == 1:  # the first process of a machine, which is as this one, and not ours
+        if wanted == 1:  # The init process seems like the caller, but cannot be changed.
             given[position] = 0
             if "set" in name:
                 return -errno.EPERM
@@ -309,7 +310,7 @@ def priority(of_process: int) -> Answer:
 
 def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
     """Answer `sched_getaffinity` with a single core."""
-    if not _is_there(thread, who):
+    if not _has_thread(thread, who):
         return -errno.ESRCH
     if size < 8:
         return -errno.EINVAL
@@ -319,7 +320,7 @@ def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> 
 
 def sched_setaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
     """Answer `sched_setaffinity`; the mask must include the only core."""
-    if not _is_there(thread, who):
+    if not _has_thread(thread, who):
         return -errno.ESRCH
     return 0 if size and thread.process.read(at, 1)[0] & 1 else -errno.EINVAL
 
@@ -348,7 +349,7 @@ def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
 
 def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
     """Answer `getrlimit` with a fixed limit on open files; the kernel answers for other resources."""
-    if what != _FILES:
+    if what != _RLIMIT_NOFILE:
         return PASS
     thread.process.write(at, struct.pack("<QQ", MOST_FILES, MOST_FILES))
     return 0
@@ -356,14 +357,14 @@ def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
 
 def setrlimit(thread: Thread, what: int, *_: int) -> int:
     """Answer `setrlimit`, ignoring changes to the limit on open files."""
-    return 0 if what == _FILES else PASS
+    return 0 if what == _RLIMIT_NOFILE else PASS
 
 
 def prlimit64(thread: Thread, who: int, what: int, new: int, old: int, *_: int) -> int:
     """Answer `prlimit64` for the calling process only, with a fixed limit on open files."""
-    if _process(thread, who) is not thread.process:
+    if _find_process(thread, who) is not thread.process:
         return -errno.ESRCH
-    if what == _FILES:
+    if what == _RLIMIT_NOFILE:
         return getrlimit(thread, what, old) if old else 0
     return thread.machine.make("prlimit64", 0, what, new, old)
 

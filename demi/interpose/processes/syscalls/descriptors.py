@@ -47,7 +47,7 @@ _FIONREAD, _FIONBIO, _FIOCLEX, _FIONCLEX = 0x541B, 0x5421, 0x5451, 0x5450
 _FIOASYNC, _ASYNC = 0x5452, 0o20000
 _CLOSE_RANGE_LATER = 4
 _RANDOM_DEVICE_MODE, _RANDOM_DEVICE_NUMBER = 0o020666, 0x109
-_BLOCKS = 1 << 24  # of a disk
+_BLOCKS = 1 << 24  # the size that `statfs` reports for every disk
 _FIFO_MODE, _SOCKET_MODE, _OTHER_MODE = 0o010600, 0o140777, 0o000600
 _SEMAPHORE, _ABSOLUTE = 1, 1
 _AT_EMPTY_PATH = 0x1000
@@ -80,7 +80,7 @@ def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> i
     return 0
 
 
-def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
+def _duplicate(thread: Thread, fd: int, least: int, flags: int) -> int:
     """Duplicate a simulated descriptor to a number of at least `least`; pass real ones to the kernel."""
     process = thread.process
     opened = process.files.get(number(fd))
@@ -92,7 +92,7 @@ def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
 
 def dup(thread: Thread, fd: int, *_: int) -> int:
     """Answer `dup`."""
-    return _copy(thread, fd, 0, 0)
+    return _duplicate(thread, fd, 0, 0)
 
 
 def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
@@ -103,7 +103,7 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
         return to
     if to in process.files:
         process.close(to)
-    if opened is None:  # a file takes the number
+    if opened is None:  # A real file takes the number.
         process.has_input = process.has_input or not to
         return PASS
     if of_files(thread, to) and (result := take(thread, to, flags)) < 0:
@@ -123,7 +123,7 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
     process, fd, command = thread.process, number(fd), number(command)
     opened = process.files.get(fd)
     if command in (_DUPFD, _DUPFD_CLOEXEC):
-        return _copy(thread, fd, argument, CLOSE_BY_EXEC if command == _DUPFD_CLOEXEC else 0)
+        return _duplicate(thread, fd, argument, CLOSE_BY_EXEC if command == _DUPFD_CLOEXEC else 0)
     if process.is_closed(fd):
         return -errno.EBADF
     if opened is None:
@@ -143,11 +143,11 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
         opened.flags = opened.flags & 3 | argument & ~3
         return 0
     if command in (_SETPIPE, _GETPIPE):
-        return _size(opened.thing, argument if command == _SETPIPE else 0)
+        return _resize_pipe(opened.thing, argument if command == _SETPIPE else 0)
     return 0
 
 
-def _size(thing: object, wanted: int) -> int:
+def _resize_pipe(thing: object, wanted: int) -> int:
     """Return a pipe's capacity in bytes, after setting it to at least `wanted` if that is not 0."""
     if not isinstance(thing, PipeEnd):
         return -errno.EBADF
@@ -181,7 +181,7 @@ def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None
         flag = NON_BLOCKING if process.word(at) else 0
         opened.flags = opened.flags & ~NON_BLOCKING | flag
         return 0
-    if command == _FIOASYNC:  # servers ask for readiness, too, and get no SIGIO
+    if command == _FIOASYNC:  # No SIGIO is sent; servers that set this also poll.
         opened.flags = opened.flags & ~_ASYNC | (_ASYNC if process.word(at) else 0)
         return 0
     if command in (_FIOCLEX, _FIONCLEX):
@@ -198,7 +198,7 @@ def stat(thread: Thread, path: int, at: int, *_: int) -> int:
 def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, at: int, *_: int) -> int:
     """Answer `statx` for real files without values that depend on the host."""
     if number(fd) in thread.process.files:
-        return -errno.ENOSYS  # programs ask `fstat` instead
+        return -errno.ENOSYS  # Programs fall back to `fstat`.
     return answer_status(thread, at, STATX, fd, RSI)
 
 
@@ -221,7 +221,7 @@ def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
         return answer_status(thread, at, STAT, fd)
     mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE
     if isinstance(opened.thing, PipeEnd | ProcessOutput):
-        mode = _FIFO_MODE  # the log of a node, too: programs say less to /dev/null
+        mode = _FIFO_MODE  # So is a node's output, since programs log less to /dev/null.
     device = _RANDOM_DEVICE_NUMBER if isinstance(opened.thing, RandomDevice) else 0
     mode = _RANDOM_DEVICE_MODE if device else mode
     inode = node_of(thread).inode(opened.thing)

@@ -44,14 +44,14 @@ from demi.interpose.processes.syscalls.proc import NOWHERE, list_processes, tran
 from demi.interpose.processes.syscalls.refusals import refuse
 from demi.interpose.processes.syscalls.unix import find
 
-_WRITES = 1 | 2 | 0o100  # write, read and write, create
+_WRITES = 1 | 2 | 0o100  # O_WRONLY, O_RDWR and O_CREAT
 _SYNCED = 0o10000  # O_DSYNC, a part of O_SYNC
-_HERE = -100  # AT_FDCWD
+_AT_FDCWD = -100  # AT_FDCWD
 _NO_FILE = 0x20  # MAP_ANONYMOUS
 _NOW = 4  # MS_SYNC
 _STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
 _DESCRIPTOR = re.compile(r"/(?:dev|proc/self)/fd/(\d+)$")
-_SPARE = 32  # numbers that a program may give to files without opening them
+_SPARE = 32  # descriptors left free for `dup` and other calls that are not trapped
 _COPY, _COPY_CLOSED_BY_EXEC = 0, 1030  # F_DUPFD, F_DUPFD_CLOEXEC
 _CLOCK = "/sys/class/rtc/"
 
@@ -63,12 +63,12 @@ def openat(thread: Thread, folder: int, path: int, flags: int, *_: int) -> int |
 
 def open_file(thread: Thread, path: int, flags: int, *_: int) -> int | None:
     """Answer `open`, substituting simulated system files."""
-    return _open(thread, _HERE, path, flags, RDI)
+    return _open(thread, _AT_FDCWD, path, flags, RDI)
 
 
 def creat(thread: Thread, path: int, *_: int) -> int | None:
     """Answer `creat`."""
-    return _open(thread, _HERE, path, _WRITES, RDI)
+    return _open(thread, _AT_FDCWD, path, _WRITES, RDI)
 
 
 def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> int | None:
@@ -79,16 +79,16 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     process, node = thread.process, node_of(thread)
     given = process.text(path)
     node.opened.add(given)
-    asked = _meant(node, process, given)
+    asked = _resolve_path(node, process, given)
     if asked == "/dev/tty":
         node.lacks["a terminal"] = None
-    elif asked == "/dev/ptmx":  # whoever reads from one would wait in the kernel
+    elif asked == "/dev/ptmx":  # A read from it would block in the kernel, out of sight.
         return refuse(thread, "a pseudo-terminal", errno.ENOENT)
     stream = _STREAMS.get(asked)
     if stream is None and (named := _DESCRIPTOR.match(asked)):
         stream = int(named[1])
     if has_fifos(node):
-        pipe = fifo(node, find(process, _full(process, folder, asked)))
+        pipe = fifo(node, find(process, _absolute_path(process, folder, asked)))
         if pipe is not None:
             return open_fifo(thread, pipe, flags)
     if stream in process.files:
@@ -99,7 +99,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         return of_machine
     if flags & _WRITES:
         _note_stray(thread, folder, asked)
-    other = _instead(node, process, asked, flags) or (asked if asked != given else None)
+    other = _find_substitute(node, process, asked, flags) or (asked if asked != given else None)
     if asked.startswith(_CLOCK) or (
         other is None and asked.startswith("/proc/") and not is_stable(asked)
     ):
@@ -107,10 +107,10 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     machine = thread.machine
     process.opens -= 1
     if other is None:
-        full = process.opens < 0 and _is_full(process)
+        full = process.opens < 0 and _is_out_of_descriptors(process)
         if flags & _SYNCED != _SYNCED and not full:
             return PASS
-        result = _open_one_more(thread, flags) if full else machine.perform()
+        result = _open_above_limit(thread, flags) if full else machine.perform()
         if result >= 0:
             found = os.stat(f"/proc/{process.pid}/fd/{result}")
             node.synced.always.add(found.st_ino)
@@ -140,20 +140,20 @@ def _open_machine_file(thread: Thread, path: str, flags: int, register: int) -> 
     return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None
 
 
-def _meant(node: ProcessNode, process: Process, path: str) -> str:
+def _resolve_path(node: ProcessNode, process: Process, path: str) -> str:
     """Translate a program's path to the real one: virtual ids in `/proc`, and no cgroup pressure files."""
-    if path.startswith("/proc/"):  # by its number or as `self`
+    if path.startswith("/proc/"):
         return translate(node, process, path)
     return NOWHERE if path.endswith(".pressure") and path.startswith("/sys/") else path
 
 
-def _is_full(process: Process) -> bool:
+def _is_out_of_descriptors(process: Process) -> bool:
     """Return whether a process has used nearly all descriptor numbers below the simulated ones."""
     process.opens = max(0, FIRST_FD - _SPARE - len(os.listdir(f"/proc/{process.pid}/fd")))
     return not process.opens
 
 
-def _open_one_more(thread: Thread, flags: int) -> int:
+def _open_above_limit(thread: Thread, flags: int) -> int:
     """Execute an `open`, moving the file above the simulated descriptors if none is free below them."""
     machine, pid = thread.machine, thread.process.pid
     result = machine.perform()
@@ -171,7 +171,7 @@ def _open_one_more(thread: Thread, flags: int) -> int:
     return result if opened >= 0 else opened
 
 
-def _instead(node: ProcessNode, process: Process, asked: str, flags: int) -> str | None:
+def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int) -> str | None:
     """Return the path to open in place of `asked`, or None to open that path itself."""
     if not flags & (_WRITES | os.O_PATH):
         if asked.rstrip("/") == "/proc":
@@ -183,9 +183,9 @@ def _instead(node: ProcessNode, process: Process, asked: str, flags: int) -> str
     return node.substitute(asked) or (asked if asked.startswith("/proc/self") else None)
 
 
-def _full(process: Process, folder: int, path: str) -> str:
+def _absolute_path(process: Process, folder: int, path: str) -> str:
     """Return the absolute form of a path that is relative to a folder descriptor."""
-    return path if path.startswith("/") else f"{_place(process, number(folder))}/{path}"
+    return path if path.startswith("/") else f"{_folder_path(process, number(folder))}/{path}"
 
 
 def _note_stray(thread: Thread, folder: int, path: str) -> None:
@@ -193,21 +193,23 @@ def _note_stray(thread: Thread, folder: int, path: str) -> None:
     process, node = thread.process, node_of(thread)
     node.changed = True
     if not path.startswith("/"):
-        beside = _place(process, number(folder))
+        beside = _folder_path(process, number(folder))
         path = os.path.normpath(f"{beside}/{path}") if beside else ""
     if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
         node.strays[path] = None
 
 
-def _place(process: Process, folder: int) -> str:
+def _folder_path(process: Process, folder: int) -> str:
     """Return the path of a folder descriptor or of the working directory, or "" if it has none."""
     try:
-        return os.readlink(f"/proc/{process.pid}/" + ("cwd" if folder == _HERE else f"fd/{folder}"))
+        return os.readlink(
+            f"/proc/{process.pid}/" + ("cwd" if folder == _AT_FDCWD else f"fd/{folder}")
+        )
     except OSError:
         return ""
 
 
-def _changes(*named: tuple[int | None, int]) -> Answer:
+def _make_change_handler(*named: tuple[int | None, int]) -> Answer:
     """Return the handler for a call that changes files by name.
 
     Each item of `named` gives the positions of a folder argument (or None) and of a path argument.
@@ -216,7 +218,7 @@ def _changes(*named: tuple[int | None, int]) -> Answer:
     def change(thread: Thread, *arguments: int) -> int:
         """Record the paths that the call changes, and pass it to the kernel."""
         for folder, path in named:
-            beside = _HERE if folder is None else arguments[folder]
+            beside = _AT_FDCWD if folder is None else arguments[folder]
             name = thread.process.text(arguments[path])
             if is_jvm_counter_file(node_of(thread), name):
                 return -errno.EACCES
@@ -232,7 +234,7 @@ def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
         return PASS
     result, process = thread.machine.perform(), thread.process
     if not result:
-        name = find(process, _full(process, folder, process.text(path)))
+        name = find(process, _absolute_path(process, folder, process.text(path)))
         if name is not None:
             keep_fifo(node_of(thread), name)
     return result
@@ -240,7 +242,7 @@ def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
 
 def mknod(thread: Thread, path: int, mode: int, *_: int) -> int:
     """Answer `mknod`; see `mknodat`."""
-    return mknodat(thread, _HERE, path, mode)
+    return mknodat(thread, _AT_FDCWD, path, mode)
 
 
 def fsync(thread: Thread, fd: int, *_: int) -> int:
@@ -255,7 +257,7 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
         node.synced.fail(inode, node.born)
         return -errno.EIO
     path = os.readlink(place)
-    for run in node.own[:2]:  # the folder of all nodes, by its two names
+    for run in node.own[:2]:  # the run's folder, under its shown and its real path
         path = path.removeprefix(run)
     node.synced.sync(inode, path)
     note_sync(node, thread)
@@ -309,13 +311,15 @@ ANSWERS: dict[str, Answer] = {
     "mmap": mmap,
     "mknod": mknod,
     "mknodat": mknodat,
-    **dict.fromkeys(("mkdir", "rmdir", "unlink", "truncate", "chmod"), _changes((None, 0))),
-    **dict.fromkeys(("mkdirat", "unlinkat", "fchmodat"), _changes((0, 1))),
-    "rename": _changes((None, 0), (None, 1)),
-    "link": _changes((None, 1)),
-    "symlink": _changes((None, 1)),
-    "renameat": _changes((0, 1), (2, 3)),
-    "renameat2": _changes((0, 1), (2, 3)),
-    "linkat": _changes((2, 3)),
-    "symlinkat": _changes((1, 2)),
+    **dict.fromkeys(
+        ("mkdir", "rmdir", "unlink", "truncate", "chmod"), _make_change_handler((None, 0))
+    ),
+    **dict.fromkeys(("mkdirat", "unlinkat", "fchmodat"), _make_change_handler((0, 1))),
+    "rename": _make_change_handler((None, 0), (None, 1)),
+    "link": _make_change_handler((None, 1)),
+    "symlink": _make_change_handler((None, 1)),
+    "renameat": _make_change_handler((0, 1), (2, 3)),
+    "renameat2": _make_change_handler((0, 1), (2, 3)),
+    "linkat": _make_change_handler((2, 3)),
+    "symlinkat": _make_change_handler((1, 2)),
 }

@@ -23,7 +23,7 @@ from demi.machine.tcp import IN
 
 _FIONREAD = 0x541B
 _ONLY_FOLDERS, _KEEP_LINKS = 0x01000000, 0x02000000  # IN_ONLYDIR, IN_DONT_FOLLOW
-_NOTICE = struct.Struct("<iIII")  # watch, what happened, cookie, size of the name
+_NOTICE = struct.Struct("<iIII")  # `struct inotify_event`: watch, mask, cookie and name length
 
 
 class FileWatch(Pollable):
@@ -71,7 +71,7 @@ class FileWatch(Pollable):
         self.told, at = self.size, 0
         while at < len(data):
             watch, what, cookie, name = _NOTICE.unpack_from(data, at)
-            if cookie:  # the kernel counts for the whole machine
+            if cookie:  # The kernel's cookies count renames on the whole host.
                 cookie = self._cookies.setdefault(cookie, len(self._cookies) + 1)
                 _NOTICE.pack_into(data, at, watch, what, cookie, name)
             at += _NOTICE.size + name

@@ -19,14 +19,15 @@ from demi.interpose.processes.process import Process
 from demi.machine.tcp import IN, OUT
 
 NETLINK = 16
-_MESSAGE = struct.Struct("<IHHII")  # size, type, flags, sequence number, who asked
-_ERROR, _DONE, _PART = 2, 3, 2  # types; flag of one of several messages
+# `struct nlmsghdr`: size, type, flags, sequence number and port id.
+_MESSAGE = struct.Struct("<IHHII")
+_ERROR, _DONE, _PART = 2, 3, 2  # NLMSG_ERROR, NLMSG_DONE and the flag NLM_F_MULTI
 _GET_LINK, _GET_ADDRESS, _GET_ROUTE = 18, 22, 26
-_NEW = -2  # from the type of a question to that of its answer
-_ALL = 0x300  # flag of a question
+_NEW = -2  # RTM_NEW* minus RTM_GET*: from the type of a request to that of its response
+_ALL = 0x300  # NLM_F_DUMP
 _INET, _PREFIX = 2, 16
 _PERMANENT, _MAIN_TABLE, _BY_KERNEL, _UNICAST = 0x80, 254, 2, 1
-_MACHINE, _NEIGHBOURS, _ANYWHERE = 254, 253, 0  # scopes
+_MACHINE, _NEIGHBOURS, _ANYWHERE = 254, 253, 0  # RT_SCOPE_HOST, RT_SCOPE_LINK and RT_SCOPE_UNIVERSE
 
 
 class Interface(NamedTuple):
@@ -83,7 +84,7 @@ def _links(host: NodeHost) -> list[bytes]:
             (4, _word(one.mtu)),
             (1, one.hardware),
             (2, bytes(6) if one.is_loopback else b"\xff" * 6),
-            (7, bytes(96)),  # figures that a run has not
+            (7, bytes(96)),  # IFLA_STATS, all zero
         )
         for one in interfaces(host)
     ]
@@ -165,7 +166,7 @@ class Netlink(Pollable):
             family = question[_MESSAGE.size] if len(question) > _MESSAGE.size else 0
             found = tell(self.host) if family in (0, _INET) or kind == _GET_LINK else []
             answers = [*((kind + _NEW, _PART, one) for one in found), (_DONE, _PART, bytes(4))]
-        else:  # one interface by its number; of the others that of the network
+        else:  # A request for a single entry.
             index = struct.unpack_from("<i", question, 20)[0] if kind == _GET_LINK else 2
             answers = [(kind + _NEW, 0, tell(self.host)[0 if index == 1 else -1])]
         text = b"".join(

@@ -12,12 +12,12 @@ from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.syscalls.basic import Answer, node_of
 
-_NO_WAIT = 4  # for `flock`
+_NO_WAIT = 4  # LOCK_NB
 WAITING = {7: 6, 38: 37}
 """The non-blocking equivalent of each blocking `fcntl` lock command."""
 ASKING = 5, 36
 """The `fcntl` commands that ask who holds a lock."""
-_OWNER_AT = 24  # in a `struct flock`
+_OWNER_AT = 24  # the offset of `l_pid` in `struct flock`
 
 
 def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:

@@ -15,11 +15,13 @@ from demi.interpose.processes.ptrace import FIRST_FD, filter_of
 from demi.interpose.processes.syscalls.basic import node_of
 
 CLOSE_BY_EXEC = 0o2000000
-_ERRORS = 2  # the last of the three descriptors whose calls are always trapped
-_FILTER = 1  # with 1 as its next argument it is one for all threads
+_STDERR = 2  # Calls on the descriptors up to this one are always trapped.
+_FILTER = 1  # both SECCOMP_SET_MODE_FILTER and SECCOMP_FILTER_FLAG_TSYNC
 _COPY, _COPY_CLOSED_BY_EXEC = 0, 1030
 _BLOCK = 32
-_LOW = FIRST_FD // 2  # so many of ours leave room for files
+_MAX_LOW_DESCRIPTORS = (
+    FIRST_FD // 2
+)  # More simulated descriptors get high numbers, to leave room for files.
 
 
 def of_files(thread: Thread, fd: int) -> bool:
@@ -33,10 +35,16 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
     `flags` may contain `CLOSE_BY_EXEC`.
     """
     process, flags, fd = thread.process, flags & CLOSE_BY_EXEC, -1
-    if least < FIRST_FD and len(process.files) < _LOW and not node_of(thread).network.rules.high:
+    if (
+        least < FIRST_FD
+        and len(process.files) < _MAX_LOW_DESCRIPTORS
+        and not node_of(thread).network.rules.high
+    ):
         fd = thread.machine.make("eventfd2", 0, flags)
         if 0 <= fd < least:
-            fd = _moved(thread, "fcntl", fd, _COPY_CLOSED_BY_EXEC if flags else _COPY, least)
+            fd = _move_descriptor(
+                thread, "fcntl", fd, _COPY_CLOSED_BY_EXEC if flags else _COPY, least
+            )
         if fd >= 0 and _trap(thread, fd) < 0:
             thread.machine.make("close", fd)
             fd = -1
@@ -50,15 +58,15 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
 
 def take(thread: Thread, fd: int, flags: int) -> int:
     """Reserve a descriptor number in the kernel and trap it; return a negative errno on failure."""
-    result = thread.machine.make("dup3", 0, fd, flags)  # one call, where there is a standard input
+    result = thread.machine.make("dup3", 0, fd, flags)  # One call suffices if stdin is open.
     if result < 0:
         result = thread.machine.make("eventfd2", 0, flags & CLOSE_BY_EXEC)
         if 0 <= result != fd:
-            result = _moved(thread, "dup3", result, fd, flags)
+            result = _move_descriptor(thread, "dup3", result, fd, flags)
     return result if result < 0 else _trap(thread, fd)
 
 
-def _moved(thread: Thread, call: str, fd: int, *arguments: int) -> int:
+def _move_descriptor(thread: Thread, call: str, fd: int, *arguments: int) -> int:
     """Duplicate a descriptor with the given call, close the original, and return the call's result."""
     result = thread.machine.make(call, fd, *arguments)
     thread.machine.make("close", fd)
@@ -70,12 +78,12 @@ def _trap(thread: Thread, fd: int) -> int:
     machine, process = thread.machine, thread.process
     size = 1 if node_of(thread).network.rules.high else _BLOCK
     first = fd - fd % size
-    if fd <= _ERRORS or fd in process.low:
+    if fd <= _STDERR or fd in process.low:
         return 0
     program = filter_of(first, first + size - 1)
     with thread.holding(bytes(16) + program) as at:
         process.write(at, struct.pack("<QQ", len(program) // 8, at + 16))
         result = machine.make("seccomp", _FILTER, len(process.threads) > 1, at)
     if not result:
-        process.low.update(range(max(first, _ERRORS + 1), first + size))
+        process.low.update(range(max(first, _STDERR + 1), first + size))
     return result

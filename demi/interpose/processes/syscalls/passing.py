@@ -19,7 +19,7 @@ from demi.interpose.processes.ptrace import NUMBERS, libc
 from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give
 
-_HEADER = struct.Struct("<Qii")  # size, level, kind
+_HEADER = struct.Struct("<Qii")  # `struct cmsghdr`: size, level and type
 _RIGHTS, _CREDENTIALS = (1, 1), (1, 2)
 _CUT = 8  # MSG_CTRUNC
 _CLOSE_BY_EXEC = 0x40000000  # MSG_CMSG_CLOEXEC
@@ -30,7 +30,8 @@ class PassedFile:
     """A real file in transit over a Unix socket, held open by a descriptor of this process."""
 
     def __init__(self, pid: int, descriptor: int) -> None:
-        process = int(libc().syscall(NUMBERS["pidfd_open"], pid, 0))  # some Pythons lack it in `os`
+        # Some builds of Python lack `os.pidfd_open`.
+        process = int(libc().syscall(NUMBERS["pidfd_open"], pid, 0))
         self.descriptor = int(libc().syscall(NUMBERS["pidfd_getfd"], process, descriptor, 0))
         os.close(process)
         if self.descriptor < 0:

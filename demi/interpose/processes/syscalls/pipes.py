@@ -16,7 +16,7 @@ from demi.interpose.processes.syscalls.numbers import give
 from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
 
 _ACCESS, _PACKETS = 3, 0o40000
-_FIFOS = "fifos"  # what stays on the disk of a node: the files of named pipes
+_FIFOS = "fifos"  # the key of a node's named pipes, which outlive its restarts
 
 
 class NodePipe(PipeEnd):
@@ -110,7 +110,7 @@ def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:
             coming = end, before
     else:
         end, before = coming
-        if pipe.began[reads] != before:  # somebody has come, and may be gone again
+        if pipe.began[reads] != before:  # The other end was opened, even if it is closed again.
             coming = None
     if coming is not None:
         node.opening[thread] = coming

@@ -15,8 +15,18 @@ from demi.interpose.processes.process import Process
 
 NOWHERE = "/proc/none"
 _NAMED = re.compile(r"/proc/(self|\d+)(?=/|$)")
-_ALIKE = ["Umask", "Uid", "Gid", "Groups", "SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"]
-_FIGURES = (
+_REPEATABLE_FIELDS = [
+    "Umask",
+    "Uid",
+    "Gid",
+    "Groups",
+    "SigPnd",
+    "ShdPnd",
+    "SigBlk",
+    "SigIgn",
+    "SigCgt",
+]
+_CONSTANT_FIELDS = (
     "TracerPid:\t0\nVmPeak:\t102400 kB\nVmSize:\t102400 kB\nVmHWM:\t10240 kB\nVmRSS:\t10240 kB\n"
     "Cpus_allowed:\t1\nCpus_allowed_list:\t0\n"
 )
@@ -50,33 +60,35 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
         wanted = known[0]
     if rest in ("/status", "/stat"):
         place = node.room(f"process{wanted.number}{rest.replace('/', '_')}")
-        text = (_state if rest == "/stat" else _status)(wanted, "R" if wanted is own else "S")
-        if node.written_for.get(place) != text:  # some servers ask in each of their rounds
+        text = (_format_stat if rest == "/stat" else _format_status)(
+            wanted, "R" if wanted is own else "S"
+        )
+        if node.generated_files.get(place) != text:  # Some servers read it in every iteration.
             Path(place).write_text(text, "utf-8")
-            node.written_for[place] = text
+            node.generated_files[place] = text
         return place
     return f"/proc/{'self' if wanted is own else wanted.pid}{rest}"
 
 
-def _above(process: Process) -> int:
+def _parent_id(process: Process) -> int:
     """Return the virtual id of a process's parent, or 1 if that has ended."""
     parent = process.parent
     return parent.number if parent is not None and parent.ended is None else _FIRST
 
 
-def _status(process: Process, doing: str) -> str:
-    """Return the text of `/proc/PID/status` for a process in the state `doing`."""
+def _format_status(process: Process, state: str) -> str:
+    """Return the text of `/proc/PID/status` for a process in the state `state`."""
     told = Path(f"/proc/{process.pid}/status").read_text("utf-8", "replace").splitlines()
-    alike = "".join(f"{line}\n" for line in told if line.partition(":")[0] in _ALIKE)
+    alike = "".join(f"{line}\n" for line in told if line.partition(":")[0] in _REPEATABLE_FIELDS)
     return (
-        f"Name:\t{process.name()}\nState:\t{doing}\nTgid:\t{process.number}\nPid:\t{process.number}\n"
-        f"PPid:\t{_above(process)}\nThreads:\t{len(process.threads)}\n{_FIGURES}{alike}"
+        f"Name:\t{process.name()}\nState:\t{state}\nTgid:\t{process.number}\nPid:\t{process.number}\n"
+        f"PPid:\t{_parent_id(process)}\nThreads:\t{len(process.threads)}\n{_CONSTANT_FIELDS}{alike}"
     )
 
 
-def _state(process: Process, doing: str) -> str:
-    """Return the text of `/proc/PID/stat` for a process in the state `doing`."""
+def _format_stat(process: Process, state: str) -> str:
+    """Return the text of `/proc/PID/stat` for a process in the state `state`."""
     return (
-        f"{process.number} ({process.name()}) {doing} {_above(process)} {process.group} {process.session}"
+        f"{process.number} ({process.name()}) {state} {_parent_id(process)} {process.group} {process.session}"
         f" 0 -1 0 0 0 0 0 0 0 0 0 20 0 {len(process.threads)} 0 100 104857600 2560{_UNUSED}\n"
     )

@@ -30,7 +30,7 @@ _MILLI, _SECOND = 10**6, 10**9
 
 ONE_SHOT, EDGE, EXCLUSIVE = 1 << 30, 1 << 31, 1 << 28
 RDHUP, RDNORM, WRNORM = 0x2000, 0x40, 0x100
-ALWAYS = 8 | 16  # errors and hang-ups are told without being asked for
+ALWAYS = 8 | 16  # POLLERR and POLLHUP are reported without being requested.
 
 
 class Interest:
@@ -103,7 +103,7 @@ class Epoll(Pollable):
             if interest.events & ONE_SHOT:
                 interest.events = 0
             elif not interest.events & EDGE:
-                self.changes[interest] = None  # again next time, behind the others
+                self.changes[interest] = None  # Level-triggered: report it again, after the others.
         self.changed()
         return found
 
@@ -118,7 +118,7 @@ def now(thing: Any) -> int:
     return bits | (RDNORM if bits & IN else 0) | (WRNORM if bits & OUT else 0)
 
 
-def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
+def _begin_wait(thread: Thread, duration: int | None, name: str) -> int | None:
     """Make a thread wait in the call `name`, for `duration` nanoseconds or with None forever."""
     thread.name = name
     if duration is not None:
@@ -127,7 +127,7 @@ def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
     return None
 
 
-def _is_over(thread: Thread, duration: int | None) -> bool:
+def _has_timed_out(thread: Thread, duration: int | None) -> bool:
     """Return whether a `poll` or `select` has timed out; a pending signal beats a timeout of 0."""
     return thread.expired or (duration == 0 and not (thread.mask_at and interrupts(thread)))
 
@@ -148,11 +148,11 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
     if watched is None and ready_for(thread, number(fd)) == NVAL:
         return -errno.EBADF
     if watched is None:
-        return -errno.EPERM if operation != _DEL else -errno.ENOENT  # a file: always ready
+        return -errno.EPERM if operation != _DEL else -errno.ENOENT  # Real files cannot be watched.
     known = poll.interests.get(number(fd))
     if (
         known is not None and known.thing is not watched.thing
-    ):  # closed, and the number is another's
+    ):  # The registered descriptor was closed, and its number was reused.
         poll.drop(number(fd))
         known = None
     if operation == _DEL:
@@ -210,7 +210,7 @@ def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None)
     if duration == 0 or thread.expired:
         return 0
     thread.wait_for((thing,))
-    return _timeout(thread, duration, "epoll")
+    return _begin_wait(thread, duration, "epoll")
 
 
 def poll(thread: Thread, at: int, count: int, timeout: int, *_: int) -> int | None:
@@ -232,11 +232,11 @@ def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | No
         bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
         ready += bits != 0
         answers.append(_POLL.pack(fd, events, bits))
-    if ready or _is_over(thread, duration):
+    if ready or _has_timed_out(thread, duration):
         thread.process.write(at, b"".join(answers))
         return ready
     thread.wait_for(things(thread, [fd for fd, _, _ in asked]))
-    return _timeout(thread, duration, "poll")
+    return _begin_wait(thread, duration, "poll")
 
 
 def ready_for(thread: Thread, fd: int) -> int:
@@ -287,13 +287,13 @@ def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | N
             if asked[which] >> fd & 1 and bits & wanted:
                 found[which] |= 1 << fd
                 ready += 1
-    if ready or _is_over(thread, duration):
+    if ready or _has_timed_out(thread, duration):
         for at, one in zip(sets, found, strict=True):
             if at:
                 process.write(at, one.to_bytes(size, "little"))
         return ready
     thread.wait_for(things(thread, named))
-    return _timeout(thread, duration, "select")
+    return _begin_wait(thread, duration, "select")
 
 
 SECOND = 10**9
@@ -325,12 +325,12 @@ class IntervalTimer:
             self.at = None
 
 
-def _set(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
+def _set_timer(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
     """Set one of a process's interval timers, and return its previous (remaining time, interval)."""
-    node, bells = node_of(thread), thread.process.bells
-    bell = bells.get(which)
+    node, interval_timers = node_of(thread), thread.process.interval_timers
+    bell = interval_timers.get(which)
     if bell is None:
-        bell = bells[which] = IntervalTimer(node, thread.process, _SIGNALS[which])
+        bell = interval_timers[which] = IntervalTimer(node, thread.process, _SIGNALS[which])
         node.alarms.append(bell)
     left = 0 if bell.at is None else max(1, bell.at - node.time.now)
     before = left, bell.every
@@ -340,17 +340,17 @@ def _set(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
 
 def alarm(thread: Thread, seconds: int, *_: int) -> int:
     """Answer `alarm` in virtual time."""
-    return -(-_set(thread, 0, (seconds & 0xFFFFFFFF) * SECOND, 0)[0] // SECOND)
+    return -(-_set_timer(thread, 0, (seconds & 0xFFFFFFFF) * SECOND, 0)[0] // SECOND)
 
 
 def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
     """Answer `setitimer` in virtual time; timers of CPU time are not supported."""
-    if which != 0:  # profilers do without
+    if which != 0:  # Profilers can do without timers of CPU time.
         if which not in (1, 2):
             return -errno.EINVAL
         return refuse(thread, "a timer of processor time", 0)
     every, every_micro, first, first_micro = struct.unpack("<4q", thread.process.read(new, 32))
-    before = _set(
+    before = _set_timer(
         thread, which, first * SECOND + first_micro * 1000, every * SECOND + every_micro * 1000
     )
     if old:
@@ -361,7 +361,7 @@ def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
 
 def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
     """Answer `getitimer`."""
-    bell = thread.process.bells.get(which)
+    bell = thread.process.interval_timers.get(which)
     if which not in (0, 1, 2):
         return -errno.EINVAL
     left = 0

@@ -18,10 +18,10 @@ from demi.interpose.processes.node import ProcessNode, Segment
 from demi.interpose.processes.process import Thread, mapped
 from demi.interpose.processes.syscalls.basic import Answer, node_of, number
 
-_CREATE, _NEW = 0o1000, 0o2000  # flags of `shmget`
-_READS, _REPLACES = 0o10000, 0o40000  # of `shmat`
-_REMOVE, _SET, _STATE = 0, 1, 2  # of `shmctl`
-_REMOVED = 0o1000  # in the mode of a segment
+_CREATE, _NEW = 0o1000, 0o2000  # IPC_CREAT and IPC_EXCL
+_READS, _REPLACES = 0o10000, 0o40000  # SHM_RDONLY and SHM_REMAP
+_REMOVE, _SET, _STATE = 0, 1, 2  # IPC_RMID, IPC_SET and IPC_STAT
+_REMOVED = 0o1000  # SHM_DEST, in the mode of a segment
 _HERE = -100
 _SECOND = 10**9
 
@@ -69,7 +69,7 @@ def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
     if descriptor < 0:
         return descriptor
     how = mmap.MAP_SHARED
-    if at:  # at this place: over what is there, or only where nothing is
+    if at:  # A fixed address replaces other mappings only with SHM_REMAP.
         how |= 0x10 if flags & _REPLACES else 0x100000
     rights = mmap.PROT_READ if reads else mmap.PROT_READ | mmap.PROT_WRITE
     result = machine.make("mmap", at, segment.size, rights, how, descriptor, 0)
@@ -119,7 +119,7 @@ def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
         segment.key, segment.removed = 0, True
         _forget_unused(node)
         return 0
-    if command == _SET:  # the owner and the rights
+    if command == _SET:  # This sets the owner and the permissions.
         segment.mode = process.word(at + 20) & 0o777
         segment.changed = _date(node)
         return 0

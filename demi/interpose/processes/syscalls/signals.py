@@ -28,8 +28,8 @@ from demi.interpose.processes.stops import end
 from demi.interpose.processes.syscalls.basic import Answer, node_of, number, read_time
 from demi.interpose.processes.syscalls.numbers import give
 
-_BY_USER, _BY_THREAD = 0, -6  # codes
-MOST = 64  # signals
+_BY_USER, _BY_THREAD = 0, -6  # SI_USER and SI_TKILL
+MOST = 64  # the highest signal number
 
 
 def _named(thread: Thread, wanted: int) -> list[Process]:
@@ -37,7 +37,7 @@ def _named(thread: Thread, wanted: int) -> list[Process]:
     processes, own = node_of(thread).processes, thread.process
     if wanted > 0:
         return [one for one in processes if one.number == wanted]
-    if wanted == -1:  # all but the first of a machine, and itself
+    if wanted == -1:  # This means every process except init and the caller.
         return [one for one in processes if one is not own]
     return [one for one in processes if one.group == (-wanted or own.group)]
 
@@ -52,7 +52,8 @@ def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
         zombies = [c for one in node_of(thread).processes for c in one.children]
         return 0 if wanted in [one.number for one in zombies] else -errno.ESRCH
     own = thread.process
-    for process in sorted(targets, key=lambda one: one is own):  # itself last
+    # The caller comes last, since the signal may kill it.
+    for process in sorted(targets, key=lambda one: one is own):
         if sent and process.ended is None:
             send_to(thread, process, sent, _BY_USER)
     return 0 if own.ended is None else None
@@ -101,7 +102,8 @@ def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
 
 def _take(thread: Thread, wanted: int) -> bytes:
     """Dequeue a pending signal from the set `wanted` and return its `siginfo`; empty if there is none."""
-    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:  # no time, and room for it
+    # The buffer holds the signal set, a zero timeout and room for the siginfo.
+    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:
         if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
             return b""
         return as_known(thread.process, thread.process.read(at + 32, INFO))

@@ -24,11 +24,12 @@ from demi.machine.tcp import LISTEN, SYN_SENT, TcpSocket
 from demi.machine.udp import UdpSocket
 
 UNIX, INET, INET6 = 1, 2, 10
-MAPPED = INET6 | 1 << 16  # addresses of IPv4 as IPv6 writes them (RFC 4291, 2.5.5.2)
+MAPPED = INET6 | 1 << 16  # IPv4-mapped IPv6 addresses (RFC 4291, 2.5.5.2)
 _MAPPED = b"\0" * 10 + b"\xff\xff"
 _EVERYWHERE, _HERE = ("::", "0.0.0.0"), ("::1", "127.0.0.1")
-_KNOWN = 1024  # addresses whose other form is kept
-_SHORT = dict((_EVERYWHERE, _HERE))  # what those of IPv6 are among nodes that have IPv4
+_KNOWN = 1024  # the size of the caches of converted addresses
+# The IPv4 equivalents of the IPv6 wildcard and loopback addresses.
+_SHORT = dict((_EVERYWHERE, _HERE))
 
 
 def read_address(process: Process, at: int, size: int) -> tuple[int, Any]:
@@ -111,7 +112,7 @@ _REUSE, _SHARE = (_SOL_SOCKET, 2), (_SOL_SOCKET, 15)
 _SO_RCVTIMEO = 20, 66
 _SO_SNDTIMEO = 21, 67
 _PASS_CREDENTIALS = _SOL_SOCKET, 16
-_BUFFER = 212_992  # bytes, as Linux says
+_BUFFER = 212_992  # Linux's default size of a socket buffer
 
 
 class Socket(OpenFileDescription):
@@ -160,7 +161,7 @@ def network(thread: Thread) -> Any:
 def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> int:
     """Answer `socket` with a simulated TCP, UDP, Unix or netlink socket."""
     plain = kind & _KIND
-    if family == NETLINK and not protocol:  # others tell of more than interfaces
+    if family == NETLINK and not protocol:  # Only NETLINK_ROUTE is simulated.
         netlink = Socket(Netlink(node_of(thread)), kind, family, _DATAGRAM)
         return give(thread, netlink, kind)
     if code := refuse_socket(thread, family, plain, protocol):

@@ -28,12 +28,12 @@ from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, numbe
 from demi.interpose.processes.syscalls.handles import give_handle, process_behind
 from demi.interpose.processes.watch import watch
 
-_HANDLE = 0x1000  # CLONE_PIDFD
-_MEMORY, _THREAD = 0x100, 0x10000  # what it shares
+_CLONE_PIDFD = 0x1000
+_CLONE_VM, _CLONE_THREAD = 0x100, 0x10000
 _PARENT_SETTID, _CHILD_CLEARTID, _CHILD_SETTID = 0x100000, 0x200000, 0x1000000
 _NO_HANG = 1
 _KEEP = 0x1000000  # WNOWAIT
-_EACH, _ONE, _GROUP, _BY_HANDLE = 0, 1, 2, 3  # what `waitid` may wait for
+_EACH, _ONE, _GROUP, _BY_HANDLE = 0, 1, 2, 3  # P_ALL, P_PID, P_PGID and P_PIDFD
 
 
 def clone(
@@ -41,8 +41,8 @@ def clone(
 ) -> int | None:
     """Answer `clone`."""
     regs = thread.machine.regs
-    regs[RDI] = flags & ~_HANDLE
-    made = _make(thread, flags, parent_at, child_at, parent_at)
+    regs[RDI] = flags & ~_CLONE_PIDFD
+    made = _create_task(thread, flags, parent_at, child_at, parent_at)
     regs[RDI] = flags
     return made
 
@@ -51,35 +51,37 @@ def clone3(thread: Thread, at: int, size: int, *_: int) -> int | None:
     """Answer `clone3`."""
     process = thread.process
     flags, handle, child_at, parent_at = struct.unpack("<4Q", process.read(at, 32))
-    process.put(at, flags & ~_HANDLE, 8)
-    made = _make(thread, flags, parent_at, child_at, handle)
+    process.put(at, flags & ~_CLONE_PIDFD, 8)
+    made = _create_task(thread, flags, parent_at, child_at, handle)
     process.put(at, flags, 8)
     return made
 
 
 def fork(thread: Thread, *_: int) -> int | None:
     """Answer `fork` and `vfork`."""
-    return _make(thread, 0, 0, 0, 0)
+    return _create_task(thread, 0, 0, 0, 0)
 
 
-def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: int) -> int | None:
+def _create_task(
+    thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: int
+) -> int | None:
     """Let the kernel create a thread or process, give it a virtual id, and keep it stopped until its turn."""
     machine, parent, node = thread.machine, thread.process, node_of(thread)
     status = machine.go_on(changed=True, to_exit=True)
     event = status >> 16
     if not event:
-        return signed(machine.regs[RAX])  # there is none
+        return signed(machine.regs[RAX])  # Without a ptrace event, the call has failed.
     tid = machine.message()
     os.waitpid(tid, WALL)
     process, new_number = parent, node.number()
-    if not flags & _THREAD:
+    if not flags & _CLONE_THREAD:
         process = Process(tid, new_number, open_memory(tid), node, parent)
         for descriptor, opened in parent.files.items():
             opened.links += 1
             process.files[descriptor] = opened
             process.is_worker &= not getattr(opened.thing, "joined", False)
         process.has_input, parent.childless = parent.has_input, False
-        shares = event == VFORK or flags & _MEMORY
+        shares = event == VFORK or flags & _CLONE_VM
         process.sites = parent.sites if shares else {**parent.sites}
         process.closed_by_exec, process.low = {*parent.closed_by_exec}, {*parent.low}
         node.begins(process)
@@ -89,7 +91,8 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
     process.threads[tid] = new
     if flags & _PARENT_SETTID:
         parent.put(parent_at, new_number)
-    if flags & _HANDLE:  # in the middle of this call it can make no other, to keep a low number
+    # A low number would need an injected call, which is impossible in mid-clone.
+    if flags & _CLONE_PIDFD:
         parent.put(handle_at, give_handle(thread, process, least=FIRST_FD))
     if flags & _CHILD_SETTID:
         process.put(child_at, new_number)
@@ -98,7 +101,7 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
     node.ready(new)
     if node.debugger is not None:
         node.debugger.born(new, event == VFORK)
-    if event == VFORK:  # its memory is lent to the child until that is another program, or gone
+    if event == VFORK:  # The kernel blocks the parent until the child calls `exec` or exits.
         process.borrowed = thread
         thread.gone = True
         machine.leave()
@@ -122,7 +125,8 @@ def exit_thread(thread: Thread, code: int, *_: int) -> int | None:
     give_up_locks(node_of(thread), thread)
     if len(process.threads) == 1:
         return exit_group(thread, code)
-    if thread.machine.tid == process.pid:  # the kernel keeps it until the others are gone
+    # The kernel reports the exit of a leader only after all other threads.
+    if thread.machine.tid == process.pid:
         thread.machine.leave()
         thread.gone = True
         return None
@@ -140,11 +144,11 @@ def wait4(
 ) -> int | None:
     """Answer `wait4` with a child that has ended, or wait for one."""
     wanted = number(wanted)
-    child = _ended(
+    child = _find_exited_child(
         thread, _GROUP if wanted < -1 or not wanted else _EACH if wanted < 0 else _ONE, abs(wanted)
     )
     if child is None:
-        return _no_child(thread, options)
+        return _wait_for_child(thread, options)
     if status_at:
         thread.process.put(status_at, child.ended or 0)
     if usage:
@@ -163,11 +167,11 @@ def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: in
         if process.parent is not thread.process:
             return -errno.ECHILD
         kind, wanted = _ONE, process.number
-    child = _ended(thread, kind, number(wanted), keep=bool(options & _KEEP))
+    child = _find_exited_child(thread, kind, number(wanted), keep=bool(options & _KEEP))
     if child is None:
         if at and options & _NO_HANG:
             thread.process.write(at, bytes(INFO))
-        return _no_child(thread, options)
+        return _wait_for_child(thread, options)
     if at:
         code, value = how_ended(child.ended or 0)
         parts = (signal.SIGCHLD, 0, code, 0, child.number, 0, value)
@@ -175,10 +179,12 @@ def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: in
     return 0
 
 
-def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Process | None:
+def _find_exited_child(
+    thread: Thread, kind: int, wanted: int, *, keep: bool = False
+) -> Process | None:
     """Return a matching child that has ended and reap it unless `keep` is set; None if there is none."""
     process = thread.process
-    wanted = wanted or process.group  # 0: its own group
+    wanted = wanted or process.group  # 0 means the caller's process group.
     for child in process.children:
         if kind == _EACH or wanted == (child.number if kind == _ONE else child.group):
             if not keep:
@@ -188,7 +194,7 @@ def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Pro
     return None
 
 
-def _no_child(thread: Thread, options: int) -> int | None:
+def _wait_for_child(thread: Thread, options: int) -> int | None:
     """Handle a wait without an ended child: fail with ECHILD, return 0 for WNOHANG, or block."""
     node, process = node_of(thread), thread.process
     if not any(one.parent is process for one in node.processes):
@@ -205,16 +211,16 @@ _PRIVATE, _REALTIME = 128, 256
 _ALL = 0xFFFFFFFF
 
 
-_GO_IDLES = 60 * 10**9  # so long the monitor of Go sleeps while no goroutine can run
+_GO_IDLE_NS = 60 * 10**9  # the sleep of Go's monitor while no goroutine can run
 
 
-def _idles(thread: Thread, operation: int, duration: int) -> bool:
+def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
     """Return whether a timed futex wait is only the idle polling of the Go or Java runtime.
 
     Such a thread is woken when there is work, and as an event its timeout would repeat forever.
     """
     if operation & 127 == _WAIT:
-        return duration == _GO_IDLES
+        return duration == _GO_IDLE_NS
     return thread.is_jvm_service()
 
 
@@ -248,20 +254,20 @@ def futex(
     if what == _WAKE_OP:
         beside = futex_key(process, other, shared)
         return _wake_op(thread, (key, beside), value, timeout, other, third)
-    return -errno.ENOSYS  # locks with priorities: programs take another way
+    return -errno.ENOSYS  # Programs fall back from priority-inheriting futexes.
 
 
 def _wait(
     thread: Thread, operation: int, at: int, value: int, timeout: int, bits: int
 ) -> int | None:
     """Queue a thread on a futex if the word still has the expected value; return None while it waits."""
-    if thread.futex is not None:  # asked again although nobody woke it
+    if thread.futex is not None:  # The call is being retried, but the thread is still queued.
         return None
     node, process = node_of(thread), thread.process
     if process.word(at) != value:
         return -errno.EAGAIN
     until = read_time(thread, timeout) if timeout else 0
-    if timeout and not _idles(thread, operation, until):
+    if timeout and not _is_idle_wait(thread, operation, until):
         if operation & 127 == _WAIT:
             until += node.time.now
         else:

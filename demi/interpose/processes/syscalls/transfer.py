@@ -39,11 +39,11 @@ from demi.machine.unix import STREAM, Received
 
 _PEEK, _DONT_WAIT, _TRUNCATE, _NO_SIGNAL = 2, 0x40, 0x20, 0x4000
 _WAIT_ALL, _URGENT, _ERRORS = 0x100, 1, 0x2000
-_ACCESS = 3  # of the flags of a descriptor: for reading, writing or both
+_ACCESS = 3  # O_ACCMODE
 _WORD = struct.Struct("<Q")
 _HEADER = struct.Struct(
     "<QIxxxxQQQQi"
-)  # name, its size, buffers, their number, control, its size, flags
+)  # `struct msghdr`: the name, the buffers and the control data with their sizes, and the flags.
 _MESSAGE = 64  # bytes of one `struct mmsghdr`
 _MANY = 1024 * 1024
 _SPLICE_DONT_WAIT = 2
@@ -94,7 +94,7 @@ def _receive_from(
     thing, process, peek = opened.thing, thread.process, flags & _PEEK != 0
     wired = isinstance(thing, NodeSocket)
     local = not wired and isinstance(thing, NodeUnix)
-    if wired and thing.serving:  # whoever reads a request works for it
+    if wired and thing.serving:  # A thread that reads a request now works on its behalf.
         thing.host.serving = thing.serving
     size = -thread.moved
     for buffer in buffers:
@@ -143,12 +143,12 @@ def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> Non
     end.host.work.sends(thread, end)
 
 
-def receive(  # noqa: PLR0912 - one kind of thing after another
+def receive(  # noqa: PLR0912 - one branch for each kind of descriptor
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Any]:
     """Read from any simulated descriptor; return (the call's result or None to wait, the sender)."""
     thing, process = opened.thing, thread.process
-    if flags & _ERRORS:  # of which there are none
+    if flags & _ERRORS:  # The error queue is always empty.
         return -errno.EAGAIN, None
     if isinstance(thing, _READ):
         return _receive_from(thread, opened, buffers, flags)

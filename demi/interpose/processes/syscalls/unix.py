@@ -26,7 +26,7 @@ from demi.interpose.processes.syscalls.passing import Parcel
 from demi.machine.unix import UnixSocket
 
 _HERE = -100
-_BELOW_ROOT = 0x10  # how `openat2` finds a path: links lead into the root of the process, too
+_BELOW_ROOT = 0x10  # RESOLVE_IN_ROOT: absolute links also resolve in the process's own root.
 _ENDLESS = 1 << 62
 
 
@@ -129,7 +129,8 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
             code = ctypes.get_errno()
             if code != errno.ENOSYS:
                 raise OSError(code, os.strerror(code))
-            file = os.open(f"/proc/{process.pid}/root{path}", flags)  # before Linux 5.6
+            # Linux before 5.6 has no `openat2`.
+            file = os.open(f"/proc/{process.pid}/root{path}", flags)
     finally:
         os.close(root)
     try:
@@ -159,6 +160,6 @@ def make(thread: Thread, path: str) -> SocketFile | int:
     file = find(process, path)
     assert isinstance(file, SocketFile)
     node = node_of(thread)
-    node.unix.pop(file, None)  # of a file that is gone
+    node.unix.pop(file, None)  # Forget the socket of a deleted file with this inode.
     node.changed = True
     return file
