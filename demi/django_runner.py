@@ -38,7 +38,9 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         """Add the `--demi-races-*` and `--demi-strict` options to `manage.py test`."""
         super().add_arguments(parser)
         parser.add_argument(
-            "--demi-races-runs", type=int, help="The most concurrent runs of one scene."
+            "--demi-races-runs",
+            type=int,
+            help="The most concurrent runs for each request of a test.",
         )
         parser.add_argument("--demi-races-exhaustive", action="store_true", help="Try all orders.")
         parser.add_argument("--demi-races-host", action="append", help="Allow this database host.")

@@ -54,7 +54,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="Race the writing requests of passing tests, on a private copy of their database.",
     )
     group.addoption(
-        "--demi-races-runs", type=int, metavar="N", help="The most concurrent runs of one scene."
+        "--demi-races-runs",
+        type=int,
+        metavar="N",
+        help="The most concurrent runs for each request of a test.",
     )
     group.addoption(
         "--demi-races-exhaustive",

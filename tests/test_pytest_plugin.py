@@ -244,7 +244,7 @@ CANNOT_FAIL = {
     "strategy": (HUNT.replace("runs=50", "strategy='pcd'"), "did you mean 'pct'"),
     "runs": (HUNT.replace("runs=50", "runs=0"), "nothing ran"),
     "result": (HUNT + "    return 3\n", "returned a int, not a list of invariants"),
-    "trace": (REPLAYS, "no trace there"),
+    "trace": (REPLAYS, "no trace file was found"),
     "folder": (REPLAYS.replace('("traces", target="lock.py")', ""), "needs a directory of traces"),
 }
 

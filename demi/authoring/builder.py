@@ -211,7 +211,7 @@ class TargetBuilder:
         if word not in known:
             meant = OTHER_NAMES.get(str(word).lower().replace("-", "_"), "")
             raise TargetError(
-                f"{self._adapter.what} have no fault {word!r}",
+                f"the fault {word!r} is not available for {self._adapter.what}",
                 where=user_line(),
                 remedy=nearest(meant if meant in known else str(word), known),
             )
@@ -594,7 +594,7 @@ class TargetBuilder:
         for name in nodes:
             if name not in self._adapter.names:
                 raise TargetError(
-                    f"no node {name!r}",
+                    f"the target has no node called {name!r}",
                     where=user_line(),
                     remedy=nearest(str(name), self._adapter.names),
                 )
@@ -621,7 +621,7 @@ def _hang_limit(setting: object) -> float:
             return seconds
     raise TargetError(
         f"{HANG_LIMIT}={setting!r} is not a number of seconds"[:200],
-        remedy=f"as in --set {HANG_LIMIT}=120; 0 switches the limit off",
+        remedy=f"give a number of virtual seconds, as in --set {HANG_LIMIT}=120, or 0 for no limit",
     )
 
 
@@ -659,5 +659,8 @@ def _states(function: Callable[..., object], found: object) -> Iterator[State]:
                 raise TargetError(
                     f"{name_of(function)} yielded {item!r}, which is not a state"[:200],
                     where=place_of(function),
-                    remedy='yield fields of nodes and messages: {"a": {"leads": True}}, [("a", "b", 3)]',
+                    remedy=(
+                        "yield each state as the fields of the nodes and a list of messages, as in"
+                        ' {"a": {"leads": True}}, [("a", "b", 3)]'
+                    ),
                 )

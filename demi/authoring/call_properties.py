@@ -93,7 +93,9 @@ def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
     """
     if isinstance(by, str) or not by:
         raise TargetError(
-            f"by={by!r}", where=user_line(), remedy='name calls, as in by=["stock POST /release"]'
+            f"by={by!r} does not name any calls",
+            where=user_line(),
+            remedy='give a list of calls, as in by=["stock POST /release"]',
         )
 
     def belong_together(call: Call, other: Call) -> bool:
@@ -144,7 +146,9 @@ def tried_at_most(most: int) -> Rule:
     """Return the rule that one root request causes the same call at most `most` times, retries included."""
     if type(most) is not int or most < 1:
         raise TargetError(
-            f"most={most!r}", where=user_line(), remedy="give a positive integer, such as 3"
+            f"most={most!r} is not a valid number of attempts",
+            where=user_line(),
+            remedy="give a positive integer, such as 3",
         )
 
     def find_violation(calls: Calls) -> tuple[Call, str] | None:

@@ -123,7 +123,7 @@ class Draw:
         """Draw an integer from `low` to `high`, inclusive. Raises TargetError for an empty range."""
         if not isinstance(low, int) or not isinstance(high, int) or low > high:
             raise TargetError(
-                f"draw.integer({low!r}, {high!r}) has nothing to draw",
+                f"draw.integer({low!r}, {high!r}) has no value to choose from",
                 where=user_line(),
                 remedy="give two integers in order, as in draw.integer(1, 10); both ends are included",
             )

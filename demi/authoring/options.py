@@ -60,10 +60,13 @@ def validate_options(options: TargetOptions) -> TargetOptions:
     """Validate a target's options, and return them. Raises TargetError, naming the user's line."""
     for name, value in options.items():
         if name not in TargetOptions.__annotations__:
-            raise _option_error(f"no option {name!r}", nearest(name, TargetOptions.__annotations__))
+            raise _option_error(
+                f"a target has no option called {name!r}",
+                nearest(name, TargetOptions.__annotations__),
+            )
         problem = _problem(name, value)
         if problem:
-            raise _option_error(f"{name}={value!r}", problem)
+            raise _option_error(f"the option {name} cannot be {value!r}", problem)
     settings = options.get("settings", {})
     for option, given in (
         ("vary", options.get("vary", {})),
@@ -102,7 +105,9 @@ def _check_values(option: str, name: str, values: object, default: object) -> No
 def weight_of(given: object) -> float:
     """Return a weight as a float. Raises TargetError if it is not a positive number."""
     if isinstance(given, bool) or not isinstance(given, int | float) or not 0 < given < 1e9:
-        raise _option_error(f"weight={given!r}", "give a positive number, as in weight=0.5")
+        raise _option_error(
+            f"weight={given!r} is not a valid weight", "give a positive number, as in weight=0.5"
+        )
     return float(given)
 
 
@@ -116,7 +121,10 @@ def faults_of(faults: object) -> dict[str, tuple[tuple[str, ...], float]]:
     if isinstance(faults, Mapping):
         return {str(word): places_of(how) for word, how in faults.items()}
     if isinstance(faults, str) or not isinstance(faults, Iterable):
-        raise _option_error(f"faults={faults!r}", 'write a list, as in faults=["crash", "cut"]')
+        raise _option_error(
+            f"faults={faults!r} is not a valid list of faults",
+            'write a list, as in faults=["crash", "cut"]',
+        )
     return {str(word): ((), 1.0) for word in faults}
 
 

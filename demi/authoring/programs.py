@@ -187,7 +187,7 @@ class _Programs:
             file = self._folder / place
             if not file.is_file():
                 raise TargetError(
-                    f"no file {file}",
+                    f"the program file {file} does not exist",
                     where=user_line(),
                     remedy="give the program's path relative to the target's file",
                 )
@@ -242,7 +242,7 @@ class _ModuleCopies:
             if mine is modules:
                 return node, mine[main]
         raise TargetError(
-            "these modules belong to no node of this world"
+            "no node of this target runs these modules"
         )  # prepare is called for each copy
 
 
@@ -457,7 +457,10 @@ class _Processes:
         if sdk_files and make is not ProcessWorld:
             world.notices.add("the assertions of the Antithesis SDK are not checked in black boxes")
         if why:
-            world.notices.add(f"{why}; so programs run as black boxes, in real time")
+            world.notices.add(
+                f"{why}; the programs therefore run in black-box mode, in real time, where"
+                " runs may not repeat"
+            )
         return world
 
     def _observe_node(self, node: str, speech: NodeOutput) -> object:

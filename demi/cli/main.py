@@ -77,7 +77,10 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
         remedy = suggest_keyword(error) or "correct the target's code"
     else:
         what = f"{frame.function} called demi, which raised {name}: {message}"
-        remedy = f"correct what this line passes to demi; if it is right, report {write_error_report(text)}"
+        remedy = (
+            "correct the arguments that this line passes to demi; if they are right, this is"
+            f" a bug in demi, so please report {write_error_report(text)}"
+        )
     return explain(TargetError(what[:400], where=where, remedy=remedy), session)
 
 

@@ -193,10 +193,22 @@ async def watch(
     trace: Trace,
     expressions: Annotated[
         Sequence[str],
-        Field(description="Such as `n1.role`; with `node`, variables of a compiled program."),
+        Field(
+            description=(
+                "The expressions to watch, such as `n1.role`; with `node`, the variables of a"
+                " compiled program."
+            )
+        ),
     ],
     node: Node = "",
-    line: Annotated[str, Field(description="FILE:LINE: print them whenever it is reached.")] = "",
+    line: Annotated[
+        str,
+        Field(
+            description=(
+                "A FILE:LINE at which the expressions are printed each time the run reaches it."
+            )
+        ),
+    ] = "",
     target: Target = "",
 ) -> Result:
     """Show how expressions change during a trace, or which code writes to a variable in which step."""

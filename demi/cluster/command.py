@@ -128,7 +128,10 @@ def _start(session: CommandSession, workers: int, port: int) -> int:
             Line("cluster", f"{address}, {plural(workers, 'worker')}; Ctrl-C ends it"),
             Line("page", started.dashboard_link, wrap=False)
             if find_spec("bokeh")
-            else Line("page", "none; with pip install bokeh, Dask shows its workers in a browser"),
+            else Line(
+                "page",
+                "not available; after pip install bokeh, Dask shows its workers in a browser",
+            ),
             Line("next", command("fuzz", "raft", "--on", address), wrap=False),
         )
         session.writer.emit(Message("cluster", {"address": address, "workers": workers}, lines))
@@ -193,7 +196,8 @@ def _check(session: CommandSession, address: str, name: str) -> int:
 
     if not name:
         raise UsageError(
-            "check needs a target", remedy=command("cluster", "check", address, "raft")
+            "demi cluster check needs the name of a target",
+            remedy=command("cluster", "check", address, "raft"),
         )
     loaded = session.load(name)
     settings = session.settings(loaded.spec, {"seed": 0, "runs": CHECK_RUNS})

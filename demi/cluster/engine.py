@@ -90,7 +90,9 @@ async def _check_scheduler(address: str) -> None:
     async with call(address, connection_args=given, timeout=CONNECT_SECONDS) as there:
         known = await there.identity()
     if known["type"] != "Scheduler":
-        raise ValueError(f"it is a {known['type'].lower()} of {known.get('scheduler')}")
+        raise ValueError(
+            f"this address is that of a {known['type'].lower()}, whose scheduler is {known.get('scheduler')}"
+        )
 
 
 class Cluster(Generic[Task, Answer]):
@@ -116,7 +118,9 @@ class Cluster(Generic[Task, Answer]):
         if not self.slots:
             self._client.close()
             remedy = f"demi cluster worker {address}"
-            raise UsageError(f"no worker at {address}", where="--on", remedy=remedy)
+            raise UsageError(
+                f"no worker is connected to the scheduler at {address}", where="--on", remedy=remedy
+            )
         self._client.register_plugin(
             Processes(begin, dict(files), hash_seed or "0"), name=self._name
         )

@@ -38,7 +38,7 @@ _ENDINGS = {
     ExitReason.QUIESCENCE.value: "ended when nothing was left to happen",
     ExitReason.TIME.value: "reached their time limit (life)",
     ExitReason.STEPS.value: "reached their step limit",
-    ExitReason.VIOLATION.value: "ended in a violation that does not count",
+    ExitReason.VIOLATION.value: "ended in a violation that was not searched for",
     ExitReason.STRATEGY.value: "ran to the end of their schedule",
 }
 
@@ -132,7 +132,7 @@ def _describe_states(stats: RunStats, runs: int) -> str:
     if sampled <= RECENT:
         return text
     how_many = {0: "none", RECENT: "each"}.get(with_new_state, with_new_state)
-    return f"{text}; {how_many} of the last {RECENT} reached a new one"
+    return f"{text}; {how_many} of the last {RECENT} runs reached a new state"
 
 
 def _untested_operations(stats: RunStats) -> list[str]:

@@ -27,8 +27,8 @@ ENDLESS_AFTER_RUNS = 3
 """After this many runs were cut off and none ended, the next ones differ only in their last steps."""
 
 TRY_DELAY_BOUND = (
-    "an exploration that is cut short covers only a small corner; with a bound on delays it first"
-    " tries all runs that deviate from the default schedule in few places"
+    "an exploration that is cut short covers only runs that resemble each other; with --bound"
+    " delays=N it first tries every run that departs from the default schedule at most N times"
 )
 DEFAULT_BUDGET_SPENT = (
     f"the default limit of {DEFAULT_SECONDS / 60:.0f} minutes has passed; raise it with --max-time"

@@ -151,5 +151,8 @@ def _check_recording(
             f"the service never answers {request.status} to {request.asked[:200]}; "
             "the recording began with other data, or with another version"
         )
-    text = "not serial, if the service was started when the recording began"
+    text = (
+        "no sequential order of the requests gives these responses, assuming that the"
+        " recording began with a freshly started service"
+    )
     return _ServiceVerdict("violated", ExitCode.VIOLATION, "bad", text, fault.why)

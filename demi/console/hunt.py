@@ -194,7 +194,12 @@ def progress_stats(progress: HuntProgress, job: HuntJob, elapsed: float) -> Prog
         },
         {"runs": job.runs},
         ("states", "classes") if progress.classes < progress.runs else ("states",),
-        ("classes: runs that are not equivalent; states: different states of single nodes",),
+        (
+            (
+                '"classes" counts runs that are not equivalent to each other, and "states" the different'
+                " states of single nodes"
+            ),
+        ),
         tuple(
             f"{found.violation.fingerprint}  run {found.number}, seed {found.seed}, step "
             f"{found.violation.step + 1}: {found.violation.detail.text}"

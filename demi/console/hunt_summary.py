@@ -44,7 +44,8 @@ NO_MEMORY_RACES = (
     " races in memory alone were not tested"
 )
 KNOWN_IS_APPROXIMATE = (
-    "another bug that breaks the same invariant with the same types of events also counts as known"
+    "a different bug is also treated as known if it violates the same invariant with the same"
+    " types of events"
 )
 STEPS_FACTOR = 4
 """If every run was cut off, the summary suggests this many times the steps."""

@@ -106,7 +106,7 @@ def search_started_message(
 ) -> Message:
     """Announce a search with the seed that repeats it. `on` is the address of a cluster, if any."""
     what = f"{target} {version}".strip() + (f", bug {bug}" if bug else "")
-    order = f"from seed {seed}" if uses_seed else "in an order that no seed changes"
+    order = f"from seed {seed}" if uses_seed else "in an order that is the same for every seed"
     text = f"{what}: {plural(runs, 'run')} {order}, {plan}, "
     text += f"on {on}" if on else plural(workers, "worker")
     data = {
@@ -210,7 +210,15 @@ def violation_message(
         if small is not trace and original_text(small.header, small.violation):
             lines.append(Line("", f"its violation: {data['minimized']['text']}", hang=2))
     if not len(trace):
-        lines.append(Line("remedy", "correct how the nodes start, or what is checked"))
+        lines.append(
+            Line(
+                "remedy",
+                (
+                    "the violation occurs before any event, so correct the nodes' initial state"
+                    " or the invariant"
+                ),
+            )
+        )
     if finding is not None:
         data["finding"] = finding.data
         lines.extend(finding.lines)

@@ -112,7 +112,14 @@ class CommandSession:
 
                 ascii_only = "utf" not in (getattr(sys.stdout, "encoding", "") or "").lower()
                 return Screen(title, self.quiet, self.color, ascii_only, status)
-            self.show_notices(["--ui needs a terminal of 40 x 10; progress is shown in one line"])
+            self.show_notices(
+                [
+                    (
+                        "--ui needs a terminal of at least 40 columns and 10 rows, so progress is"
+                        " shown in one line"
+                    )
+                ]
+            )
         return ProgressLine(self.quiet, self.color, status)
 
     # Targets

@@ -30,7 +30,7 @@ class _KindMeta(EnumMeta):
         known = (
             "create faults with functions, such as demi.crash(node) or demi.delay(client, server)"
         )
-        raise AttributeError(f"{cls.__name__} has no {name}: {known}")
+        raise AttributeError(f"{cls.__name__} has no member {name}; its members are {known}")
 
 
 class Kind(IntEnum, metaclass=_KindMeta):
@@ -220,7 +220,7 @@ def parse_external(
     """The inverse of `External.id`.  Raises TraceError when the id is not an external's."""
     match = _EXTERNAL_ID.fullmatch(event_id)
     if match is None or not event_id.isprintable():
-        raise TraceError(f"not an external event id: {event_id[:80]!r}")
+        raise TraceError(f"{event_id[:80]!r} is not the id of an input or fault")
     word, nodes, nth = match.groups()
     kind = _FAULT_KINDS.get(word, Kind.INJECT)
     names = tuple(re.split("[,>]", nodes)) if nodes else ()
@@ -229,7 +229,8 @@ def parse_external(
     external = External(kind, names, label, args, int(nth), one_way, group, drawn)
     if external.id != event_id:  # a separator that this kind does not use
         raise TraceError(
-            f"not an external event id: {event_id[:80]!r}", remedy=f"write {external.id[:80]}"
+            f"{event_id[:80]!r} is not the id of an input or fault",
+            remedy=f"write {external.id[:80]}",
         )
     return external
 
@@ -260,7 +261,7 @@ def parse_id(event_id: str) -> EventName:
     if match is not None and event_id.isprintable():
         node, label, nth = match.groups()
         return EventName(Kind.TIMER, node, "", label, int(nth), (node,))
-    raise TraceError(f"not an event id: {event_id[:80]!r}")
+    raise TraceError(f"{event_id[:80]!r} is not a valid event id")
 
 
 def delivery_id(src: str, dst: str, label: str, nth: int) -> str:

@@ -300,8 +300,10 @@ class NodeView:
         remedy = (
             f"{nearest(str(field), known)}; use @target.observe to expose a property or method"
             if known
-            else "an actor exposes its attributes, and a service those of its result or of host.state;"
-            " set them before the node first waits"
+            else (
+                "invariants can read the attributes of an actor, or those of a service's return"
+                " value or host.state; set them before the node first waits"
+            )
         )
         yet = "" if known else " yet"
         return NoField(
@@ -412,7 +414,9 @@ class View:
         names = self.names
         if name not in names:
             raise TargetError(
-                f"no node {name!r}", where=user_line(), remedy=nearest(str(name), list(names))
+                f"the target has no node called {name!r}",
+                where=user_line(),
+                remedy=nearest(str(name), list(names)),
             )
         return NodeView(name, self.state(names.index(name)))
 

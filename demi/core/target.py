@@ -464,7 +464,7 @@ def _check_allowed(target: Target, key: str, value: Any) -> None:
             most = "" if known.stop >= MANY else f" to {known.stop - 1}"
             raise TargetError(
                 f"setting {key!r} of {target.name} cannot be {value}",
-                remedy=f"a number from {known.start}{most}",
+                remedy=f"give a number from {known.start}{most}",
             )
     elif value not in known:
         raise TargetError(

@@ -43,7 +43,7 @@ def decode_text(data: bytes) -> tuple[str, str]:
             before = data[: len(mark) + error.start]
             line = before.count(b"\n") + 1
             byte = data[len(mark) + error.start]
-            problem = f"not UTF-8 from line {line} on, with the byte 0x{byte:02x}"
+            problem = f"the file is not valid UTF-8: line {line} contains the byte 0x{byte:02x}"
         else:
             problem = f"not {encoding.upper()} in every part"
         text = data[len(mark) :].decode(encoding, "demi-western")

@@ -342,7 +342,9 @@ def instead(site: Site, request: Request, given: Form) -> Response:
     name, step, event = given.get("run", ""), given.get("step", ""), given.get("event", "")
     path, target = site.run(name)
     if not (step.isascii() and step.isdigit()):
-        raise UsageError(f"there is no step {step!r}", remedy="give a number from 1")
+        raise UsageError(
+            f"there is no step {step!r}", remedy="give the number of a step; the first is 1"
+        )
     seed = load(path).header.hash_seed
     answer = site.asker.ask(path, int(step[:9]), target, seed, event)
     data: dict[str, object] = {"events": answer.events, "problem": answer.problem}

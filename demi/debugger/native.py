@@ -50,7 +50,10 @@ _SETTINGS = (
 _REFUSED = "@demi break"  # is printed before what gdb says of it
 ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "
 """The replies to `monitor watched` and `monitor told`, which demi's own gdb scripts use."""
-_HINT = "continue and reverse-continue move in the recorded run; monitor at N leads to step N"
+_HINT = (
+    "`continue` and `reverse-continue` move through the recorded run, and `monitor at N`"
+    " jumps to step N"
+)
 _HELP = "`monitor event` shows the current step; after `monitor at N`, continue goes to step N"
 
 

@@ -349,8 +349,11 @@ class ProgramVisit:
             text = ""
         if self._last is None:
             raise TargetError(
-                f"no program runs on {self._name} before a step",
-                remedy="choose another --node, or with --at a step in which a program begins there",
+                f"no program is running on {self._name} at the chosen step",
+                remedy=(
+                    "choose another node with --node, or use --at to choose a step in which a"
+                    " program starts there"
+                ),
             )
         if self._seeks_end:
             raise TargetError(

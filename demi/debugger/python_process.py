@@ -349,7 +349,7 @@ class PythonProcessDebugger:
             self._announced_step = self._step
             self._show(f"{title(self._trace, min(self._step, len(self._trace)))}\n")
             if self._differs:
-                self._show("the run has differed from the recording on its way here\n")
+                self._show("before this point, the run has diverged from the recording\n")
 
     def _shorten_paths(self, text: str, host: ProcessNode) -> str:
         """Name files relative to the project, also those that were copied into a node's folder."""

@@ -29,7 +29,7 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
     """
     if not len(trace):
         raise UsageError(
-            "the trace has no step",
+            "the trace has no steps to debug",
             remedy="its nodes fail when they start; run their programs by hand",
         )
     ids = [entry.id for entry in trace.entries]

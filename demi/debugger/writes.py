@@ -60,7 +60,10 @@ def list_writes(subject: Subject, trace: Trace, node: str, variable: str) -> lis
     if by_address is not None:
         place = f"({_TYPES[by_address[2]]} *) 0x{by_address[1]}"
     elif "\n" in variable or not variable.strip():
-        raise UsageError(f"no variable {variable!r}", remedy="as in server.dirty")
+        raise UsageError(
+            f"{variable!r} is not the name of a variable",
+            remedy="name a global variable or one of its fields, as in server.dirty",
+        )
     else:
         place = f"&({variable})"
     script = f"""

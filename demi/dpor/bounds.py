@@ -39,7 +39,7 @@ class Bounds:
         for bound in fields(self):
             value = getattr(self, bound.name)
             if value is not None and value < 0:
-                raise UsageError(f"the bound {bound.name} may not be negative")
+                raise UsageError(f"the bound {bound.name} must not be negative")
 
     def __str__(self) -> str:
         """Format the bounds as in `steps 40, timers 2`, or as "none"."""

@@ -120,7 +120,10 @@ ALGORITHMS: dict[str, Callable[[Space, ExecutionTally, First], Searches]] = {
     "delays": make_delay_search,
 }
 STATEFUL = "stateful"
-CUT_RUNS = "optimal DPOR does not support a bound on a total, or runs that hit the step bound"
+CUT_RUNS = (
+    "optimal DPOR does not support a bound on the total number of some events, or runs"
+    " that hit the step bound"
+)
 ALIKE = "nodes are interchangeable, so states that differ only in node names are counted once"
 
 

@@ -17,10 +17,11 @@ from demi.interpose.network.faults import PAUSE
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
-WAITS = "the program's waits are ignored, so its external events may happen at any time"
+WAITS = "the waits between inputs are ignored, so each input and fault may happen at any time"
 MOMENTS = (
-    "one run of each class was checked: an invariant that compares several nodes at one moment may fail in "
-    "another run of the class; --global or --algorithm stateful checks every moment"
+    "of runs that differ only in the order of independent events, one was checked; an invariant"
+    " that compares several nodes at one moment may fail in another of them; --global or"
+    " --algorithm stateful checks every moment"
 )
 FAIR = (
     "obligations are checked for fair runs only: a message or timer that stays enabled "
@@ -32,7 +33,9 @@ FIRST_WORKER = (
     "exploration does so only with demi.interrupt(NODE, workers=1) among its inputs"
 )
 AT_REST = "obligations are checked only at quiescence, because this world cannot recognize loops"
-LOOPS = "only loops that a single run completes were found; --algorithm stateful finds all"
+LOOPS = (
+    "an endless loop is detected only if one run goes round it; --algorithm stateful detects all"
+)
 ONE_A_TURN = (
     "one event per turn: each event waits until its node has finished with the one before; --bound "
     "interruptions=2 also tries earlier moments, such as two messages in one turn of the event loop"
@@ -42,10 +45,13 @@ ONE_OF_A_SET = (
     "or the last task of an order that depends on the seed; demi fuzz tries others"
 )
 NO_PAUSES = (
-    "no pauses: time passes at a node only as its timers and messages bring it; an input demi.pause(node, "
-    "seconds=...) makes more time pass"
+    "no pauses were explored: a node's clock advances only with its timers and messages; add the"
+    " input demi.pause(node, seconds=...) to let more time pass"
 )
-DRAWN = "random numbers that nodes draw are those of one seed; --seed chooses another"
+DRAWN = (
+    "the nodes' random numbers come from one seed, and other values were not explored; use"
+    " --seed to try others"
+)
 EVERY_MOMENT = ("naive", "stateful", "delays")  # they see every moment of all that is within bounds
 
 
@@ -163,7 +169,9 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
             "steps that change what invariants see are dependent (sound for global properties)"
         )
     if space.relation.clocked:
-        notes.append("timers are not free: all nodes share one clock, so every order counts")
+        notes.append(
+            "all nodes share one clock, so no two orders of events can be skipped as equivalent"
+        )
     can = space.world.capabilities
     given, about = _unexplored_choices(space)
     notes += about
@@ -172,7 +180,7 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
             "on lossy channels, messages are lost only by drop inputs, not by being overtaken"
         )
     if tally.ended is SearchEnd.DONE and not tally.depth:
-        notes.append("nothing is enabled in the initial state within the bounds")
+        notes.append("within the bounds, no event can happen in the initial state")
     return Result(
         verdict=verdict,
         complete=tally.ended is SearchEnd.DONE and not bit,

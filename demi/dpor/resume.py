@@ -181,7 +181,8 @@ def load(saved: Saved, walk: Searches) -> None:
     space, tally = walk.space, walk.tally
     if "tasks" in saved:
         raise UsageError(
-            "cannot resume: it was saved by several processes", remedy="go on with several"
+            "cannot resume: the exploration was saved by several worker processes",
+            remedy="resume it with -j 2 or more",
         )
     try:
         if isinstance(walk, DelayWalk):
@@ -212,7 +213,10 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, RemainingTasks]:
     """Decode the result of `save_tasks`. Raises UsageError if it is damaged."""
     part = Part()
     if "stack" in saved:
-        raise UsageError("cannot resume: it was saved by one process", remedy="go on with one")
+        raise UsageError(
+            "cannot resume: the exploration was saved by a single process",
+            remedy="resume it with -j 1",
+        )
     try:
         tasks = [
             SubtreeTask(

@@ -118,7 +118,7 @@ class SearchEnd(Enum):
     EXECUTIONS = "max_executions"
     SECONDS = "seconds"
     INTERRUPTED = "interrupted"
-    GONE = "the machines that explored no longer answer"
+    GONE = "the workers of the exploration no longer respond"
     BLOCKED = "too many blocked runs"
 
 
@@ -345,7 +345,11 @@ class HookCheck:
             return  # Both send on one channel, so they count as dependent anyway.
         if digest != digest_too or sent != sent_too:
             raise ContractError(
-                f"commutes is wrong: {labels[1]} and {labels[0]} at {world.names[a[1]]} do not commute",
+                (
+                    f"the target's `commutes` function is wrong:"
+                    f" {labels[1]} and {labels[0]} at {world.names[a[1]]}"
+                    " do not commute"
+                ),
                 where=f"after {len(self._space.history)} steps of an execution",
                 remedy="they must lead to the same state and send the same messages in both orders",
             )

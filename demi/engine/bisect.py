@@ -143,11 +143,19 @@ def _range_indices(between: str, names: Sequence[str]) -> tuple[int, int]:
     """Return the indices of the two ends of `A..B`. Raise UsageError."""
     first, dots, last = between.partition("..")
     if not dots:
-        raise UsageError("the range needs two ends", where="--between", remedy="write it as A..B")
+        raise UsageError(
+            "the range must name a first and a last version",
+            where="--between",
+            remedy="write it as A..B",
+        )
     first, last = first or names[0], last or names[-1]
     for name in (first, last):
         if name not in names:
-            raise UsageError(f"no release {name!r}", where="--between", remedy=nearest(name, names))
+            raise UsageError(
+                f"the package has no release {name!r}",
+                where="--between",
+                remedy=nearest(name, names),
+            )
     return names.index(first), names.index(last)
 
 
@@ -244,7 +252,11 @@ def _git(folder: Path, *arguments: str) -> str:
     if done.returncode:
         lines = (done.stderr or "no answer").strip().splitlines()
         output = next((line for line in lines if line.startswith(("fatal", "error"))), lines[-1])
-        raise UsageError(f"git {arguments[0]}: {output}", where="--commits", remedy="see git log")
+        raise UsageError(
+            f"git {arguments[0]}: {output}",
+            where="--commits",
+            remedy="check the names of the commits with git log",
+        )
     return done.stdout.strip()
 
 
@@ -263,7 +275,11 @@ def list_commits(between: str) -> list[str]:
     first, dots, last = between.partition("..")
     arguments = ["rev-list", "--first-parent", "--reverse", "--abbrev-commit"]
     if between and not dots:
-        raise UsageError("the range needs two ends", where="--between", remedy="write it as A..B")
+        raise UsageError(
+            "the range must name a first and a last version",
+            where="--between",
+            remedy="write it as A..B",
+        )
     if not first:
         return _git(Path(), *arguments, last or "HEAD").splitlines()
     start = _git(Path(), *arguments, "--max-count=1", first)

@@ -202,7 +202,10 @@ class Procedure:
             )
         if deepening is not None and (resume is not None or self.max_executions):
             raise UsageError(
-                "a bound that grows cannot be combined with --resume or --max-executions",
+                (
+                    "a bound that is given as a range cannot be combined with --resume or"
+                    " --max-executions"
+                ),
                 where=f"--bound {deepening.name}={deepening.low}..{deepening.high}",
                 remedy=f"give one value, such as --bound {deepening.name}={deepening.high}",
             )

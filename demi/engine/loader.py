@@ -134,7 +134,7 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
         if re.fullmatch(r"[\w-]+", name) and Path(file).is_file():
             path = file
     error = TargetRequiredError(
-        f"trace was recorded with target {name!r}; pass --target {path} to load it",
+        f"the trace was recorded with the target {name!r}; pass --target {path} to load it",
         remedy=f"or give its path under [tool.demi.targets.{name}] in pyproject.toml",
     )
     error.suggested_path = path
@@ -215,7 +215,10 @@ def _missing_target_error(
         if isinstance(value, list | tuple | dict) and value:
             inside = value.values() if isinstance(value, dict) else value
             if all(as_target(item) is not None for item in inside):
-                remedy = f"give each a name of its own, as in one = {name}[...], and name that"
+                remedy = (
+                    f"assign the one you want to a variable, as in first = {name}[...], and name"
+                    " that variable"
+                )
                 return TargetError(
                     f"{name} in {location} holds several targets", where=spec, remedy=remedy
                 )
@@ -244,7 +247,9 @@ def _import_file(path: Path, spec: str) -> ModuleType:
     """Import a Python file under a name of its own, and make its neighbours importable."""
     if not path.is_file():
         beside = [file.name for file in path.parent.glob("*.py")]
-        remedy = nearest(path.name, beside) if beside else "demi init writes a target to begin with"
+        remedy = (
+            nearest(path.name, beside) if beside else "run demi init to generate a first target"
+        )
         named = "" if spec.partition(":")[0].endswith(".py") else f"[tool.demi.targets.{spec}]"
         what = f"unknown target: no file {os.path.relpath(path)}"
         raise UnknownTargetError(what, where=named, remedy=remedy)

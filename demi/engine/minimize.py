@@ -144,7 +144,9 @@ def _load_previous(path: Path) -> Trace | None:
     """Load the trace at `path`, or return None if it is missing or unreadable."""
     if path.is_dir():
         raise TraceError(
-            "cannot write: this is a directory", where=str(path), remedy="name a file with -o"
+            "the output cannot be written, because this path is a directory",
+            where=str(path),
+            remedy="name a file with -o",
         )
     try:
         return load(path) if path.exists() else None

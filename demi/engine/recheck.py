@@ -173,7 +173,7 @@ def interpret_replay(
         return Reproduction(UNCLEAR, str(orders["refused"]))
     if replay is None:
         tried = plural(orders["tried"] if orders else 0, "order")
-        return Reproduction(GONE, f"its requests do not fail in any of {tried}")
+        return Reproduction(GONE, f"the finding's requests do not fail in any of {tried}")
     return _interpret_passing_replay(replay, orders)
 
 
@@ -182,7 +182,7 @@ def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
     if "replay" not in messages:  # the driver has sent its requests anew
         return "its requests fail"
     if "orders" in messages and not messages["replay"].get("fingerprint"):
-        return "it fails in another order of its inputs"
+        return "the violation still occurs when its inputs run in another order"
     rate = messages.get("rate")
     if rate is not None and rate["hits"] < rate["tries"]:
         return f"its minimized run fails in {rate['hits']} of {rate['tries']} replays"
@@ -198,7 +198,9 @@ def _interpret_passing_replay(
     if inputs := [name for name in absent if name.startswith("ext:")]:
         return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
     if replay["used"] < MIN_EVENT_SHARE * total:
-        return Reproduction(UNCLEAR, f"only {replay['used']} of its {total} events happen here")
+        return Reproduction(
+            UNCLEAR, f"only {replay['used']} of its {total} recorded events can still happen"
+        )
     reason = "its minimized run does not fail"
     if orders:
         reason += f", nor {'does' if orders['tried'] == 1 else 'do'}"

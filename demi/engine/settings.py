@@ -24,7 +24,7 @@ RENAMED = {"keep_going": "max_violations", "min_deliveries": "min_events"}
 """The current names of renamed settings. Files and variables may use either; the current one wins."""
 REPLACED = {
     "configurations": "--max-time limits the search now",
-    "to": "a report is Markdown now; demi export TRACE --to html writes a page",
+    "to": "reports are written as Markdown; demi export TRACE --to html writes a page",
 }
 """Advice for options of earlier releases that have no direct replacement."""
 
@@ -210,7 +210,10 @@ class Configuration:
         """
         if profile and profile not in self.profiles:
             raise UsageError(
-                f"no profile {profile!r}: [tool.demi.profiles.{profile}] is not there",
+                (
+                    f"there is no profile {profile!r}, because pyproject.toml has no table"
+                    f" [tool.demi.profiles.{profile}]"
+                ),
                 where="--profile",
                 remedy=nearest(profile, self.profiles) if self.profiles else "none is configured",
             )
@@ -243,7 +246,10 @@ def from_environment(environ: Mapping[str, str]) -> dict[str, object]:
             chosen[key] = parse(key, environ[name], name)
         elif difflib.get_close_matches(key, KEYS, n=1, cutoff=0.75):
             names = [ENV + known.upper() for known in KEYS]
-            raise UsageError(f"unknown variable {name}", remedy=nearest(name, names))
+            raise UsageError(
+                f"the environment variable {name} is not a setting of demi",
+                remedy=nearest(name, names),
+            )
     return chosen
 
 
@@ -266,7 +272,9 @@ def _read_file(path: Path) -> Configuration:
         text = read_text(path, UsageError)
         table = tomllib.loads(text).get("tool", {}).get("demi", {})
     except (OSError, ValueError) as error:
-        raise UsageError(f"cannot read: {error}", where=name, remedy="correct the file") from None
+        raise UsageError(
+            f"the file cannot be read: {error}", where=name, remedy="correct the file"
+        ) from None
     if not isinstance(table, dict):
         raise UsageError("[tool.demi] must be a table", where=name)
     lines = _LineFinder(name, text)
@@ -275,10 +283,15 @@ def _read_file(path: Path) -> Configuration:
     values = _read_table(table, KEYS, "tool.demi", lines, path.parent)
     per_target, paths, sets = {}, {}, {}
     if not isinstance(targets, dict):
-        raise UsageError("must be a table per target", where=lines.find("tool.demi", "targets"))
+        raise UsageError(
+            "this section must have one table for each target",
+            where=lines.find("tool.demi", "targets"),
+        )
     for target, section in targets.items():
         if not isinstance(section, dict):
-            raise UsageError("must be a table", where=lines.find("tool.demi.targets", target))
+            raise UsageError(
+                "this entry must be a table", where=lines.find("tool.demi.targets", target)
+            )
         head = f"tool.demi.targets.{target}"
         own = _read_table(section, TARGET_KEYS, head, lines, path.parent)
         if "path" in own:
@@ -292,11 +305,16 @@ def _read_file(path: Path) -> Configuration:
 def _read_profiles(profiles: Any, lines: _LineFinder, folder: Path) -> dict[str, dict[str, Any]]:
     """Validate the `[tool.demi.profiles]` tables and return their settings by profile name."""
     if not isinstance(profiles, dict):
-        raise UsageError("must be a table per profile", where=lines.find("tool.demi", "profiles"))
+        raise UsageError(
+            "this section must have one table for each profile",
+            where=lines.find("tool.demi", "profiles"),
+        )
     checked = {}
     for name, section in profiles.items():
         if not isinstance(section, dict):
-            raise UsageError("must be a table", where=lines.find("tool.demi.profiles", name))
+            raise UsageError(
+                "this entry must be a table", where=lines.find("tool.demi.profiles", name)
+            )
         checked[name] = _read_table(section, KEYS, f"tool.demi.profiles.{name}", lines, folder)
     return checked
 

@@ -47,7 +47,7 @@ _MUTATING_METHODS = {
     "clear",
 }
 _REASONS = {
-    "next": "uses a counter or iterator that is kept between runs?",
+    "next": "may use a counter or iterator that keeps its value between runs",
     "hash": "differs with the hash seed",
 }
 

@@ -172,7 +172,10 @@ def _certificate(source: Source, shown: list[ExportedStep]) -> str:
     ]
     head = "<section><h2>Why each event is needed</h2>"
     if not rows:
-        told = "This trace has no certificate; <code>demi minimize</code> makes one."
+        told = (
+            "This trace does not say why each event is needed; <code>demi minimize</code> adds"
+            " that."
+        )
         return f"{head}<p>{told}</p></section>"
     told = f"{markup(minimality(source.trace))}: the run was replayed without each event in turn."
     return f"{head}<p>{told}</p><table><tbody>{''.join(rows)}</tbody></table></section>"

@@ -217,7 +217,7 @@ DIFFERS = {
     "second": "only in the second run",
     "effect": "in both, with another effect",
     "moved": "in both, at another moment",
-    "race": "in both, in the other order at its node",
+    "race": "happens in both runs, but in a different order at its node",
 }
 """The description of each way in which an event can differ between two runs."""
 

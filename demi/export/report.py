@@ -217,7 +217,7 @@ def _describe_relation(order: Causality, subject_step: ExportedStep, other: Expo
     a, b = sorted((subject_step, other), key=lambda step: step.number)
     ends = f"Step {a.number} of {markdown(a.node)} and step {b.number} of {markdown(b.node)}"
     if order.concurrent(a.number - 1, b.number - 1):
-        return f"{ends} are concurrent: neither could know of the other."
+        return f"{ends} are concurrent: neither could have influenced the other."
     if a.node == b.node:
         return f"{ends} follow each other on one node."
     return f"{ends}: the first could influence the second."

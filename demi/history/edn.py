@@ -67,7 +67,9 @@ class _Reader:
                 stack.append((match["open"], parts, offset))
                 parts = []
                 if len(stack) > DEPTH_MAX:
-                    raise self.syntax_error(f"nested deeper than {DEPTH_MAX}", offset)
+                    raise self.syntax_error(
+                        f"the values are nested more than {DEPTH_MAX} levels deep", offset
+                    )
                 continue
             elif kind == "close":
                 value, parts, offset = self._close_collection(match["close"], stack, parts, offset)
@@ -93,7 +95,7 @@ class _Reader:
     ) -> tuple[object, list[object], int]:
         """Close a collection, and return its value, its parent's items and its start position."""
         if not stack or _PAIRS[stack[-1][0]] != mark:
-            raise self.syntax_error(f"{mark!r} closes nothing", offset)
+            raise self.syntax_error(f"{mark!r} has no matching opening bracket", offset)
         kind, parent, start = stack.pop()
         return self._build_collection(kind, parts, offset), parent, start
 

@@ -248,7 +248,7 @@ def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, 
         try:
             body = base64.b64decode(body, validate=True)
         except binascii.Error as error:
-            raise ValueError(f"its content is no base64: {error}") from None
+            raise ValueError(f"its content is not valid base64: {error}") from None
     headers: dict[str, str] = {}
     for given, value in _headers(said):
         name = given.lower()

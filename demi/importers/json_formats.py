@@ -94,8 +94,8 @@ def no_json(text: str) -> TraceError:
         what = f"not JSON: {str(error).partition(' (')[0].removeprefix('JSON is malformed: ')} in {said!r}"
         return TraceError(what, where=where, remedy="correct that line")
     except RecursionError:
-        return TraceError("nested too deeply")
-    return TraceError("not JSON")
+        return TraceError("the JSON is nested too deeply")
+    return TraceError("the file is not valid JSON")
 
 
 KINDS = (INTERNAL, INTERNAL, SERVER, CLIENT, PRODUCER, CONSUMER)

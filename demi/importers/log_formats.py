@@ -128,7 +128,10 @@ def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
     for one in logged:
         place = one.host, one.clock.get(one.host, 0)
         if place in places or not place[1]:
-            notes.add(f"line {one.line}: the clock of {one.host} does not advance; left out")
+            notes.add(
+                f"line {one.line}: the clock of {one.host} does not advance, so the event is"
+                " left out"
+            )
         else:
             places[place] = one
     made: dict[Place, int] = {}

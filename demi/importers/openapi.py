@@ -102,9 +102,9 @@ def _json(path: Path, text: str) -> Any:
         return json.loads(text)
     except json.JSONDecodeError as error:
         where = f"{path}:{error.lineno}"
-        raise TraceError(f"this is no JSON: {error.msg}", where=where) from None
+        raise TraceError(f"the document is not valid JSON: {error.msg}", where=where) from None
     except RecursionError:
-        raise TraceError("nested too deeply", where=str(path)) from None
+        raise TraceError("the document is nested too deeply", where=str(path)) from None
 
 
 def _yaml(path: Path, text: str) -> Any:
@@ -224,7 +224,10 @@ class _Document:
             passed.append(reference)
         if isinstance(value, dict):
             return value
-        self._note(place, f"{passed[-1]} names no table in this file" if passed else "is no table")
+        self._note(
+            place,
+            f"{passed[-1]} does not refer to an object in this file" if passed else "is no table",
+        )
         return {}
 
     def _note(self, place: str, what: str) -> None:

@@ -101,5 +101,5 @@ def _form_of(text: str, path: Path) -> str:
     raise TraceError(
         "this is not a recording in a format that demi knows",
         where=str(path),
-        remedy=f"--format says what it is: {known}",
+        remedy=f"name its format with --format: {known}",
     )

@@ -99,7 +99,7 @@ def skeleton(trace: Trace, file: str, source: str) -> str:
         raise UsageError(
             "the recording has no calls between services",
             where=source,
-            remedy="demi init writes a target to begin with",
+            remedy="run demi init without a recording to generate a first target",
         )
     routes = _routes(asked, answers)
     services = sorted({route.service for route in routes.values()})

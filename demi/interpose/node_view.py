@@ -67,7 +67,10 @@ class CachingView(View):
             seen = self._cache[node]
         except IndexError:
             raise ContractError(
-                f"an invariant or selector reads node {node}, there are {len(self.names)}",
+                (
+                    f"an invariant or selector reads node number {node}, but there are only {len(self.names)}"
+                    " nodes"
+                ),
                 remedy="use range(len(view.names))",
             ) from None
         if seen is UNREAD:

@@ -137,7 +137,7 @@ class ServiceModel:
                 if found:
                     return found
                 raise TargetError(
-                    f"the model has no outcome for {call.label}",
+                    f"the model yields no possible response to {call.label}",
                     where=_place(handler),
                     remedy="yield at least one (status, body, next state)",
                 )

@@ -349,7 +349,7 @@ def _record_and_measure(problem: Problem, original: Trace) -> tuple[Trace, Rate]
         return traces[0], Rate(len(traces), MEASURED)
     raise DivergenceError(
         f"the minimized run did not reproduce {problem.fingerprint} in {MEASURED} runs",
-        remedy="ask more often: --repeat 15",
+        remedy="run each candidate more often, as with --repeat 15",
     )
 
 

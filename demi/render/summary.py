@@ -132,7 +132,7 @@ def ending(
         reason = f" ({safe(footer.reason, plain)})" if footer.reason else ""
         said = f"{footer.verdict.of_run}{reason}"
         if RECORDING in trace.header.extra:
-            said = "no verdict: nothing was judged when this was recorded"
+            said = "no verdict: no invariant was checked when this trace was recorded"
         return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "head")]
     words = safe(violation.detail.text, plain, VERDICT_MAX).split(" ")
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)

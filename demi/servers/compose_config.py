@@ -172,9 +172,17 @@ class _Reader:
             )
             services = content.get("services") if isinstance(content, dict) else None
             if not isinstance(content, dict) or not isinstance(services, dict | None):
-                raise TargetError("no services in it", where=where, remedy="is it for Compose?")
+                raise TargetError(
+                    "the file defines no services",
+                    where=where,
+                    remedy="check that it is a Docker Compose file",
+                )
             if services is None and "include" not in content:
-                raise TargetError("no services in it", where=where, remedy="is it for Compose?")
+                raise TargetError(
+                    "the file defines no services",
+                    where=where,
+                    remedy="check that it is a Docker Compose file",
+                )
             self._know(content, _TOP, path, tree)
             self.left_out |= {name for name in _TOP[4:] if name in content}
             found = self._documents[path] = content, tree
@@ -204,7 +212,7 @@ class _Reader:
         line = found_at(tree, ("services", name))[1]
         where = f"{os.path.relpath(path)}:{line}"
         if not isinstance(given, dict):
-            what = "has no fields" if name in (content.get("services") or {}) else "is not there"
+            what = "has no fields" if name in (content.get("services") or {}) else "does not exist"
             raise TargetError(f"the service {name} {what}", where=where)
         self._know(given, [*USED, *LEFT_OUT], path, tree, "services", name)
         self.left_out |= {one for one in given if one in LEFT_OUT}
@@ -287,7 +295,7 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
             )
         elif needed:
             remedy = "write the file, or say { path: FILE, required: false }"
-            raise TargetError(f"{os.path.relpath(path)} is not there", where=where, remedy=remedy)
+            raise TargetError(f"{os.path.relpath(path)} does not exist", where=where, remedy=remedy)
     for name, value in (service.fields.get("environment") or {}).items():
         said = variables.get(name) if value is None else value
         if said is None:

@@ -218,5 +218,7 @@ def database_kind(name: str) -> DatabaseKind:
     """Return the kind of server for a name as in `--with postgres`. Raises TargetError for others."""
     kind = DATABASES.get(name)
     if kind is None:
-        raise TargetError(f"no server {name!r}", remedy=nearest(name, DATABASES))
+        raise TargetError(
+            f"demi cannot start a database server called {name!r}", remedy=nearest(name, DATABASES)
+        )
     return kind

@@ -113,7 +113,9 @@ def _braced(text: str, known: Mapping[str, str], missing: str | None) -> str:
     """Evaluate the inside of a `${...}` substitution, given with its closing brace."""
     match = _BRACED.match(text)
     if match is None:
-        raise VariableError(f"'${{{text[:40]}' is no variable; $$ stands for a dollar")
+        raise VariableError(
+            f"'${{{text[:40]}' is not a valid variable; write $$ for a literal dollar sign"
+        )
     name, rest = match[1], text[match.end() : -1]
     if not match[2]:
         return _known(name, known, missing)

@@ -73,7 +73,7 @@ def read_target(path: Path) -> TargetBuilder:
     except tomllib.TOMLDecodeError as error:
         found = re.search(r" \(at line (\d+)", str(error))
         where = f"{place}:{found[1]}" if found else place
-        raise TargetError(f"this is no TOML: {error}", where=where) from None
+        raise TargetError(f"the file is not valid TOML: {error}", where=where) from None
 
 
 class TargetFile:

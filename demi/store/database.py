@@ -151,12 +151,12 @@ def _create(folder: Path) -> None:
 
 def _version_error(folder: Path, version: int) -> StoreError:
     """Build the error for a database with an unsupported schema version."""
-    what = f"the database has version {version}, this demi reads version {VERSION}"
+    what = f"the database of findings has version {version}, but this demi reads version {VERSION}"
     remedy = "install the demi that wrote it"
     if version > VERSION:
         remedy += " or a newer one: pip install --upgrade demi-debugger"
     return StoreError(
-        what if version else "this is not a database of demi",
+        what if version else "this file is not a database of demi's findings",
         where=str(folder / FILE),
         remedy=f"{remedy}; or name another directory with DEMI_STORE=DIRECTORY"
         if version

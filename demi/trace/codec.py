@@ -430,5 +430,9 @@ def trace_files(place: str, root: Path) -> list[Path]:
     small = {p.name.split(".min")[0] for p in found if ".min" in p.name}
     kept = [p for p in found if ".min" in p.name or stem(p) not in small]
     if not kept:
-        raise UsageError("no trace there", where=place, remedy="demi fuzz TARGET --out " + place)
+        raise UsageError(
+            "no trace file was found at this path",
+            where=place,
+            remedy="demi fuzz TARGET --out " + place,
+        )
     return kept

@@ -337,7 +337,11 @@ def read_object(line: bytes, where: str) -> dict[str, Any]:
     if not isinstance(data, dict):
         raise TraceError("a line must be a JSON object", where=where, remedy=_CORRUPT_REMEDY)
     if line.count(b"[") + line.count(b"{") > NESTING_MAX and _depth_exceeds(data, NESTING_MAX):
-        raise TraceError(f"nested deeper than {NESTING_MAX}", where=where, remedy=_CORRUPT_REMEDY)
+        raise TraceError(
+            f"the line is nested more than {NESTING_MAX} levels deep",
+            where=where,
+            remedy=_CORRUPT_REMEDY,
+        )
     for key, value in data.items():
         want = _KEY_TYPES.get(key)
         if want and (type(value) not in want or (type(value) is int and abs(value) > 2**63)):
@@ -391,12 +395,14 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
     bad = [name for name in data["nodes"] if not valid_recorded_name(name)]
     if bad:
         raise TraceError(
-            f"not a node name: {quote_value(bad[0])}", where=where, remedy=_CORRUPT_REMEDY
+            f"{quote_value(bad[0])} is not a valid node name", where=where, remedy=_CORRUPT_REMEDY
         )
     if len(set(data["nodes"])) != len(data["nodes"]):
         raise TraceError("the trace header lists a node twice", where=where, remedy=_CORRUPT_REMEDY)
     if len(data["nodes"]) > NODES_MAX:
-        raise TraceError(f"more than {NODES_MAX} nodes", where=where, remedy=_CORRUPT_REMEDY)
+        raise TraceError(
+            f"the trace has more than {NODES_MAX} nodes", where=where, remedy=_CORRUPT_REMEDY
+        )
     if not all(isinstance(version, str) for version in data.get("versions", {}).values()):
         raise TraceError("'versions' must hold strings", where=where, remedy=_CORRUPT_REMEDY)
     _check_boot(data.get("boot", {}), where)
@@ -480,11 +486,13 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
     try:
         verdict = Verdict(data["verdict"])
     except ValueError as error:
-        raise TraceError(f"no such verdict: {quote_value(data['verdict'])}", where=where) from error
+        raise TraceError(
+            f"the trace ends with an unknown verdict: {quote_value(data['verdict'])}", where=where
+        ) from error
     counted = data.get("steps", steps)
     if counted != steps:
         raise TraceError(
-            f"the verdict counts {counted} events, the file has {steps}",
+            f"the trace's last line counts {counted} events, but the file has {steps}",
             where=where,
             remedy="lines are missing; record it again",
         )

@@ -48,7 +48,7 @@ SIDE = 60  # their width there
 TWO_COLUMNS = 120  # columns from which they stand in two columns below
 BELOW_MIN, BELOW_MAX = 5, 14  # their height there
 ASKED = {
-    "search": "text, or node:n1 term>=2; enter goes to the next match",
+    "search": "type a text or an expression such as node:n1 term>=2; Enter goes to the next match",
     "filter": "kind:deliver node:n1 from:n2 label:Vote term>=2 -text; empty shows all",
     "save": "the file to write; an existing file is never overwritten",
     "goto": "a step's number, or the beginning of an event's id",

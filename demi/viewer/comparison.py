@@ -33,7 +33,10 @@ WORDS = {
     REMOVED: "only in the first",
     ADDED: "only in the second",
     MOVED: "in both, at another moment",
-    REVERSED: "in both, in the other order at its node: a race with the other outcome",
+    REVERSED: (
+        "happens in both runs, but in a different order at its node, so this race has the"
+        " other outcome"
+    ),
 }
 
 
@@ -129,7 +132,8 @@ def check(left: Story[TraceFile], right: Story[TraceFile]) -> None:
         )
     if not set(first.nodes) & set(other.nodes):
         raise UsageError(
-            f"no node is in both: {', '.join(first.nodes[:5])} and {', '.join(other.nodes[:5])}",
+            "the two traces have no node in common:"
+            f" {', '.join(first.nodes[:5])} and {', '.join(other.nodes[:5])}",
             where=str(right.source.path),
             remedy="compare traces of one target",
         )
@@ -203,7 +207,9 @@ def keep(made: Path, path: Path) -> None:
             file.write(data)
     except OSError as error:
         raise TraceError(
-            f"cannot save: {error.strerror or error}", where=str(path), remedy="s: another name"
+            f"cannot save: {error.strerror or error}",
+            where=str(path),
+            remedy="press s to choose another name",
         ) from error
 
 
@@ -265,7 +271,10 @@ class WhatIf:
         here = model.entry_at(model.step).id if model.step else ""
         race = find_deciding_race(first.sides[0], here)
         if race is None:
-            model.note = "the trace names no decisive race; demi minimize finds them"
+            model.note = (
+                "the trace does not say which race decides the failure; run demi minimize to"
+                " find out"
+            )
             return
         model.note = f"running with {race.second} before {race.first} ..."
         first.live.reverse(self.path, race.first, race.second)
@@ -294,7 +303,7 @@ class WhatIf:
     def suggest_file_name(self) -> str:
         """Return a file name for the alternative run; if there is no such run, set a note and return ""."""
         if self.branch is None:
-            self.model.note = "there is no other run to save; w or p makes one"
+            self.model.note = "there is no new run to save; press w or p to make one"
             return ""
         return str(suggest_branch_path(self.path, self.branch.step))
 

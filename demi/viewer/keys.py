@@ -41,7 +41,7 @@ MOVES = (
 )
 
 JUMPS = (
-    Key("c", "c", "cause", "cause", "Go to the cause: where this was sent or armed."),
+    Key("c", "c", "cause", "cause", "Go to the step that sent this message or set this timer."),
     Key("e", "e", "effect", "effect", "Go to the first effect of this step."),
     Key("E", "E", "sibling", "", "Go to the next effect of the same cause."),
     Key("m", "m", "follow", "follow", "Follow the message: mark its path, go to its other end."),
@@ -61,7 +61,13 @@ FINDS = (
 
 BRANCHES = (
     Key("w", "w", "what_if", "what if", "What if: choose another event for this step and run on."),
-    Key("p", "p", "passing", "", "Show the nearest passing run: one race has the other outcome."),
+    Key(
+        "p",
+        "p",
+        "passing",
+        "",
+        "Show the most similar passing run, in which one race has the other outcome.",
+    ),
     Key("s", "s", "save", "", "Save the run that `w` or `p` made as a trace."),
 )
 
@@ -80,9 +86,11 @@ LOOKS = (
         "t",
         "calls",
         "calls",
-        "Show the requests between services as a tree; again: the steps.",
+        "Switch between the steps and a tree of the requests between services.",
     ),
-    Key("d", "d", "diff", "", "Compare with the trace that this one was made from; again: stop."),
+    Key(
+        "d", "d", "diff", "", "Start or stop comparing with the trace that this one was made from."
+    ),
     Key("D", "D", "debug", "debug", "Stop the program in a debugger at this step, and come back."),
     Key("z", "z", "fold", "", "Fold or unfold steps that repeat, or that only one trace has."),
     Key("v", "v", "panels", "", "Show or hide the panels."),

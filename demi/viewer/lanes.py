@@ -93,7 +93,9 @@ def toggle_calls(model: ViewerModel) -> None:
     tree = CallPicture(Trace(source.header, entries, source.footer))
     before, model.filter = (model.rows, model.filter), CALLS
     model.show(CallRows(tree, model.step, before))
-    model.note = f"{len(model.rows)} requests, each below the one that caused it; t: the steps"
+    model.note = (
+        f"{len(model.rows)} requests, each below the one that caused it; press t to see the steps"
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,7 +49,9 @@ def _part(word: str) -> Test:
     if compared is not None and not colon:
         return _compare(*compared.groups())
     if colon and key.isalpha() and value:
-        raise UsageError(f"no filter {key!r}", where=word, remedy=nearest(key, KEYS))
+        raise UsageError(
+            f"there is no filter called {key!r}", where=word, remedy=nearest(key, KEYS)
+        )
     wanted = word.lower()
     return lambda entry, name: wanted in searchable_text(entry)
 
@@ -59,7 +61,11 @@ def _parse_key_value(key: str, value: str) -> Test:
     wanted = value.lower()
     if key == "kind":
         if wanted not in _KINDS:
-            raise UsageError(f"no kind {value!r}", where="kind", remedy=nearest(wanted, _KINDS))
+            raise UsageError(
+                f"there is no kind of event called {value!r}",
+                where="kind",
+                remedy=nearest(wanted, _KINDS),
+            )
         return lambda entry, name: name.kind.name.lower() == wanted
     if key == "node":  # what happens there, and what it sends
         return lambda entry, name: value in (*name.nodes, name.peer)

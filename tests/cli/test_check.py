@@ -141,7 +141,7 @@ def test_nothing_to_compare_is_unknown(demi: Demi) -> None:
     )
     done = demi("check", "idle.py", "--hash-seeds", 1)
     assert done.code == 5
-    assert "unknown: the schedule has no event" in done.out
+    assert "unknown: the run had no events" in done.out
 
 
 @pytest.mark.slow

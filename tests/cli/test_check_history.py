@@ -182,7 +182,7 @@ def test_no_well_formed_history_is_an_internal_error(demi: Demi) -> None:
     ("text", "words", "said"),
     [
         ("0 :ok :read 1\n", (), "h.txt, line 1"),
-        ("0 :invoke :jump 1\n", (), "no model knows all of: jump"),
+        ("0 :invoke :jump 1\n", (), "no built-in model has all of these operations: jump"),
         (GOOD, ("--model", "queue"), "model queue has no operation 'write'"),
         (GOOD, ("--model", "heap"), "unknown model 'heap'"),
         ("0 :invoke :cas 1\n0 :ok :cas 1\n", (), "model register cannot apply an operation"),
@@ -225,7 +225,7 @@ def test_what_a_register_begins_with_is_asked_for(demi: Demi) -> None:
     file = demi.write("first.txt", reads)
     done = demi("check-history", file)
     assert done.code == 5
-    assert "linearizable if each key begins with 0, and not if it begins with nothing" in " ".join(
+    assert "linearizable if each key starts as 0, but not if keys start unset" in " ".join(
         done.out.split()
     )
     assert "--initial 0" in done.out

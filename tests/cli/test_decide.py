@@ -47,7 +47,7 @@ TARGET = replace(counter.target, decide=decide)
     ("guess", "code", "said"),
     [
         (2, 1, "1 proposal confirmed by a run; the rest holds"),
-        (1, 5, "0 of 1 proposal confirmed by a run; the others may or may not be real"),
+        (1, 5, "0 of 1 proposal confirmed by a run; the other counterexamples were not confirmed"),
     ],
 )
 def test_only_a_run_confirms_a_proposal(demi: Demi, guess: int, code: int, said: str) -> None:

@@ -176,7 +176,7 @@ def test_targets_that_cannot_be_explored_are_refused_by_name(tmp_path: Path) -> 
     assert "not deterministic" in fickle.stderr
     lying = demi(tmp_path, "explore", WAYWARD + "LYING")
     assert lying.returncode == 2
-    assert "commutes is wrong: n2 and n3 at n1 do not commute" in lying.stderr
+    assert "function is wrong: n2 and n3 at n1 do not commute" in lying.stderr
     assert "Traceback" not in fickle.stderr + lying.stderr
 
 
@@ -372,6 +372,6 @@ async def buy():
 def test_an_exploration_whose_inputs_fail_says_so(demi: Demi) -> None:
     done = demi("explore", demi.write("shop.py", FAILING), "--items", 1)
     assert done.code == 0
-    assert "in an ordinary run an input raised ValueError: no such item" in " ".join(
+    assert "default schedule, an input raised ValueError: no such item" in " ".join(
         done.out.split()
     )

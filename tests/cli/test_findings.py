@@ -94,7 +94,7 @@ def test_what_is_forgotten_is_new_again(demi: Demi) -> None:
     [
         (("shwo", 1), "did you mean 'show'?"),
         (("forget",), "needs the number of a finding"),
-        (("list", 1), "takes no numbers"),
+        (("list", 1), "does not take the number"),
         (("show", 7), "there is no finding 7"),
         (("merge", 1), "merging needs two findings"),
         (("merge", 1, 1), "merging needs two findings"),
@@ -172,7 +172,7 @@ def test_again_asks_for_other_orders(demi: Demi) -> None:
     change(demi, '"want"', '"need"')
     done = demi("again", 1)
     assert done.code == 1
-    assert "in another order of its inputs" in " ".join(done.out.split())
+    assert "inputs run in another order" in " ".join(done.out.split())
 
 
 @pytest.mark.slow

@@ -462,7 +462,7 @@ def test_a_violation_that_needs_no_event_says_so_and_what_to_do(first: str, demi
     said = " ".join(done.out.split())
     assert done.code == 1
     assert "minimized to no event at all: it fails when the nodes start remedy" in said
-    assert "remedy correct how the nodes start, or what is checked new " in said
+    assert "correct the nodes' initial state or the invariant new " in said
     small = demi.traces()[1]
     done = demi("minimize", small, "--target", "start.py", "--explain")
     assert "verdict   1-minimal: 0 events; the violation needs none" in done.out

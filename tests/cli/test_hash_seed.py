@@ -81,6 +81,6 @@ def test_a_process_of_others_is_refused(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setenv("PYTHONHASHSEED", "3")
     require("")
     require("3")
-    with pytest.raises(UsageError, match="pinned to hash seed 7; this process has 3") as told:
+    with pytest.raises(UsageError, match="hash seed 7, but this process has 3") as told:
         require("7")
     assert "PYTHONHASHSEED=7" in told.value.remedy

@@ -210,7 +210,9 @@ def test_states_in_which_nothing_happens_are_not_inductive(demi: Demi) -> None:
     states = '\n@target.states\ndef all(): yield {"a": {"seen": 1}}, []\n'
     still = NODES.replace("def on_start", "def on_begin") + HOLDS + states
     done = demi.here("induct", demi.write("t.py", still))
-    assert done.code == 5 and "nothing can happen in these states" in " ".join(done.out.split())
+    assert done.code == 5 and "no event is possible in the listed states" in " ".join(
+        done.out.split()
+    )
     assert demi.here("induct", demi.write("u.py", still + INPUT)).code == 0
 
 

@@ -42,7 +42,7 @@ def test_a_setting_is_an_option_behind_a_trace(demi: Demi, recorded: Path) -> No
     assert done.code == 0, done.text
     strict = demi("replay", recorded, *TOY, "--forgetful=false")
     assert strict.code == 4
-    assert "the settings are not the recorded ones" in " ".join(strict.text.split())
+    assert "the settings differ from those of the recording" in " ".join(strict.text.split())
 
 
 @pytest.mark.parametrize("command", ["replay", "explore"])

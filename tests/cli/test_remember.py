@@ -66,7 +66,7 @@ def test_new_only_passes_over_what_is_known(demi: Demi) -> None:
     shown = [one for one in done.json if one["type"] == "finding"]
     assert done.code == 0, "the same runs have shown nothing else"
     assert {one["id"] for one in shown} == {1}
-    assert "counts as known" in demi.here(*HUNT, "--seed", 1, "-n", 60, "--new-only").out
+    assert "treated as known" in demi.here(*HUNT, "--seed", 1, "-n", 60, "--new-only").out
     fragile = demi("fuzz", "toy.py", "--bug", "fragile", "--seed", 1, "--new-only")
     assert fragile.code == 1
     assert "\nnew       finding 2\n" in fragile.out
@@ -180,7 +180,7 @@ def written_by_a_later_demi(folder: Path) -> str:
     folder.mkdir()
     with sqlite3.connect(folder / "demi.db") as connection:
         connection.execute("PRAGMA user_version = 99")
-    return "the database has version 99, this demi reads version 1"
+    return "the database of findings has version 99, but this demi reads version 1"
 
 
 def no_database(folder: Path) -> str:

@@ -75,7 +75,7 @@ def test_divergence_names_other_versions_first(demi: Demi, recorded: Path) -> No
     assert done.code == 4
     said = " ".join(done.text.split())
     assert "cause recorded with python 3.1.4 (here 3." in said
-    assert "aiohttp 3.9.0 (here none); --lenient shows whether it still fails" in said
+    assert "aiohttp 3.9.0 (here none); use --lenient to see whether" in said
 
 
 def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
@@ -96,7 +96,7 @@ def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
         assert word in said
     assert any("--lenient" in one for one in done.next)
     told = {  # of its code: another, or nothing, as in older traces
-        '"code":"0"': "cause the program has changed since it was recorded; --lenient",
+        '"code":"0"': "cause the program has changed since the trace was recorded; use --lenient",
         '"coded":"0"': "causes the program has changed since it was recorded; if not, iteration",
     }
     for key, cause in told.items():
@@ -116,7 +116,7 @@ def test_lenient_on_the_corrected_system(demi: Demi, recorded: Path) -> None:
     assert said["absent"]
     strict = demi("replay", recorded, *TOY, "--set", "forgetful=false")
     assert strict.code == 4
-    assert "the settings are not the recorded ones" in " ".join(strict.out.split())
+    assert "the settings differ from those of the recording" in " ".join(strict.out.split())
 
 
 def test_lenient_uses_everything_where_it_was_recorded(demi: Demi, recorded: Path) -> None:
@@ -141,7 +141,7 @@ def test_a_trace_never_names_code_to_import(demi: Demi, recorded: Path) -> None:
         for words in (("replay",), ("minimize",)):
             done = demi(*words, bad)
             assert done.code == 2
-            assert f"recorded with target {name!r}; pass --target" in " ".join(done.err.split())
+            assert f"recorded with the target {name!r}; pass --target" in " ".join(done.err.split())
             assert any("--target" in one for one in done.next)
     assert not (demi.folder / "ran").exists()
 

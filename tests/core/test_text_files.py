@@ -28,10 +28,10 @@ def test_what_is_no_utf_8_is_read_and_said(tmp_path: Path) -> None:
     path.write_bytes("one\nK\xf6ln – 5 €\n".encode("windows-1252"))
     assert read_loosely(path) == (
         "one\nKöln – 5 €\n",
-        "not UTF-8 from line 2 on, with the byte 0xf6",
+        "the file is not valid UTF-8: line 2 contains the byte 0xf6",
     )
     with pytest.raises(
-        TargetError, match=r"a\.env: not UTF-8 from line 2 on.*save the file as UTF-8"
+        TargetError, match=r"a\.env: the file is not valid UTF-8: line 2.*save the file as UTF-8"
     ):
         read_text(path, TargetError)
 

@@ -160,7 +160,7 @@ def test_a_trace_that_was_removed_and_a_database_of_another_version_are_named(
         database.execute("PRAGMA user_version = 99")
     answer = web.get("/")
     assert answer.status_code == 503
-    assert "the database has version 99" in answer.text
+    assert "has version 99" in answer.text
 
 
 # ---- who may ask

@@ -29,7 +29,7 @@ ROOT = Path(__file__).parents[2]
     ("trace", "target", "said"),
     [
         ("raft/raft-46", (), "by the last steps only"),
-        ("threads/bank", ("--target", "examples/bank.py"), "by no step: 24 of 24"),
+        ("threads/bank", ("--target", "examples/bank.py"), "by no particular step: 24 of 24"),
     ],
 )
 def test_it_speaks_where_it_says_more_than_the_trace(trace, target, said, tmp_path) -> None:

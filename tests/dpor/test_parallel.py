@@ -88,5 +88,5 @@ def test_what_a_time_limit_left_over_is_done_later() -> None:
     with pytest.raises(UsageError, match="several processes"):
         explore(target, program, resume=again)
     alone = explore(target, program, algorithm="source", max_executions=3).resume
-    with pytest.raises(UsageError, match="saved by one process"):
+    with pytest.raises(UsageError, match="saved by a single process"):
         some(alone, 0.0)

@@ -159,7 +159,7 @@ def test_a_value_may_name_the_key_and_does_when_reads_begin_so(keyed: bool | Non
         ('{"process": "a\u0301"}', "line 1", "lacks the key 'type'; it has process"),
         ("{:process 1 :type}", "line 1", "a map has a key without a value"),
         ("{:process 1\n [", "line 2", "'[' is not closed"),
-        ("{:process 1 ]", "line 1", "']' closes nothing"),
+        ("{:process 1 ]", "line 1", "']' has no matching opening bracket"),
         ("[1]", "line 1", "an operation must be a map"),
         ("0 :invoke :read nil\n0 :invoke :read nil", "line 2", "before its operation of line 1"),
         (

@@ -147,7 +147,7 @@ def test_a_document_adds_what_was_never_seen_and_may_contain_itself() -> None:
     }
     found = api(document)
     assert found.notes == [
-        "api.json, paths./odd.get.responses.200: other.yaml#/a names no table in this file",
+        "api.json, paths./odd.get.responses.200: other.yaml#/a does not refer to an object in this file",
         "api.json, paths./odd.get.responses.fine: is no status",
         "api.json, paths./odd.put: is no table",
         "api.json, paths./odd.put.responses: is no table",

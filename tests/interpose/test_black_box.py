@@ -131,8 +131,8 @@ def test_a_program_that_never_rests_is_named(monkeypatch: pytest.MonkeyPatch) ->
     (told,) = world.notices.take()
     world.close()
     assert told == (
-        "n1 was still at work 0.05 s after an event, "
-        "and the run went on without waiting for it: runs may differ"
+        "n1 was still busy 0.05 s after an event, "
+        "so the run continued without waiting for it and may not repeat"
     )
 
 

@@ -488,5 +488,5 @@ def test_a_trace_that_claims_another_violation_is_refused() -> None:
     assert original.footer is not None and original.violation is not None
     claimed = replace(original.violation, invariant="Other")
     changed = replace(original, footer=replace(original.footer, violation=claimed))
-    with pytest.raises(DivergenceError, match="records Other but shows OneHolder"):
+    with pytest.raises(DivergenceError, match="Other, but its replay ends in OneHolder"):
         minimize(LOCKS[False], changed)

@@ -67,7 +67,7 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "filter": [((), "f", asks("filter"))],
     "what_if": [((), "w", at(22, "the target was not asked"))],
     "passing": [((), "p", at(22, "the target was not asked"))],
-    "save": [((), "s", at(22, "no other run to save"))],
+    "save": [((), "s", at(22, "no new run to save"))],
     "clear": [(("m",), "escape", lambda s: s.model.pinned is None)],
     "details": [((), "enter", lambda s: isinstance(s.app.screen, Page))],
     "next_panel": [((), "tab", shows("── step 22  n3>n2:VoteCandidate#2"))],

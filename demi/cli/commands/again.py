@@ -30,7 +30,7 @@ def again(
     numbers: Numbers = None,
     max_time: Annotated[
         str,
-        typer.Option(help="The time for other orders of each finding's inputs; 0 for no limit."),
+        typer.Option(help="How long to try each finding's inputs in other orders; 0 for no limit."),
     ] = f"{DEFAULT_SECONDS:g}s",
     strict: Strict = None,
 ) -> int:
@@ -143,6 +143,9 @@ def _result_message(finding: Finding, result: Reproduction) -> Message:
     }
     lines = [Line(word, text, style)]
     if result.recorded:
-        advice = f"it was recorded with {result.recorded}; {' '.join(result.today)} tries today's default"
+        advice = (
+            f"the finding was recorded with {result.recorded}; pass {' '.join(result.today)}"
+            " to check it with the current default"
+        )
         lines.append(Line("settings", advice, "warn"))
     return Message("again", data, tuple(lines))

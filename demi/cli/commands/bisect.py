@@ -83,7 +83,9 @@ def _make_question(session: CommandSession, argument: Path | None, spec: str) ->
     trace, configuration = session.read(path), session.configuration
     if trace.violation is None:
         raise UsageError(
-            "the trace shows no violation", where=session.trace, remedy="name another one"
+            "the trace shows no violation",
+            where=session.trace,
+            remedy="give a trace that ends in a violation",
         )
     name, spec = trace.header.target, session.stored_target(spec)
     if not spec and name not in known_targets(configuration):

@@ -101,7 +101,9 @@ def _report_agreement(
         "collectors": sorted({variant.threshold for variant in variants}),
     }
     if not events:
-        line = Line("check", "unknown: the schedule has no event, so nothing was compared", "warn")
+        line = Line(
+            "check", "unknown: the run had no events, so there was nothing to compare", "warn"
+        )
         commands = [command("fuzz", *schedule.arguments, "-n", 10)]
         session.writer.emit(summary("unknown", ExitCode.NOTHING, (line,), commands, **data))
         return ExitCode.NOTHING
@@ -127,7 +129,10 @@ def _report_mismatch(
     suspects = [] if mismatch.call else find_suspects(target)
     session.writer.emit(divergence_message(mismatch.divergence, where, (), mismatch.cause))
     lines = (
-        *_list_lines("led by", causes or ["no event: it is an input, or exists since the start"]),
+        *_list_lines(
+            "led by",
+            causes or ["no earlier event: it is an input, or has been pending since the start"],
+        ),
         *_list_lines("suspects", suspects),
         *_list_lines("call", [mismatch.call] if mismatch.call else []),
         *_list_lines("remedy", [HASH_ORDER_REMEDY] if mismatch.cause == HASH_ORDER else []),

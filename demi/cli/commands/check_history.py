@@ -70,7 +70,10 @@ def check_history(
     max_time: Annotated[
         str,
         typer.Option(
-            help="Stop after 30s or 2m, counted in steps, so that every machine gives the same answer."
+            help=(
+                "Stop after about this long, such as 30s. It is converted to steps, so every"
+                " machine gives the same answer."
+            )
         ),
     ] = "10s",
 ) -> int:
@@ -194,7 +197,7 @@ def _detect_model(operations: list[Operation]) -> str:
         fitting = ["counter" if numbers else "set"]
     if not fitting:
         raise UsageError(
-            f"no model knows all of: {', '.join(sorted(used))}",
+            f"no built-in model has all of these operations: {', '.join(sorted(used))}",
             where="--model",
             remedy="; ".join(f"{n}: {', '.join(sorted(m.functions))}" for n, m in MODELS.items())
             + "; transactions: txn; bank: read, transfer",
@@ -304,7 +307,7 @@ def _make_model(name: str, initial: str) -> Model:
         value = initial
     if not isinstance(model, Register | KeyValue):
         raise UsageError(
-            f"a {name} begins empty",
+            f"a {name} always starts empty, so it cannot be given an initial value",
             where="--initial",
             remedy="only register and kv have an initial value",
         )
@@ -321,8 +324,8 @@ def _report_missing_initial(
 
     value = msgspec.json.encode(begins).decode()
     text = (
-        f"linearizable if each key begins with {value}, and not if it begins with nothing; "
-        "the history does not say which"
+        f"the history is linearizable if each key starts as {value}, but not if keys start unset,"
+        " and it does not say which applies"
     )
     line = Line("unknown", text, "warn")
     commands = [
@@ -348,7 +351,10 @@ def _finding_message(finding: PartFinding, verbose: bool) -> Message:
     if finding.last is not None:
         size = f"{count(len(finding.prefix))} of {plural(finding.operations, 'operation')}"
         lines.append(
-            Line("prefix", f"the smallest failing one ends at line {end_line}: {size}{where}")
+            Line(
+                "prefix",
+                f"the smallest failing part of the history ends at line {end_line}: {size}{where}",
+            )
         )
         shown = finding.prefix if verbose else finding.prefix[-SHOWN_MAX:]
         lines += [
@@ -398,7 +404,10 @@ def _check_transactions(
         text = {
             Judgement.YES: f"{level}: one order explains {what}",
             Judgement.NO: f"not {level}",
-            Judgement.UNKNOWN: f"no anomaly in {what}, but no order was found within the budget either",
+            Judgement.UNKNOWN: (
+                f"no anomaly was found in {what}, but the time ran out before a valid order"
+                " was found"
+            ),
         }[answer]
     code = _CODES[answer.value]
     line = Line("result", text, _STYLES[answer.value])

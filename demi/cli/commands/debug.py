@@ -32,7 +32,10 @@ def debug(
     context: typer.Context,
     trace: TraceFile = None,
     at: Annotated[
-        str, typer.Option(help="A step: its number or its event id [the step that violates].")
+        str,
+        typer.Option(
+            help="The step to stop at: its number or its event id [the step of the violation]."
+        ),
     ] = "",
     node: Annotated[
         str, typer.Option(help="Inspect this node, even if it does not run in the step.")
@@ -137,7 +140,7 @@ def debug(
     if not ended.stopped and (lenient or ended.divergence is None):
         if not break_:
             raise UsageError(
-                f"step {visit.step} does not happen any more",
+                f"step {visit.step} of the trace no longer happens with the current code",
                 where=run.entries[visit.step - 1].id,
                 remedy=command("replay", *job.arguments, "--lenient"),
             )

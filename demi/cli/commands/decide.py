@@ -54,9 +54,9 @@ def decide(
     base_target = loaded.target
     if base_target.decide is None:
         raise UsageError(
-            f"{base_target.name} has no decision procedure",
+            f"{base_target.name} does not define a decision procedure, which demi decide needs",
             where=target,
-            remedy="demi explore runs every order within a bound",
+            remedy="use demi explore, which tries every order of events within a bound",
         )
     sets = [*(set_ or []), *parse_target_options(context, base_target)]
     config = session.config(loaded, bug, sets)
@@ -94,7 +94,7 @@ def decide(
         text = (
             f"{count(shown)} of {plural(len(decision.proposals), 'proposal')} confirmed by a run; "
         )
-        text += "the others may or may not be real"
+        text += "the other counterexamples were not confirmed by a run, so they may be spurious"
         style = "warn"
     names = [word for question in open_questions for word in ("--invariant", question.invariant)]
     again = command("fuzz", loaded.spec, *session.setting_options, *dict.fromkeys(names))

@@ -106,7 +106,8 @@ def check_parent(run: Trace, original: Trace, path: Path) -> None:
 
     if run.header.parent != digest(original):
         raise UsageError(
-            f"the trace was not minimized from it: its parent is {run.header.parent or 'none'}",
+            "the trace was not minimized from the one that --original names, but from"
+            f" {run.header.parent or 'none'}",
             where=str(path),
             remedy="leave out --original",
         )
@@ -198,7 +199,11 @@ def diff(
     ],
     second: Annotated[Path, typer.Argument(help="Another trace of the same target.", metavar="B")],
     whole: Annotated[
-        bool, typer.Option("--all", help="Print every row; do not fold long runs of equal marks.")
+        bool,
+        typer.Option(
+            "--all",
+            help="Print every step, without folding long stretches that differ in the same way.",
+        ),
     ] = False,
     out: Annotated[
         str,

@@ -39,7 +39,11 @@ def findings(
     numbers: Numbers = None,
     target: Annotated[str, typer.Option(help="List only the findings of this target.")] = "",
     link: Annotated[
-        str, typer.Option(help="With mark: a link to more, such as an issue.", metavar="URL")
+        str,
+        typer.Option(
+            help="For the action mark: a link to store with the finding, such as an issue.",
+            metavar="URL",
+        ),
     ] = "",
     unknown: Annotated[
         bool, typer.Option("--unknown", help="With mark: remove the mark again.")
@@ -63,7 +67,10 @@ def findings(
         remedy = f"{nearest(action, ACTIONS)}; --target NAME lists those of one target"
         raise UsageError(f"there is no action {action!r}", remedy=remedy)
     if action == "list" and numbers:
-        raise UsageError("list takes no numbers", remedy="demi findings show 1 shows one finding")
+        raise UsageError(
+            "demi findings list does not take the number of a finding",
+            remedy="demi findings show 1 shows one finding",
+        )
     if action not in ("list", "show") and not numbers:
         raise UsageError(
             f"{action} needs the number of a finding",

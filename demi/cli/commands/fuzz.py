@@ -71,7 +71,7 @@ def fuzz(
     expect: Annotated[
         str,
         typer.Option(
-            help="Look only for the violation with this fingerprint [the bug's, else any]."
+            help="Look only for the violation with this fingerprint [that of --bug, or any]."
         ),
     ] = "",
     invariant: Only = None,

@@ -203,14 +203,24 @@ def known_cause(job: ReplayJob) -> str:
     header, subject = job.trace.header, job.subject
     other = differences(header.versions, versions_of(subject.target))
     if other:
-        return f"recorded with {other}; --lenient shows whether it still fails"
+        return (
+            f"the trace was recorded with {other}; use --lenient to see whether the violation"
+            " still occurs"
+        )
     if any(subject.config.get(name) != value for name, value in header.config.items()):
-        return "the settings are not the recorded ones; --lenient shows whether it still fails"
+        return (
+            "the settings differ from those of the recording; use --lenient to see whether the"
+            " violation still occurs"
+        )
     if subject.target.version(subject.config) != header.target_version:
-        return "the release is not the recorded one; --lenient shows whether it still fails"
+        return (
+            "the trace was recorded with another release; use --lenient to see whether the"
+            " violation still occurs"
+        )
     if header.code and header.code != own_code_of(subject.target):
         return (
-            "the program has changed since it was recorded; --lenient shows whether it still fails"
+            "the program has changed since the trace was recorded; use --lenient to see whether"
+            " the violation still occurs"
         )
     return ""
 
@@ -352,7 +362,10 @@ def _recheck(
         f"{plural(tried, kind)} of its {'requests' if driver.recheck_replaces_replay else 'inputs'}"
     )
     if seen is not None:
-        text = f"{seen.fingerprint} appears in another order of its inputs (attempt {tried})"
+        text = (
+            f"{seen.fingerprint} still occurs when the trace's inputs run in another order"
+            f" (attempt {tried})"
+        )
     elif result.rejected:
         text = f"{result.rejected}, so {others} can show nothing"
     else:

@@ -150,7 +150,7 @@ def _open_shell(
     is_json = isinstance(session.writer, JsonWriter)
     if is_json and not commands:
         raise UsageError(
-            "a shell cannot be opened for --json",
+            "an interactive shell cannot be combined with --json",
             remedy=command("shell", session.trace, "--do", "ls -l"),
         )
     with tempfile.TemporaryDirectory(prefix=f"demi-{visit.node}-") as temporary:

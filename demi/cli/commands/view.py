@@ -272,8 +272,9 @@ def render_side_by_side(left: Path, right: Path, columns: int, ascii_only: bool)
         *(picture.line(index, False).row for index in range(len(model.lines))),
     ]
     said = (
-        f"{left} (its steps are in the column A) with {right} (B); ~ another effect, <> another moment, "
-        "! changed places with another event, - only in the first, + only in the second"
+        f"{left} (steps in column A) with {right} (column B). An event marked ~ has a different"
+        " effect, <> happens at a different step, ! is swapped with another event, - is only in"
+        " A, and + is only in B"
     )
     return [notice("compared", said), *map(_message, rows)]
 

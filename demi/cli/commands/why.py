@@ -99,11 +99,17 @@ def describe_undecided(found: Futures) -> tuple[str, bool]:
     """Say what it means that no step was found to decide, and whether that is inconclusive."""
     start = found.rates.get(0)
     if start is not None and start.hits == start.tries >= MIN_SAMPLES:
-        text = f"by no step: {start.text} random orders of these inputs fail, so the order does not matter"
+        text = (
+            f"by no particular step: {start.text} random orders of these inputs fail, so the"
+            " order does not matter"
+        )
         return text, False
     if found.turns:
         runs = plural(found.runs, "random order")
-        return f"by the last steps only, as the trace itself shows ({runs})", False
+        return (
+            "only by the last steps of the trace; no earlier step makes the failure more"
+            f" likely ({runs})"
+        ), False
     fewest = min((rate.tries for rate in found.rates.values()), default=0)
     if fewest < MIN_SAMPLES or not found.complete:
         text = f"inconclusive: {plural(found.runs, 'random order')} are too few to tell which step matters"

@@ -355,7 +355,10 @@ class ActorWorld(ActorState, ActorsInside):
             raise TargetError(
                 f"the constructor of node {self.names[node]} raised {type(error).__name__}: {error}",
                 where=place_of(error.__traceback__),
-                remedy="construct nodes without effects; use on_start for what may fail",
+                remedy=(
+                    "keep constructors free of side effects, and move code that may fail to"
+                    " on_start"
+                ),
             ) from error
         self._contexts[node].rewind(None)
         self.run(node, handler)

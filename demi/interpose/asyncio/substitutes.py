@@ -315,10 +315,15 @@ def bound_deeper(roots: Iterable[str]) -> None:
         module, where = found[0]
         more = f", and {len(found) - 1} more" if len(found) > 1 else ""
         raise EscapeError(
-            f"bound too early: {where} refers to a real clock or random generator{more}",
+            (
+                f"{where} was imported before demi could patch it, and refers to a real clock or"
+                f" random generator{more}"
+            ),
             where=module.removeprefix("demi_target_"),
-            remedy="look it up where it is used, or name the program as text ('module:main')"
-            " so that demi imports it",
+            remedy=(
+                "import it inside the function that uses it, or give the program's name as a"
+                " string ('module:main') so that demi imports it"
+            ),
         )
 
 

@@ -102,7 +102,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     ) -> None:
         taken = sorted(set(inputs or ()) & set(RESERVED))
         if taken:
-            raise TargetError(f"an input may not be called {taken[0]!r}", remedy="it names a fault")
+            raise TargetError(
+                f"an input may not be called {taken[0]!r}",
+                remedy="rename the input, because a fault has that name",
+            )
         check_formats(framing, codec)
         self.names: Sequence[str] = node_names(services)
         self.index = {name: i for i, name in enumerate(self.names)}
@@ -432,7 +435,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             ContractError(
                 f"a run takes more than {self._run_seconds:g} s",
                 where=place,
-                remedy="shorter runs (--steps, fewer inputs), or AsyncioWorld(run_seconds=...)",
+                remedy=(
+                    "shorten the runs with --steps or fewer inputs, or raise the limit with"
+                    " AsyncioWorld(run_seconds=...)"
+                ),
             )
         )
 
@@ -482,5 +488,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         label = external.label
         if label not in self._inputs and label not in RESERVED:
             known = ", ".join([*sorted(self._inputs), *RESERVED])
-            raise TargetError(f"no input {label!r}", where=external.id, remedy="known: " + known)
+            raise TargetError(
+                f"the target has no input {label!r}", where=external.id, remedy="known: " + known
+            )
         return external.args

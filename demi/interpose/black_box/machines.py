@@ -307,8 +307,8 @@ class BoxMachines:
             before, seconds = now, pause(seconds, now)
         else:
             self._tell(
-                f"{host.name} was still at work {REST_SECONDS:g} s after an event, "
-                "and the run went on without waiting for it: runs may differ"
+                f"{host.name} was still busy {REST_SECONDS:g} s after an event, so the run"
+                " continued without waiting for it and may not repeat"
             )
         self._reap()
 

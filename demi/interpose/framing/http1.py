@@ -227,7 +227,7 @@ def _parse_first_message(
     elif b"content-length" in headers:
         size = int(headers[b"content-length"])
         if size < 0:
-            raise FramingError(f"a body of {size} bytes")
+            raise FramingError(f"an HTTP message announces an invalid body length of {size} bytes")
     else:
         size = None if response else 0
     return (
@@ -316,7 +316,7 @@ def _head_of(head: bytes) -> tuple[Sequence[str], Headers]:
     lines = head.split(b"\r\n")
     start = lines[0].decode("latin-1").split(" ", 2)
     if len(start) < 2 or not any(word.startswith("HTTP/1.") for word in start):
-        raise FramingError(f"not HTTP/1.1: {lines[0][:40]!r}")
+        raise FramingError(f"this line does not begin an HTTP/1.1 message: {lines[0][:40]!r}")
     pairs = (line.partition(b":") for line in lines[1:])
     return start, {name.strip().lower(): value.strip() for name, _, value in pairs}
 
@@ -346,7 +346,7 @@ def next_chunk(buffer: bytes | bytearray, offset: int) -> tuple[int, bool]:
         return 0, False
     size = int(bytes(buffer[offset:line]).split(b";")[0], 16)
     if size < 0:
-        raise ValueError(f"a chunk of {size} bytes")
+        raise ValueError(f"an HTTP message announces an invalid chunk length of {size} bytes")
     if not size:
         end = buffer.find(b"\r\n\r\n", line)  # trailers end with an empty line
         return (0, False) if end < 0 else (end + 4 - offset, True)

@@ -330,11 +330,13 @@ class _Direction:
         buffer = self._buffer
         if self._answers:
             if len(buffer) >= HEAD and buffer[3] != SETTINGS:
-                raise FramingError(f"not HTTP/2: {bytes(buffer[:20]).hex()}")
+                raise FramingError(
+                    f"these bytes are not an HTTP/2 frame: {bytes(buffer[:20]).hex()}"
+                )
             self._begun = len(buffer) >= HEAD
         elif len(buffer) >= len(PREFACE):
             if not buffer.startswith(PREFACE):
-                raise FramingError(f"not HTTP/2: {bytes(buffer[:20])!r}")
+                raise FramingError(f"these bytes are not an HTTP/2 frame: {bytes(buffer[:20])!r}")
             self._gathered += PREFACE
             del buffer[: len(PREFACE)]
             self._begun = True

@@ -76,7 +76,9 @@ def _measure(data: bytes | bytearray, start: int) -> tuple[int, int] | None:
         size, per_element = _CONTAINERS[first]
         end, elements = end + size, per_element * int.from_bytes(data[end : end + size], "big")
     if first == 0xC1 or max(end, elements) > FRAME_MAX:
-        raise FramingError(f"not MessagePack: {bytes(data[start : start + 8]).hex()}")
+        raise FramingError(
+            f"these bytes are not MessagePack: {bytes(data[start : start + 8]).hex()}"
+        )
     return (end, elements) if end <= len(data) else None
 
 

@@ -118,7 +118,7 @@ class _ConnectionState:
                     if not (can & _TLS and end == _HEAD + 32):
                         self._short = bool(can & _SHORT)
                     elif self._as_version_2:
-                        raise FramingError("MySQL goes on with TLS")
+                        raise FramingError("the MySQL connection has switched to TLS")
                     else:  # The login follows inside TLS.
                         label = "tls?"
                 del buffer[:end]

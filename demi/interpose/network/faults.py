@@ -110,7 +110,7 @@ class ExternalEvents:
         for name in external.nodes:
             if name not in self._world.index:
                 raise TargetError(
-                    f"no node {name!r}",
+                    f"the target has no node called {name!r}",
                     where=external.id,
                     remedy="nodes: " + ", ".join(self._world.names),
                 )
@@ -263,7 +263,7 @@ class Faults(ExternalEvents):
         for external in externals:
             if external.kind in self.refused:
                 raise TargetError(
-                    f"{self._what} has no {external.kind.name.lower()}",
+                    f"{self._what} does not support the fault {external.kind.name.lower()}",
                     where=external.id,
                     remedy=self.refused[external.kind],
                 )

@@ -31,7 +31,10 @@ REMEDIES = {
         "in a service, use asyncio.to_thread; run programs with threads under demi.programs, "
         "which imports them by name"
     ),
-    "file": "the run would depend on the disk; pass the content in, or allow the path (files=)",
+    "file": (
+        "reading a real file would make the run depend on this machine; pass its content to"
+        " the program, or list its path in files="
+    ),
     "clock": "the module was imported too early: add its package to packages=",
 }
 
@@ -122,7 +125,9 @@ def site_of(frame: types.FrameType) -> str:
 def escape(kind: str, what: str, *, remedy: str = "") -> EscapeError:
     """Return the error for reaching a real socket, subprocess, thread, file or clock."""
     return EscapeError(
-        f"a real {kind} escaped: {what}", where=call_site(2), remedy=remedy or REMEDIES[kind]
+        f"the program tried to use a real {kind}, which is outside the simulation: {what}",
+        where=call_site(2),
+        remedy=remedy or REMEDIES[kind],
     )
 
 

@@ -69,7 +69,7 @@ def require(seed: str) -> None:
     here = "none" if sys.flags.ignore_environment else os.environ.get(VARIABLE, "none")
     if seed and here != seed:
         raise UsageError(
-            f"the target depends on hashes and is pinned to hash seed {seed}; this process has {here}",
+            f"the target requires Python's hash seed {seed}, but this process has {here}",
             remedy=f"start it with {VARIABLE}={seed} in its environment",
         )
 

@@ -60,7 +60,10 @@ def known_kinds(kinds: Iterable[str]) -> frozenset[str]:
     """Return the given kinds of escapes as a set. Raise UsageError for an unknown one."""
     given = frozenset(kinds)
     for unknown in sorted(given - set(KINDS)):
-        raise UsageError(f"no escape {unknown!r}", remedy="known: " + ", ".join(KINDS))
+        raise UsageError(
+            f"{unknown!r} is not a valid value for --allow-escape",
+            remedy="known: " + ", ".join(KINDS),
+        )
     return given
 
 

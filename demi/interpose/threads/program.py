@@ -273,7 +273,10 @@ class Image:
         except DemiError:
             raise
         except Exception as error:
-            remedy = "import it in a plain Python first; it may use a function without a substitute"
+            remedy = (
+                "check that it can be imported without demi; if so, it may use a function"
+                " that demi does not simulate"
+            )
             if isinstance(error, ModuleNotFoundError):
                 remedy = MISSING
             what = f"{self.program.main} cannot be imported: {type(error).__name__}: {error}"
@@ -290,7 +293,9 @@ class Image:
             return importlib.import_module(self._module)
         spec = instrument(importlib.util.spec_from_file_location(self._module, self._file))
         if spec is None or spec.loader is None or not self._file.exists():
-            raise TargetError(f"no program {self._file}", remedy="check the path")
+            raise TargetError(
+                f"the program file {self._file} does not exist", remedy="check the path"
+            )
         module = importlib.util.module_from_spec(spec)
         sys.modules[self._module] = module
         spec.loader.exec_module(module)

@@ -91,7 +91,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     ) -> None:
         taken = sorted(set(inputs or ()) & {*RESERVED})
         if taken:
-            raise TargetError(f"an input may not be called {taken[0]!r}", remedy="it names a fault")
+            raise TargetError(
+                f"an input may not be called {taken[0]!r}",
+                remedy="rename the input, because a fault has that name",
+            )
         confine_connections()
         process_setup.open_for_runs()
         self._process = weakref.finalize(self, process_setup.close_for_runs)

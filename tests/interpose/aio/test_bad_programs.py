@@ -87,7 +87,7 @@ async def raises(host: Host) -> None:
         (blocks, "Blocks", "blocks", "await, or run it in an executor"),
         (spins, "SpinsOnClock", "spins", "await instead"),
         (sleeps, "SpinsOnClock", "sleeps", "await instead"),
-        (floods, "Floods", "floods", "await what you send"),
+        (floods, "Floods", "floods", "wait for sends to complete"),
         (leaks, "LeaksTasks", "leaks", "await or cancel them"),
         (leaves, "OsExit", "leaves", "os._exit(3)"),
         (raises, "ValueError", "raises", "no"),

@@ -82,7 +82,7 @@ def test_what_is_not_isolated_and_what_is_missing_say_so(package: Path) -> None:
     async def asks(host: Host) -> None:
         host.module("attic")
 
-    with pytest.raises(ContractError, match="not isolated per host") as caught:
+    with pytest.raises(ContractError, match="is shared by all nodes") as caught:
         AsyncioWorld({"a": Service(asks)}, isolate=["cellar"])
     assert "isolate=('attic',)" in caught.value.remedy
     with pytest.raises(TargetError, match="cannot be imported") as missing:

@@ -74,7 +74,7 @@ def test_a_file_is_a_target(programs: Path, tmp_path: Path) -> None:
         ("[inputs.add]", "[faults]\ncrsh = 1\n[inputs.add]", 16, "no fault 'crsh'.*mean 'crash'"),
         ("lines = [700]", 'faults.cut = ["c1"]', 3, "the fault 'cut' needs two nodes"),
         ("< 3", "<", 19, "holds is no expression"),
-        ("items = [4, 4]", "items = [4, 4", 3, "this is no TOML"),
+        ("items = [4, 4]", "items = [4, 4", 3, "not valid TOML"),
     ],
 )
 def test_a_wrong_field_is_named_with_its_line(

@@ -198,7 +198,7 @@ def _duplicate(fd: int, *second: Any, **options: Any) -> int:
     raise MissingError(
         "duplicating the descriptor of a socket or pipe is not supported",
         where=call_site(),
-        remedy="use the first one",
+        remedy="use the original descriptor instead",
     )
 
 
