@@ -136,6 +136,8 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
 class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: ignore[misc]
     """The transport of a UDP socket. `end` is its simulated socket."""
 
+    _paused = False  # Early releases of Python 3.11, such as Debian 12's, do not set it.
+
     def __init__(self, loop: Any, sock: SimulatedSocket, *args: Any) -> None:
         self.end: Any = sock.end
         super().__init__(loop, sock, *args)
