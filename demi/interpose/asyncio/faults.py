@@ -10,7 +10,7 @@ within `seconds`, in one event.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
 from demi.core.world import SECONDS
@@ -90,11 +90,11 @@ class FaultyHosts(ServiceLifecycle):
         else:
             self.input_now(node, external)
 
-    def work(self, node: int, function: Callable[[], Any]) -> None:
+    def work(self, node: int, function: Callable[[], object]) -> None:
         """Call a function on a host, and run that host until it is quiescent."""
         self.run(node, function)
 
-    def later(self, node: int, seconds: float, function: Callable[[], Any]) -> None:
+    def later(self, node: int, seconds: float, function: Callable[[], object]) -> None:
         """Arm a timer that calls `function` on a host after `seconds`, extending the run if needed."""
         host = self.hosts[node]
         assert host is not None

@@ -22,7 +22,7 @@ import os
 import sys
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from math import inf
 from types import FrameType
@@ -60,7 +60,7 @@ class LoopTimer:
     due: float
     delay: float
     callback: Any
-    args: tuple[Any, ...]
+    args: tuple[object, ...]
     context: contextvars.Context
     host: Host
     event: Event
@@ -136,8 +136,8 @@ class Timers:
         host: Host,
         slot: int,
         when: float,
-        callback: Any,
-        args: Any,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
         context: contextvars.Context,
     ) -> LoopTimer:
         """Create the next timer of a slot without arming it. `when` is in virtual seconds."""
@@ -154,8 +154,8 @@ class Timers:
         host: Host,
         name: str,
         when: float,
-        callback: Any,
-        args: Any,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
         context: contextvars.Context,
     ) -> LoopTimer:
         """Arm a timer of a host. `when` is in virtual seconds."""
@@ -360,7 +360,7 @@ def _resume() -> None:
     """Do nothing: this is the callback of the event that resumes a preempted host."""
 
 
-def timer_name(callback: Any) -> str:
+def timer_name(callback: object) -> str:
     """Name a timer as `function.sleep`, after the innermost waiting function outside asyncio."""
     how = getattr(callback, "__name__", "") or type(callback).__name__
     frame: FrameType | None = sys._getframe(2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import sys
 from bisect import bisect_left
@@ -207,7 +208,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
         if self._threaded is not None:
             self.loop.threads = self._threaded.begin(self.rules)
-        self._mains: list[Any] = [None] * count
+        self._mains: list[asyncio.Task[object] | None] = [None] * count
         self._interruptions = ()
         self._disks = [Disk() for _ in range(count)]
         self._starts = [0] * count
@@ -423,7 +424,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._passed.add(node)
         self._view.forget(node)
 
-    def _returned(self, node: int, result: Any) -> None:
+    def _returned(self, node: int, result: object) -> None:
         """Use the result of a service's main function as its state, unless it has set one."""
         host = self.hosts[node]
         if host is not None and host.state is None:
@@ -442,7 +443,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             )
         )
 
-    def _observed(self, host: Any) -> Any:
+    def _observed(self, host: Host) -> object:
         """Return a host's observed state, or None while it is still starting."""
         service = self._services[host.index]
         if service.model is not None:
