@@ -197,6 +197,8 @@ def read_handler(function: Any, found: RequestFields, bodies: tuple[str, ...], d
     for node in ast.walk(tree):  # names first: what is read may stand in a loop above
         if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
             reader.bind(node)
+        elif isinstance(node, ast.For | ast.comprehension):
+            reader.bind_loop(node)
     for node in ast.walk(tree):  # then what is turned into a number, perhaps long after it was read
         reader.hint(node)
     for node in ast.walk(tree):
@@ -226,6 +228,10 @@ class _SourceReader:
         self._found, self._bodies, self._known, self._depth = found, bodies, known, depth
         self._values: dict[str, ast.AST] = {}  # of names, as far as they may be fields
         self._kinds: dict[str, str] = {}  # of fields that are numbers
+        self._iterated: dict[str, ast.AST] = {}  # what each loop variable runs over
+        self._choices: dict[
+            str, dict[str, Any]
+        ] = {}  # schemas of fields with a fixed set of values
 
     def bind(self, node: Any) -> None:
         """Note an assignment of the request's body, or of one of its fields, to a name."""
@@ -236,12 +242,17 @@ class _SourceReader:
                 names, values = target.elts, node.value.elts
             for name, value in zip(names, values, strict=False):
                 if isinstance(name, ast.Name) and isinstance(
-                    value, ast.Subscript | ast.Call | ast.BoolOp
+                    value, ast.Subscript | ast.Call | ast.BoolOp | ast.ListComp
                 ):
                     self._values.setdefault(name.id, value)
         if node.value is not None and self._is_body(node.value):
             self._found.has_body = True
             self._bodies.update(one.id for one in targets if isinstance(one, ast.Name))
+
+    def bind_loop(self, loop: ast.For | ast.comprehension) -> None:
+        """Note what a loop's variable runs over."""
+        if isinstance(loop.target, ast.Name):
+            self._iterated.setdefault(loop.target.id, loop.iter)
 
     def _is_body(self, node: ast.AST) -> bool:
         """Return whether an expression is the whole body of the request."""
@@ -264,7 +275,7 @@ class _SourceReader:
         return False
 
     def hint(self, node: ast.AST) -> None:
-        """Note a field that is converted to a number or compared with one."""
+        """Note a field that is converted to a number, or compared with a number or a list of strings."""
         match node:
             case ast.Call(func=ast.Name(id=kind), args=[inner, *_]) if kind in _NUMBERS:
                 self._is_number(inner, _NUMBERS[kind])
@@ -274,24 +285,50 @@ class _SourceReader:
                 comparators=[ast.Constant(value=int() | float())],
             ):
                 self._is_number(inner, "integer")
+            case ast.Compare(
+                left=inner,
+                ops=[ast.In() | ast.NotIn() as test],
+                comparators=[ast.Tuple(elts=items) | ast.List(elts=items) | ast.Set(elts=items)],
+            ):
+                choices = [item.value for item in items if isinstance(item, ast.Constant)]
+                name, is_item = self._trace(inner)
+                if not (name and choices and all(isinstance(entry, str) for entry in choices)):
+                    return
+                if is_item:
+                    self._choices.setdefault(name, {"type": "array", "items": {"enum": choices}})
+                elif isinstance(test, ast.NotIn):  # after `in`, they may as well be forbidden names
+                    self._choices.setdefault(name, {"enum": choices})
 
     def _is_number(self, node: ast.AST, kind: str) -> None:
-        """Note the type of a field, of a name bound to one, or of `field or 1`."""
-        for _ in range(DEPTH_MAX):
+        """Note the type of the field that an expression stands for, if any."""
+        name, is_item = self._trace(node)
+        if name and not is_item:
+            self._kinds.setdefault(name, kind)
+
+    def _trace(self, node: ast.AST) -> tuple[str, bool]:
+        """Return the field from which an expression comes, or "", and whether it is an item of that field."""
+        is_item = False
+        for _ in range(2 * DEPTH_MAX):
             match node:
-                case ast.BoolOp(values=[first, *_]):
-                    node = first
+                case (
+                    ast.Subscript(slice=ast.Constant(value=str(name)))
+                    | ast.Call(
+                        func=ast.Attribute(attr="get" | "pop"),
+                        args=[ast.Constant(value=str(name)), *_],
+                    )
+                ):
+                    return name, is_item
+                case (
+                    ast.BoolOp(values=[inner, *_])
+                    | ast.ListComp(generators=[ast.comprehension(iter=inner)])
+                    | ast.Call(func=ast.Attribute(value=inner, attr="lower" | "strip"))
+                ):
+                    node = inner
                 case ast.Name(id=name) if name in self._values:
                     node = self._values[name]
-        match node:
-            case (
-                ast.Subscript(slice=ast.Constant(value=str(name)))
-                | ast.Call(
-                    func=ast.Attribute(attr="get" | "pop"),
-                    args=[ast.Constant(value=str(name)), *_],
-                )
-            ):
-                self._kinds.setdefault(name, kind)
+                case ast.Name(id=name) if name in self._iterated:
+                    node, is_item = self._iterated[name], True
+        return "", False
 
     def look(self, node: ast.AST) -> None:
         """Note a field that is read, or follow the body into a function that receives it."""
@@ -327,6 +364,8 @@ class _SourceReader:
                 for one in (*others, *(word.value for word in named)):  # a default, or `type=int`
                     if isinstance(one, ast.Constant):
                         kind = kind or _NUMBERS.get(type(one.value).__name__, "")
+                    elif isinstance(one, ast.List):
+                        kind = kind or "array"
                     elif isinstance(one, ast.Name):
                         kind = kind or _NUMBERS.get(one.id, "")
                 self._field(owner, name, kind)
@@ -336,7 +375,7 @@ class _SourceReader:
         kind = kind or self._kinds.get(name, "")
         if not kind and name in numeric_names(self._found.application_source):
             kind = "integer"
-        schema = {"type": kind} if kind else guess_schema(name)
+        schema = self._choices.get(name) or ({"type": kind} if kind else guess_schema(name))
         if (
             isinstance(owner, ast.Attribute)
             and owner.attr in _QUERIES

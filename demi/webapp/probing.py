@@ -132,10 +132,10 @@ class Prober:
     def _witnesses(self) -> list[ApiOperation]:
         """Simple operations that refuse a client who has not logged in."""
         catalog = self.catalog
+        operations = [*catalog.readers, *catalog.writers]
+        is_silent = not any(entry.secured for entry in operations)  # about who may do what
         candidates = [
-            entry
-            for entry in (*catalog.readers, *catalog.writers)
-            if entry.secured or not entry.documented
+            entry for entry in operations if entry.secured or is_silent or not entry.documented
         ]
         candidates.sort(
             key=lambda entry: (entry.path.count("{"), entry.method == "GET" and not entry.secured)
@@ -213,7 +213,14 @@ class Prober:
                 continue
             tried.append(scenario)
             probe = self._assess(self._run(scenario), variant)
-            if best is None or _progress(probe) > _progress(best[1]):
+            # A correction that is refused for another reason has come further, too.
+            is_further = (
+                best is not None
+                and style.fields != best[0].fields
+                and _progress(probe) == _progress(best[1])
+                and probe.response.body != best[1].response.body
+            )
+            if best is None or is_further or _progress(probe) > _progress(best[1]):
                 best, pending = (style, probe), list(self._alternatives(operation, style, probe))
             if self._is_enough(operation, probe) or not probe.can_run:
                 break

@@ -227,3 +227,19 @@ def test_the_first_run_needs_one_probe_however_many_operations_there_are():
     ordering = library_ordering(1000)
     ordering.scenario_for_seed(0)
     assert ordering.prober.runs == 1
+
+
+def test_accounts_without_a_login_operation_are_tried_with_basic_authentication():
+    paths = {
+        "/accounts": {"post": {**with_body(fields(data=fields(password=TEXT))), "responses": {}}},
+        "/notes": {"post": {"responses": {}}},
+    }
+
+    def server(state, method, path, headers, body):
+        if path == "/accounts":
+            state["account"] = "{id}:{password}".format(**json.loads(body)["data"])
+            return 201, {}
+        given = base64.b64decode(headers.get("authorization", " ").partition(" ")[2]).decode()
+        return (200 if given == state.get("account") else 401), {}
+
+    assert outcome_of(prober_of({"paths": paths}, server), "POST /notes") == Outcome.ACCEPTED

@@ -8,7 +8,6 @@ import re
 import shutil
 import subprocess
 import sys
-from base64 import b64encode
 from pathlib import Path
 
 import pytest
@@ -70,7 +69,9 @@ def test_i_hate_money_on_flask(tmp_path, project):
         "ihatemoney.wsgi:application",
         {"IHATEMONEY_SETTINGS_FILE_PATH": str(settings)},
     )
-    assert_writes_were_raced(fuzz(project, programs, target, "-n", "8", **variables))
+    result = fuzz(project, programs, target, "-n", "8", **variables)
+    assert_writes_were_raced(result)
+    assert "logged in as" in json.dumps(result[1])
     assert not (project / "money.db").exists()
 
 
@@ -113,11 +114,10 @@ def test_kinto_on_pyramid(tmp_path, project):
     wsgi = 'from pyramid.paster import get_app\napp = get_app("config/kinto.ini")\n'
     (project / "wsgi.py").write_text(wsgi)
     (project / "admin.py").write_text(KINTO_ADMIN)
-    header = "Authorization: Basic " + b64encode(b"admin:secret").decode()
-    options = "--setup", "admin.py", "--header", header, "-n", "4"
+    options = "--setup", "admin.py", "--login", "admin:secret", "-n", "4"
     code, records = fuzz(project, programs, "wsgi:app", *options)
     assert code in (ExitCode.OK, ExitCode.VIOLATION), records
-    assert re.search(r"pairs raced: [1-9]", json.dumps(records)), records
+    assert re.search(r"logged in as admin.*pairs raced: [1-9]", json.dumps(records)), records
 
 
 FRAMEWORKS = Path(__file__).with_name("frameworks")

@@ -110,3 +110,31 @@ def test_a_field_that_becomes_a_number_later_is_one(
         "worth": "integer",
         "cents": "integer",
     }
+
+
+def test_choices_lists_and_uploads_are_inferred_from_a_handler():
+    from flask import Flask, request
+
+    app = Flask(__name__)
+
+    @app.post("/studies")
+    def create():
+        directions = [entry.lower() for entry in request.json.get("directions", [])]
+        state, name = request.json["state"], request.json["name"]
+        is_valid = all(entry in ("min", "max") for entry in directions)
+        return {"ok": is_valid and state not in ("open", "done") and name in ("root", "admin")}
+
+    @app.post("/uploads")
+    def upload():
+        return request.files["report"].read()
+
+    paths = document_of(app)["paths"]
+    studies, uploads = (
+        paths[path]["post"]["requestBody"]["content"] for path in ("/studies", "/uploads")
+    )
+    assert studies["application/json"]["schema"]["properties"] == {
+        "directions": {"type": "array", "items": {"enum": ["min", "max"]}},
+        "state": {"enum": ["open", "done"]},
+        "name": {"type": "string"},
+    }
+    assert uploads["multipart/form-data"]["schema"]["properties"]["report"]["format"] == "binary"

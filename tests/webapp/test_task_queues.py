@@ -4,7 +4,11 @@ import pytest
 
 from demi.servers.rows.redis import TABLE
 from demi.webapp.multiprocess.recorded import state_results
-from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_job_statement
+from demi.webapp.multiprocess.traffic import (
+    PreparedStatements,
+    accesses_in_traffic,
+    is_job_statement,
+)
 
 
 def test_waiting_jobs_are_compared_but_heartbeats_and_results_are_not():
@@ -28,3 +32,13 @@ def test_the_commands_of_a_queue_are_told_from_the_applications_own(words, is_ow
     message = {"data": words, "to_server": True}
     assert is_job_statement(message) == is_own
     assert bool(list(accesses_in_traffic([message]))) == is_access
+
+
+def test_a_prepared_statement_is_known_on_its_own_connection():
+    def message(kind: bytes, body: bytes) -> bytes:
+        return kind + (len(body) + 4).to_bytes(4, "big") + body
+
+    prepared, bind = PreparedStatements(), message(b"B", b"\0s1\0\0\0") + message(b"S", b"")
+    assert prepared.read(1, message(b"P", b"s1\0SELECT n FROM stock\0\0\0")) is None
+    assert prepared.read(1, bind) == "SELECT n FROM stock"
+    assert prepared.read(2, bind) is None

@@ -24,7 +24,7 @@ _HINTS: dict[str, Schema] = {
     r"\blist\b|array": {"type": "array", "maxItems": 0},
     r"dict|mapping|\bobject\b(?! (does|with))": {"type": "object"},
     r"boolean": {"type": "boolean"},
-    r"integer|number|numeric|decimal|pk value": {"type": "integer"},
+    r"integer|number|numeric|decimal|pk value|could not coerce": {"type": "integer"},
     r"\burl\b": {"type": "string", "format": "uri"},
     r"e-?mail": {"type": "string", "format": "email"},
     r"date-?time": {"type": "string", "format": "date-time"},

@@ -275,20 +275,20 @@ class Authentication:
             yield LoginMethod(
                 Scheme.TEST_USER, ApiOperation("POST", path, (), "application/json", schema)
             )
-        # A document may call every operation secured, although anybody can create an account.
-        accounts = [
-            post for post in self._posts if "{" not in post.path and self._takes_password(post)
-        ]
-        for register in self.registrations or ([] if self.logins else accounts[:1]):
+        for register in self.registrations:
             fields = register.request_fields
             prefers_email = "email" in fields and "username" not in fields
             for login in self.logins:
                 for by_email in (prefers_email, not prefers_email):
                     yield LoginMethod(Scheme.LOGIN, login, register, by_email)
-            if self._has_basic or (is_inferred and (self.logins or register.secured)):
-                yield LoginMethod(Scheme.BASIC, None, register, prefers_email)
+            basic = LoginMethod(Scheme.BASIC, None, register, prefers_email)
+            is_basic_likely = self._has_basic or (is_inferred and self.logins)
+            if is_basic_likely:
+                yield basic
             if any(post.secured for post in self._posts) or _REGISTRATION.search(register.path):
                 yield LoginMethod(Scheme.LOGIN, None, register)
+            if not (is_basic_likely or self.logins):  # accounts must be good for something
+                yield basic
         if self._has_basic:
             yield LoginMethod(Scheme.BASIC)
 
