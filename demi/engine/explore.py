@@ -300,10 +300,10 @@ def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
         The log lines of inputs that raised an exception, and the reason why nothing was tested,
         which is "" if something was.
     """
-    from demi.fuzzer.fault_injection import ordinary
+    from demi.fuzzer.fault_injection import fault_free_stats
 
     first = [choice for choice in job.prefix if isinstance(choice, External)]
-    stats = ordinary(job.subject, Program((*first, *job.program.items)), job.seed)
+    stats = fault_free_stats(job.subject, Program((*first, *job.program.items)), job.seed)
     raised = [line for line in stats.logged if line.startswith(INPUT_RAISED_PREFIX)]
     return raised, stats.always_rejected or stats.unanswered
 

@@ -31,14 +31,14 @@ def to_data(result: HuntResult) -> dict[str, Any]:
         ],
         "refused": [
             {
-                "kind": type(one.error).__name__,
-                "what": one.error.what,
-                "where": one.error.where,
-                "remedy": one.error.remedy,
-                "count": one.count,
-                "number": one.number,
+                "kind": type(refused.error).__name__,
+                "what": refused.error.what,
+                "where": refused.error.where,
+                "remedy": refused.error.remedy,
+                "count": refused.count,
+                "number": refused.number,
             }
-            for one in result.refused
+            for refused in result.refused
         ],
         "activity": {
             "runs": activity.runs,
@@ -48,8 +48,8 @@ def to_data(result: HuntResult) -> dict[str, Any]:
             "owed": activity.open_obligations,
             "possible": [[*what, count] for what, count in activity.possible.items()],
             "happened": [[*what, count] for what, count in activity.happened.items()],
-            "states": [[*one] for one in activity.states.items()],
-            "ways": [[*one] for one in activity.run_digests.items()],
+            "states": [[*pair] for pair in activity.states.items()],
+            "ways": [[*pair] for pair in activity.run_digests.items()],
             "answers": activity.response_counts,
             "restless": activity.never_quiescent_runs,
             "chose": activity.runs_with_choice,
@@ -57,7 +57,7 @@ def to_data(result: HuntResult) -> dict[str, Any]:
             "empty": activity.inconclusive_reasons,
             "words": activity.last_log_lines,
             "waited": activity.startup_wait_seconds,
-            "replies": [[*one, count] for one, count in activity.replies.items()],
+            "replies": [[*reply, count] for reply, count in activity.replies.items()],
             "out_of_reach": activity.loopback_only_listeners,
             "funnel": activity.funnel,
         },
@@ -96,7 +96,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
                 int(activity.get("failed", 0)),
                 dict(activity.get("empty", {})),
                 dict(activity.get("words", {})),
-                {Reply(*one): int(count) for *one, count in activity.get("replies", ())},
+                {Reply(*fields): int(count) for *fields, count in activity.get("replies", ())},
                 dict(activity.get("out_of_reach", {})),
                 float(activity.get("waited", 0)),
                 funnel=dict(activity.get("funnel", {})),
@@ -110,6 +110,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
 
 
 def _found_to_data(found: FoundRun) -> dict[str, Any]:
+    """Convert a violating run's number, seed, length and violation to JSON data."""
     return {
         "number": found.number,
         "seed": found.seed,
@@ -119,11 +120,13 @@ def _found_to_data(found: FoundRun) -> dict[str, Any]:
 
 
 def _read_found_run(data: Mapping[str, Any]) -> FoundRun:
+    """Rebuild a `FoundRun` from its JSON data."""
     violation = violation_from_json(data["violation"])
     return FoundRun(int(data["number"]), int(data["seed"]), violation, int(data["steps"]))
 
 
 def _read_refused_runs(data: Mapping[str, Any]) -> RefusedRuns:
+    """Rebuild a group of runs that ended in the same error from its JSON data."""
     kind = _ERRORS.get(data["kind"], ContractError)
     error = kind(data["what"], where=data["where"], remedy=data["remedy"])
     return RefusedRuns(error, int(data["count"]), int(data["number"]))

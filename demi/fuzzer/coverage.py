@@ -15,7 +15,7 @@ from demi.core.world import (
     Step,
     World,
 )
-from demi.scheduler.record import shown
+from demi.scheduler.record import state_fields
 
 EACH_STEP, THINNED = 300, 16  # steps whose states are looked at; then every 16th
 
@@ -39,14 +39,14 @@ class AbstractStates:
         self._ranks: dict[str, tuple[object, ...]] = {}
         self._known: dict[object, int] = {}
         self._steps = 0
-        self.look()
+        self.record_state()
 
     @property
     def seen(self) -> Iterable[int]:
         """The digests of the abstract states seen so far."""
         return self._known.values()
 
-    def look(self) -> None:
+    def record_state(self) -> None:
         """Record the abstract state after a step.
 
         Long runs are only sampled, since this costs as much as a step.
@@ -60,16 +60,18 @@ class AbstractStates:
             if now is not before and now != before:
                 self._nodes[node], changed = now, True
                 if self._abstract is None:
-                    self._rank(node, {} if now is None else shown(now))
+                    self._rank(node, {} if now is None else state_fields(now))
         if not changed and self._known:
             return
-        kind = self._chosen(self._abstract) if self._abstract else tuple(self._ranks.values())
+        kind = (
+            self._abstract_state(self._abstract) if self._abstract else tuple(self._ranks.values())
+        )
         if kind not in self._known:
             self._known[kind] = crc32(
                 repr(kind if self._abstract else sorted(self._ranks.items())).encode()
             )
 
-    def _chosen(self, abstract: Callable[[View], object]) -> str:
+    def _abstract_state(self, abstract: Callable[[View], object]) -> str:
         """Return the state as the target's `abstract` function sees it.
 
         Raises TargetError if it has an address.
@@ -89,9 +91,9 @@ class AbstractStates:
             size = _size(fields.get(name))
             if name not in self._ranks or sizes[node] != size:
                 sizes[node] = size
-                order = sorted({NOTHING, *(one for one in sizes if isinstance(one, tuple))})
+                order = sorted({NOTHING, *(size for size in sizes if isinstance(size, tuple))})
                 self._ranks[name] = tuple(
-                    [order.index(one) if isinstance(one, tuple) else one for one in sizes]
+                    [order.index(size) if isinstance(size, tuple) else size for size in sizes]
                 )
 
 
@@ -114,7 +116,7 @@ class Coverage:
     """An observer that counts distinct node states and classes of equivalent schedules over many runs.
 
     `world` is that of the current run. `classes` and `states` hold the hashes that are new since the
-    last call of `taken`.
+    last call of `take_new`.
     """
 
     def __init__(self, world: World) -> None:
@@ -126,12 +128,14 @@ class Coverage:
         self._nodes: list[int] = []
 
     def began(self, boot: Step) -> None:
+        """Reset the hash of each node's event sequence for a new run."""
         self._nodes = [0] * len(self.world.names)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Do nothing, since the effects of an event are known only afterwards."""
 
     def after(self, step: Step) -> None:
+        """Add a step to its node's event hash, and record the node's state if it is new."""
         node = step.event[1]
         if node < 0:
             return
@@ -150,14 +154,14 @@ class Coverage:
             return self.world.node_digest(node)
         return shown
 
-    def ended(self) -> None:
+    def finish_run(self) -> None:
         """Record the schedule class of the run that has just ended."""
         seen = hash(tuple(self._nodes))
         if seen not in self._known_classes and len(self._known_classes) < SEEN_MAX:
             self._known_classes.add(seen)
             self.classes.append(seen)
 
-    def taken(self) -> tuple[list[int], list[int]]:
+    def take_new(self) -> tuple[list[int], list[int]]:
         """Return and clear the hashes of the schedule classes and states that are new since the last call."""
         new = self.classes, self.states
         self.classes, self.states = [], []

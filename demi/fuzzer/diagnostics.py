@@ -43,7 +43,7 @@ from demi.fuzzer.coverage import AbstractStates
 from demi.history.invariants import history_of
 from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
 from demi.interpose.network.model import is_continuation
-from demi.scheduler.candidate import unnumbered
+from demi.scheduler.candidate import without_thread_number
 from demi.scheduler.execute import Subject
 from demi.scheduler.run_log import fault_labels
 
@@ -200,7 +200,7 @@ class RunStats:
                     NONDETERMINISTIC_RESPONSES,
                     "make the responses depend only on the requests, not on randomness or time",
                 )
-            unknown = all(status_of(one) in (401, 403) for one in self.response_counts)
+            unknown = all(status_of(label) in (401, 403) for label in self.response_counts)
             return Inconclusive(self.unanswered, HINT_LOG_IN if unknown else HINT_INSPECT_RUN)
         if self.always_rejected:
             return Inconclusive(self.always_rejected, HINT_FIX_INPUT)
@@ -249,21 +249,21 @@ class RunStats:
     @property
     def refusals(self) -> dict[str, tuple[int, Reply]]:
         """For each operation that never succeeded: its number of rejections, and the most telling one."""
-        well = {one.operation for one in self.replies if one.well}
+        well = {reply.operation for reply in self.replies if reply.well}
         found: dict[str, tuple[int, Reply]] = {}
-        for one in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
-            if one.operation not in well:
-                before, _ = found.get(one.operation, (0, one))
-                found[one.operation] = before + self.replies[one], one
+        for reply in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
+            if reply.operation not in well:
+                before, _ = found.get(reply.operation, (0, reply))
+                found[reply.operation] = before + self.replies[reply], reply
         return dict(sorted(found.items()))
 
     @property
     def always_rejected(self) -> str:
         """A sentence about an operation that should succeed but was always rejected, or an empty one."""
         found = [
-            (one.cause != BY_INPUT, f"{name} never succeeded, so it was not tested: {one.why}")
-            for name, (often, one) in self.refusals.items()
-            if one.cause == BY_INPUT or (one.cause == BY_STATE and often >= MIN_REJECTIONS)
+            (reply.cause != BY_INPUT, f"{name} never succeeded, so it was not tested: {reply.why}")
+            for name, (often, reply) in self.refusals.items()
+            if reply.cause == BY_INPUT or (reply.cause == BY_STATE and often >= MIN_REJECTIONS)
         ]
         return min(found)[1] if found else ""
 
@@ -272,11 +272,11 @@ class RunStats:
         """A sentence about the responses that clients got if no request succeeded, or an empty one."""
         asked, bad = (
             sum(self.response_counts.values()),
-            [one for one in self.response_counts if not _is_success(one)],
+            [label for label in self.response_counts if not _is_success(label)],
         )
         if not bad or len(bad) < len(self.response_counts):
             return ""
-        most = max(bad, key=lambda one: (self.response_counts[one], one))
+        most = max(bad, key=lambda response: (self.response_counts[response], response))
         often = f"{self.response_counts[most]} of {asked} got {most or 'no answer at all'}"
         if self.loopback_only_listeners:
             return f"{_commonest(self.loopback_only_listeners)}, and no request was answered well: {often}"
@@ -334,7 +334,10 @@ class RunStats:
             for kind, label in sorted(self.possible)
             if (kind, label) not in self.happened
             and kind not in (ASSERTION, FUNCTION)
-            and ((first := unnumbered(label)) == label or (kind, first) not in self.possible)
+            and (
+                (first := without_thread_number(label)) == label
+                or (kind, first) not in self.possible
+            )
         )
 
     def never_reached(self, kind: str) -> list[str]:
@@ -388,14 +391,15 @@ class RunStats:
     def as_data(self) -> dict[str, Any]:
         """Return the form for `--json`, whose keys must stay as they are."""
 
-        def named(counts: dict[What, int]) -> dict[str, int]:
+        def join_keys(counts: dict[What, int]) -> dict[str, int]:
+            """Return the counts sorted, with each tuple key joined into one string."""
             return {" ".join(what): counts[what] for what in sorted(counts)}
 
         return {
             "runs": self.runs,
             "inputs": self.inputs,
-            "possible": named(self.possible),
-            "happened": named(self.happened),
+            "possible": join_keys(self.possible),
+            "happened": join_keys(self.happened),
             "never": list(self.never),
             "never_reached": self.never_reached(ASSERTION),
             "never_entered": self.never_reached(FUNCTION),
@@ -424,7 +428,7 @@ class LogLineCounter:
             same = self._known[kind] = line
         elif same != line:
             numbers = iter(_NUMBER.findall(line))
-            both = _NUMBER.sub(lambda one: one[0] if one[0] == next(numbers) else "#", same)
+            both = _NUMBER.sub(lambda match: match[0] if match[0] == next(numbers) else "#", same)
             count += self._counts.pop(same)
             same = self._known[kind] = both
         self._counts[same] = self._counts.get(same, 0) + count
@@ -447,11 +451,11 @@ def _add(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
         mine[key] = mine.get(key, 0) + count
 
 
-def combined(runs: Iterable[RunStats]) -> RunStats:
+def sum_stats(runs: Iterable[RunStats]) -> RunStats:
     """Return the sum of the statistics of several runs."""
     whole = RunStats()
-    for one in runs:
-        whole.add(one)
+    for run in runs:
+        whole.add(run)
     return whole
 
 
@@ -474,14 +478,14 @@ class ActivityWatch:
         }
         judges: Sequence[Any] = subject.invariants
         self._judges = len(judges)
-        self._only_rest = bool(judges) and all(getattr(one, "at_rest", False) for one in judges)
+        self._only_rest = bool(judges) and all(getattr(judge, "at_rest", False) for judge in judges)
         self._order = crc32(
             repr(subject.config).encode()
         )  # digest of the settings and events so far
         self._owed: dict[str, tuple[Any, Any]] = {
-            one.name: (replace(one, loops=False), None)
-            for one in judges
-            if hasattr(one, "loops")  # an `Obligation`, whose module most targets do not import
+            judge.name: (replace(judge, loops=False), None)
+            for judge in judges
+            if hasattr(judge, "loops")  # an `Obligation`, whose module most targets do not import
         }
         self._pending: dict[Event, str] = {}  # -> its label
         self._steps, self._exchanged = 0, Counter[tuple[int, int]]()  # by the pair of nodes
@@ -491,12 +495,14 @@ class ActivityWatch:
         self._fired: dict[str, int] = {}
 
     def began(self, boot: Step) -> None:
+        """Start observing a run, and count the messages, timers and log lines of its start-up."""
         self._view = self._world.observe()
         if in_sample(self._number, SPARSE_BITS):
             self._kinds = AbstractStates(self._view, self._abstract)
         self.after(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Count the chosen event, and add it to the digest of the run's schedule."""
         self._order = hash((self._order, event))
         self._steps += 1
         if len(enabled) > 1:
@@ -513,6 +519,7 @@ class ActivityWatch:
         counts[label] = counts.get(label, 0) + 1
 
     def after(self, step: Step) -> None:
+        """Count a step's messages, timers and log lines, and update the abstract state and obligations."""
         for event in step.sent:
             label = self._pending[event] = self._label(event)
             self._sent[label] = self._sent.get(label, 0) + 1
@@ -527,7 +534,7 @@ class ActivityWatch:
         if step.failure is not None:
             return  # Properties are not asked about a node that has just crashed.
         if self._kinds is not None:
-            self._kinds.look()
+            self._kinds.record_state()
         for name, (obligation, memory) in self._owed.items():
             self._owed[name] = obligation, obligation.check(self._view, memory)[0]
         if self._premises:
@@ -587,14 +594,14 @@ def coverage_of(diagnostics: RunDiagnostics) -> RunStats:
 
 def _startup_wait(prefix: Sequence[Item]) -> float:
     """Return the seconds that a prefix waits."""
-    return sum(one.seconds for one in prefix if isinstance(one, Wait))
+    return sum(item.seconds for item in prefix if isinstance(item, Wait))
 
 
 def _note_responses(seen: RunStats, world: World, diagnostics: RunDiagnostics) -> None:
     """Note the responses of a finished run, and the log lines that may explain failures."""
     seen.response_counts = _http_responses(world) or _operation_results(world.observe())
     seen.replies = dict(
-        Counter(one._replace(why=one.why[:SAID_MAX]) for one in diagnostics.replies)
+        Counter(reply._replace(why=reply.why[:SAID_MAX]) for reply in diagnostics.replies)
     )
     seen.loopback_only_listeners = dict.fromkeys(diagnostics.loopback_only_listeners, 1)
     if any(map(_is_success, seen.response_counts)):
@@ -629,9 +636,9 @@ def _operation_results(view: View) -> dict[str, int]:
     found: dict[str, int] = {}
     for node in range(len(view.names)):
         events = history_of(view.state(node))
-        if isinstance(events, tuple) and all(isinstance(one, ClientEvent) for one in events):
-            for one in pair(events):
-                label = _ENDS[one.status] + one.f
+        if isinstance(events, tuple) and all(isinstance(event, ClientEvent) for event in events):
+            for operation in pair(events):
+                label = _ENDS[operation.status] + operation.f
                 found[label] = found.get(label, 0) + 1
     return found
 

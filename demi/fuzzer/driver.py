@@ -37,7 +37,7 @@ KeepGoing = Callable[[int], bool]
 
 
 def always(attempts: int) -> bool:
-    """The `KeepGoing` of a recheck without a time limit."""
+    """Return True. This is the `keep_going` callback of a recheck that has no time limit."""
     return True
 
 
@@ -121,14 +121,17 @@ class DefaultDriver:
     start_counts_toward_time = False
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
+        """Return the given seed unchanged, as the seed of the first run."""
         return seed
 
     def describe_plan(self, config: Config) -> Sequence[str]:
+        """Return no notes, since an ordinary search needs no introduction."""
         return ()
 
     def make_workers(
         self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
     ) -> TaskEngine[RunSpan, Block] | None:
+        """Return None, so that the fuzzer uses its own workers."""
         return None
 
     def recheck(
@@ -167,12 +170,15 @@ class DefaultDriver:
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
     ) -> str:
+        """Return "", since the number of runs says all about an ordinary search."""
         return ""
 
     def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
+        """Return None, since the fuzzer's own statistics decide whether a search is inconclusive."""
         return None
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        """Return no notes for the end of an ordinary search."""
         return ()
 
 

@@ -76,7 +76,7 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class Tried:
+class FaultTrial:
     """The outcome of one run with a combination of faults.
 
     `answers` maps the path of each client call to its response. `choices` are the events that replay
@@ -98,7 +98,7 @@ class FaultTally:
     left: int = 0
 
 
-class _Injecting:
+class _FaultInjector:
     """A strategy that follows the default schedule and injects the given faults at their calls."""
 
     name = "faults"
@@ -111,6 +111,7 @@ class _Injecting:
         self._delays = 0  # so far: they use up what time there is for the rest
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run in the default schedule, in a world that recognizes calls."""
         self._world = world
         self._order = OrdinaryOrder(world, boot)
         assert supports(world, SupportsCalls)  # the callers have checked it
@@ -120,11 +121,14 @@ class _Injecting:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the default schedule's next event, or the fault that is planned for its message."""
         if last is not None:
             self._order.note(last)
         timers, outside = bisect_left(enabled, _TIMERS), bisect_left(enabled, _OUTSIDE)
         waiting = enabled[timers:outside]
-        ready = [one for one in waiting if not due_of(self._world, one)]  # threads that may go on
+        ready = [
+            timer for timer in waiting if not due_of(self._world, timer)
+        ]  # threads that may go on
         event = self._order.first(enabled[:timers], ())
         if event is not None and not ready:
             self._alone = 0
@@ -133,10 +137,10 @@ class _Injecting:
             return self._order.first((), ready)
         if outside == len(enabled):
             timer = self._order.first((), waiting)
-            return None if timer is None or self._rests(timer) else timer
+            return None if timer is None or self._is_idle(timer) else timer
         return enabled[outside]
 
-    def _rests(self, timer: Event) -> bool:
+    def _is_idle(self, timer: Event) -> bool:
         """Return whether only timers have fired for so long that the system counts as idle."""
         due = due_of(self._world, timer)
         if not self._alone:
@@ -181,6 +185,7 @@ class _Injecting:
         )
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0, since this strategy makes no random choices."""
         return 0
 
 
@@ -191,9 +196,11 @@ def _reasons(calls: CallTree, path: str) -> Iterator[object]:
     call = calls.find(path)
     while call is not None:
         earlier = [
-            (one.label, one.status)
-            for one in calls
-            if one.parent is call.parent and one.caller == call.caller and one.sent < call.sent
+            (sibling.label, sibling.status)
+            for sibling in calls
+            if sibling.parent is call.parent
+            and sibling.caller == call.caller
+            and sibling.sent < call.sent
         ]
         yield call.id, call.server, call.label, repr(call.body), tuple(earlier)
         call = call.parent
@@ -212,7 +219,7 @@ def inject(
     seconds: float,
     seed: int = 0,
     progress: Callable[[int, int], None] | None = None,
-) -> tuple[list[Tried], FaultTally]:
+) -> tuple[list[FaultTrial], FaultTally]:
     """Run without faults and then with every combination of up to `most` faults, smallest first.
 
     Returns the runs and a tally of the skipped combinations. `seconds` limits the wall-clock time; 0
@@ -228,20 +235,20 @@ def inject(
         )
     deadline = time.monotonic() + seconds if seconds else float("inf")
     waiting: deque[tuple[Fault, ...]] = deque([()])
-    tried: list[Tried] = []
+    tried: list[FaultTrial] = []
     tally, known = FaultTally(), set[tuple[object, ...]]()
     while waiting:
         if time.monotonic() >= deadline:
             tally.left = len(waiting)
             break
         faults = waiting.popleft()
-        one = _run(subject, program, faults, seed)
-        tried.append(one)
+        trial = _run(subject, program, faults, seed)
+        tried.append(trial)
         if progress is not None:
             progress(len(tried), len(waiting))
-        if one.violation is not None or len(faults) >= most:
+        if trial.violation is not None or len(faults) >= most:
             continue
-        for more in _next(one):
+        for more in _next(trial):
             key = (more.call.alike, more.word)
             if key in known:
                 tally.alike += 1
@@ -251,7 +258,7 @@ def inject(
     return tried, tally
 
 
-def _next(run: Tried) -> Iterator[Fault]:
+def _next(run: FaultTrial) -> Iterator[Fault]:
     """Yield the faults that can be added to a run: those at calls after its last fault."""
     last = run.faults[-1].call.path if run.faults else None
     paths = [call.path for call in run.calls]
@@ -261,20 +268,20 @@ def _next(run: Tried) -> Iterator[Fault]:
             yield Fault(call, word)
 
 
-def ordinary(subject: Subject, program: Program, seed: int) -> RunStats:
+def fault_free_stats(subject: Subject, program: Program, seed: int) -> RunStats:
     """Return the statistics of one fault-free run in the default schedule; empty if the world has
     no calls.
     """
     if calls_of(subject.world) is None:
         return RunStats()
     watch = ActivityWatch(subject, program)
-    execute(subject, _Injecting(()), seed, program=program, steps=STEPS, observer=watch)
+    execute(subject, _FaultInjector(()), seed, program=program, steps=STEPS, observer=watch)
     return watch.ended()
 
 
-def _run(subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int) -> Tried:
+def _run(subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int) -> FaultTrial:
     """Execute one run with these faults, and return its outcome."""
-    strategy, choices = _Injecting(faults), Choices(subject.world)
+    strategy, choices = _FaultInjector(faults), Choices(subject.world)
     outcome = execute(subject, strategy, seed, program=program, steps=STEPS, observer=choices)
     calls = tuple(strategy.calls.values())
-    return Tried(faults, calls, strategy.answers, outcome.violation, tuple(choices.taken))
+    return FaultTrial(faults, calls, strategy.answers, outcome.violation, tuple(choices.taken))

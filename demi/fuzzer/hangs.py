@@ -138,9 +138,14 @@ class _FairContinuation:
         self._first_seen: dict[Event, int] = {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Return True, since this strategy continues a run that has already started."""
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return a repair if one is on offer, or else the next event of a fair schedule.
+
+        Return None once no open obligation can reach its limit, or one has exceeded it.
+        """
         session, world = self._session, self._session.world
         is_open = [
             check for index, check in self._checks.items() if session.memory[index] is not None
@@ -178,4 +183,5 @@ class _FairContinuation:
         return steps < MAX_EXTRA_STEPS and seconds < MAX_LIMITS_WAITED * limit and not is_too_slow
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0, since this strategy makes no random choices."""
         return 0

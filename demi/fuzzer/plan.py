@@ -18,7 +18,7 @@ from demi.core.invariant import Violation
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
 from demi.core.world import LOOP, SupportsSharedClock, World, supports
 from demi.fuzzer.instrumentation import instrumented_for_seed
-from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
+from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
 from demi.scheduler.run_log import is_fault
@@ -57,15 +57,15 @@ def generate(
         made = offer(choice, draws.below, names, i)
         if len(made) > 1:
             group = f"{choice.name}#{i + 1}"
-            made = [replace(one, group=one.group or group) for one in made]
+            made = [replace(external, group=external.group or group) for external in made]
         items.extend(made)
         least, most = profile.spacing
         pause = least + draws.below(most - least + 1)
         if pause:  # Wait(steps=0) would mean: until quiescence
             items.append(Wait(steps=pause))
     items.extend(profile.postfix)
-    if any(of_any_link(item, follow) for item in items):
-        items = at_links(items, links(), follow)
+    if any(needs_link(item, follow) for item in items):
+        items = move_faults_to_links(items, links(), follow)
     if not follow:
         items = [replace(i, among=()) if isinstance(i, External) and i.among else i for i in items]
     return Program(number(items))
@@ -74,10 +74,10 @@ def generate(
 def pick_choice(choices: Sequence[Choice], draws: Draws) -> Choice:
     """Draw one of some kinds of inputs and faults by their weights."""
     total = sum(choice.weight for choice in choices)
-    at = draws.unit() * total
+    threshold = draws.unit() * total
     for choice in choices:
-        at -= choice.weight
-        if at < 0:
+        threshold -= choice.weight
+        if threshold < 0:
             return choice
     return choices[-1]
 
@@ -219,12 +219,12 @@ def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
     names, links = subject.world.names, partial(links_of, subject)
     program = generate(profile, names, seed, links=links)
     count = profile.items[0]
-    if not count or any(is_request(one) for one in program.externals()):
+    if not count or any(is_request(external) for external in program.externals()):
         return program
     inputs = tuple(
         choice
         for choice in profile.choices
-        if any(is_request(one) for one in offer(choice, lambda bound: 0, names, 0))
+        if any(is_request(external) for external in offer(choice, lambda bound: 0, names, 0))
     )
     if not inputs:
         return program

@@ -28,7 +28,7 @@ from demi.fuzzer.survey import shape_of
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay_cold, unrepeatable
+from demi.scheduler.replay import nondeterminism_error, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
@@ -61,7 +61,7 @@ def record_run(
             trace = replace(trace, header=replace(header, extra=extra))
         divergence = replay_cold(own, trace)
         if divergence is not None:
-            raise unrepeatable(own, trace, divergence)
+            raise nondeterminism_error(own, trace, divergence)
         if look is not None:
             look(own.world)
     return trace
@@ -69,8 +69,8 @@ def record_run(
 
 def _classes(trace: Trace, program: Program) -> set[str]:
     """Return the classes of all events that happened or were possible, as weights name them."""
-    ids = {one.id for one in program.externals()}
-    ids.update(one for entry in trace for one in (entry.id, *entry.out, *entry.armed))
+    ids = {external.id for external in program.externals()}
+    ids.update(event_id for entry in trace for event_id in (entry.id, *entry.out, *entry.armed))
     for sent in ("out", "armed"):
         ids.update(trace.header.boot.get(sent, ()))
     found = set()
@@ -140,7 +140,7 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
     )
 
 
-class _Reporting(Recording):
+class _StreamingRecording(Recording):
     """A recording that streams each event to a pipe, so that the trace survives the death of its process.
 
     It sends each event before and after it happens, and an empty line when a run begins.
@@ -155,6 +155,7 @@ class _Reporting(Recording):
         self._seeds = seeds
 
     def began(self, boot: Step) -> None:
+        """Start the recording, and send the trace's header through the pipe."""
         super().began(boot)
         self._pipe.send_bytes(b"")
         nothing = Outcome(ExitReason.STOPPED, 0)
@@ -163,10 +164,12 @@ class _Reporting(Recording):
         )
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Send an entry for the event before it runs, in case the process dies in it."""
         super().before(event, enabled)
-        self._pipe.send_bytes(entry_line(self.recorder.begun()))
+        self._pipe.send_bytes(entry_line(self.recorder.pending_entry()))
 
     def after(self, step: Step) -> None:
+        """Send the complete entry of a finished step through the pipe."""
         super().after(step)
         self._pipe.send_bytes(entry_line(self.entries[-1]))
 
@@ -176,5 +179,5 @@ def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, num
     begin_worker(parent)
     with drawn(Subject(subject.target, subject.config), plan, number) as (own, its):
         # It may be one of the survey's runs, whose seeds count from 0, that ends the process.
-        shape_of(own, its, _Reporting(own, pipe, plan, count()))
-        one_run(own, its, number, _Reporting(own, pipe, plan, count(plan.seed + number)))
+        shape_of(own, its, _StreamingRecording(own, pipe, plan, count()))
+        one_run(own, its, number, _StreamingRecording(own, pipe, plan, count(plan.seed + number)))

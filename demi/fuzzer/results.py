@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from demi.core.errors import ContractError, DemiError
 from demi.core.invariant import Severity, Violation, worst_first
-from demi.fuzzer.diagnostics import Inconclusive, RunStats, combined
+from demi.fuzzer.diagnostics import Inconclusive, RunStats, sum_stats
 from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
 
@@ -170,7 +170,7 @@ class HuntResult:
     @property
     def lost(self) -> int:
         """The number of runs that ended in an error of the program."""
-        return sum(one.count for one in self.refused)
+        return sum(refused.count for refused in self.refused)
 
 
 NOTHING = HuntResult(0, 0, (), {})
@@ -265,7 +265,7 @@ class BlockTally:
     def _end(self) -> int:
         """Return the number of the first run that has not been made."""
         end = self._before.runs
-        for block in sorted(self.blocks, key=lambda one: one.first):
+        for block in sorted(self.blocks, key=lambda block: block.first):
             if block.first > end:
                 break
             end = max(end, block.done)
@@ -276,7 +276,7 @@ class BlockTally:
         early = interrupted or timed_out  # then what was found beyond a gap is kept as well
         kept = [f for f in self._found() if early or f.number < limit]
         others: dict[str, int] = {}
-        seen = sorted(one for block in self.blocks for one in block.others)
+        seen = sorted(other for block in self.blocks for other in block.others)
         for name in [name for number, name in seen if number < limit]:
             others[name] = others.get(name, 0) + 1
         steps = sum(sum(block.sizes[: max(0, limit - block.first)]) for block in self.blocks)
@@ -286,7 +286,7 @@ class BlockTally:
             for end in block.ends[: max(0, limit - block.first)]
             if end is not None
         )
-        begun = [one.unfinished for one in self.blocks if one.unfinished is not None]
+        begun = [block.unfinished for block in self.blocks if block.unfinished is not None]
         activity = begun[0] if begun and not limit else self._activity(limit)
         told = {
             text
@@ -301,7 +301,7 @@ class BlockTally:
             others,
             interrupted,
             timed_out,
-            grouped([one for one in self._refused() if one[0] < limit]),
+            group_by_error([pair for pair in self._refused() if pair[0] < limit]),
             0 < self._row == limit,
             notices=tuple(sorted(told)),
             ends=dict(sorted(ends.items())),
@@ -309,7 +309,7 @@ class BlockTally:
             blind=activity.inconclusive,
             advisories=self._advisories(limit),
         )
-        return joined(self._before, later) if self._before.runs else later
+        return join_results(self._before, later) if self._before.runs else later
 
     def _advisories(self, limit: int) -> tuple[Advisory, ...]:
         """Return the advisories of the runs below a limit."""
@@ -322,12 +322,12 @@ class BlockTally:
 
     def _activity(self, limit: int) -> RunStats:
         """Return the combined statistics of the sampled runs below `limit`."""
-        seen = [one for block in self.blocks for one in block.activity if one[0] < limit]
-        return combined(activity for _, activity in sorted(seen, key=_number))
+        seen = [pair for block in self.blocks for pair in block.activity if pair[0] < limit]
+        return sum_stats(activity for _, activity in sorted(seen, key=_number))
 
     def _refused(self) -> list[tuple[int, ContractError]]:
         """Return the number and error of each run that broke the runtime's rules, in order."""
-        return sorted((r for b in self.blocks for r in b.refused), key=lambda one: one[0])
+        return sorted((r for b in self.blocks for r in b.refused), key=lambda pair: pair[0])
 
     def _found(self) -> list[FoundRun]:
         """Return the violating runs in order; only the first of each group if one of each is wanted."""
@@ -336,53 +336,53 @@ class BlockTally:
         if not self._each:
             return found
         first: dict[str, FoundRun] = {}
-        for one in found:
-            first.setdefault(one.violation.group, one)
+        for found_run in found:
+            first.setdefault(found_run.violation.group, found_run)
         return list(first.values())
 
 
-def _number(one: tuple[int, RunStats]) -> int:
+def _number(pair: tuple[int, RunStats]) -> int:
     """Return the run number of a pair, as a sort key."""
-    return one[0]
+    return pair[0]
 
 
 def row_end(numbers: list[int]) -> int:
     """Return the run number after the first `REFUSED_MAX` consecutive numbers, or 0 if there are none."""
     length = 0
-    for at, number in enumerate(numbers):
-        length = length + 1 if at and numbers[at - 1] == number - 1 else 1
+    for index, number in enumerate(numbers):
+        length = length + 1 if index and numbers[index - 1] == number - 1 else 1
         if length >= REFUSED_MAX:
             return number + 1
     return 0
 
 
-def joined(before: HuntResult, later: HuntResult) -> HuntResult:
+def join_results(before: HuntResult, later: HuntResult) -> HuntResult:
     """Combine the results from before and after a search was resumed. `later` has the violations of both."""
 
-    def added(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
+    def add_counts(counts: dict[str, int], other: dict[str, int]) -> dict[str, int]:
         """Return the sum of two dictionaries of counts, sorted by key."""
-        return dict(sorted((Counter(one) + Counter(other)).items()))
+        return dict(sorted((Counter(counts) + Counter(other)).items()))
 
-    refused = {(type(one.error).__name__, one.error.where): one for one in before.refused}
-    for one in later.refused:
-        key = type(one.error).__name__, one.error.where
-        first = refused.get(key, replace(one, count=0))
-        refused[key] = replace(first, count=first.count + one.count)
-    activity = combined([before.activity, later.activity])
+    refused = {(type(runs.error).__name__, runs.error.where): runs for runs in before.refused}
+    for group in later.refused:
+        key = type(group.error).__name__, group.error.where
+        first = refused.get(key, replace(group, count=0))
+        refused[key] = replace(first, count=first.count + group.count)
+    activity = sum_stats([before.activity, later.activity])
     return replace(
         later,
         blind=activity.inconclusive,
         steps=before.steps + later.steps,
-        others=added(before.others, later.others),
+        others=add_counts(before.others, later.others),
         refused=tuple(refused.values()),
         notices=tuple(sorted({*before.notices, *later.notices})),
-        ends=added(before.ends, later.ends),
+        ends=add_counts(before.ends, later.ends),
         advisories=merge_advisories([*before.advisories, *later.advisories]),
         activity=activity,
     )
 
 
-def grouped(refused: list[tuple[int, ContractError]]) -> tuple[RefusedRuns, ...]:
+def group_by_error(refused: list[tuple[int, ContractError]]) -> tuple[RefusedRuns, ...]:
     """Group failed runs by the type and location of their error, in the order of first occurrence."""
     groups: dict[tuple[str, str], RefusedRuns] = {}
     for number, error in refused:

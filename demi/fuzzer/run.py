@@ -137,10 +137,10 @@ def search(
     died: DemiError | None = None
     saved = time.monotonic()
     if engine is None and workers <= 1 and inline:
-        working = _alone(make, plan, campaign, seconds, cover)
+        working = _run_in_process(make, plan, campaign, seconds, cover)
     else:
         here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover))
-        working = _pool(here, plan, campaign, seconds)
+        working = _run_in_workers(here, plan, campaign, seconds)
     try:
         with closing(working):
             for now in working:
@@ -163,28 +163,28 @@ def search(
     return replace(result, error=ended_by)
 
 
-def _alone(
+def _run_in_process(
     make: Callable[[], Subject], plan: FuzzPlan, campaign: BlockTally, seconds: float, cover: bool
 ) -> Generator[HuntProgress]:
     """Execute the blocks of a search in this process, yielding progress after each."""
     with make() as subject:  # a slow start leaves time for runs
         deadline = time.monotonic() + seconds if seconds else math.inf
         coverage = Coverage(subject.world) if cover else None
-        at = campaign.next
-        while at < campaign.limit():
+        next_number = campaign.next
+        while next_number < campaign.limit():
             if time.monotonic() >= deadline:
                 campaign.late = True
                 return
-            block = Block(at, min(at + BLOCK_RUNS, campaign.runs), at)
+            block = Block(next_number, min(next_number + BLOCK_RUNS, campaign.runs), next_number)
             try:
                 fill_block(subject, plan, block, campaign.keep, coverage, Workers.task_seconds)
             finally:  # Ctrl-C in the middle of a block loses nothing
                 campaign.add(block)
-            at = block.done
+            next_number = block.done
             yield campaign.so_far()
 
 
-def _pool(
+def _run_in_workers(
     engine: TaskEngine[RunSpan, Block], plan: FuzzPlan, campaign: BlockTally, seconds: float
 ) -> Generator[HuntProgress]:
     """Distribute the blocks of a search over workers, yielding progress as results arrive."""
@@ -200,7 +200,7 @@ def _pool(
                     break
                 longest = LATE_SECONDS - late - TOLD_SECONDS
                 pool.submit(RunSpan(*following, min(pool.task_seconds, -late), longest))
-            if late > LATE_SECONDS or all(one.first >= campaign.limit() for one in pool.tasks):
+            if late > LATE_SECONDS or all(task.first >= campaign.limit() for task in pool.tasks):
                 campaign.late = late >= 0
                 return
             for span, answer in pool.answers(TICK_SECONDS):
@@ -277,7 +277,9 @@ def fill_block(
             if number > block.first and time.monotonic() - started > seconds:
                 break
             with drawn(subject, plan, number) as (own, its):
-                row = 0 if _one(own, its, block, number, coverage, deadline) else row + 1
+                row = (
+                    0 if _add_run_to_block(own, its, block, number, coverage, deadline) else row + 1
+                )
                 block.notices += [(number, text) for text in take_notices(own.world)]
             block.done = number + 1
     except _TimeUp:
@@ -287,7 +289,7 @@ def fill_block(
         block.error = error  # counts only if no run below it ends the hunt
         block.notices += [(block.done, text) for text in take_notices(subject.world)]
     if coverage is not None:
-        block.classes, block.states = coverage.taken()
+        block.classes, block.states = coverage.take_new()
     block.seconds = time.monotonic() - started
 
 
@@ -302,17 +304,18 @@ class _Deadline:
         self._until = until
 
     def began(self, boot: Step) -> None:
-        """Do nothing."""
+        """Do nothing, since the deadline is checked before each event."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Abandon the run by raising `_TimeUp` if the deadline has passed."""
         if time.monotonic() > self._until:
             raise _TimeUp
 
     def after(self, step: Step) -> None:
-        """Do nothing."""
+        """Do nothing, since the deadline is checked before each event."""
 
 
-def _one(
+def _add_run_to_block(
     subject: Subject,
     plan: FuzzPlan,
     block: Block,
@@ -328,7 +331,13 @@ def _one(
     if coverage is not None:
         coverage.world = subject.world
     try:
-        outcome = one_run(subject, plan, number, _both(deadline, _both(coverage, watch)), program)
+        outcome = one_run(
+            subject,
+            plan,
+            number,
+            _combine_observers(deadline, _combine_observers(coverage, watch)),
+            program,
+        )
     except ContractError as error:
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         block.refused.append((number, error))
@@ -343,7 +352,7 @@ def _one(
     if watch is not None and outcome.violation is not None:
         watch.activity.open_obligations.clear()
     if coverage is not None:
-        coverage.ended()
+        coverage.finish_run()
     note(block, plan, number, outcome)
     block.sizes.append(outcome.steps)
     late = (
@@ -354,9 +363,13 @@ def _one(
     return True
 
 
-def _both(one: Observer | None, other: Observer | None) -> Observer | None:
+def _combine_observers(observer: Observer | None, other: Observer | None) -> Observer | None:
     """Combine two optional observers into one."""
-    return Observers(one, other) if one is not None and other is not None else one or other
+    return (
+        Observers(observer, other)
+        if observer is not None and other is not None
+        else observer or other
+    )
 
 
 def one_run(
@@ -389,7 +402,7 @@ def one_run(
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:
     """Execute some runs lazily, one by one. Unlike `search`, this ends at the first error."""
-    return ((at, one_run(subject, plan, at)) for at in numbers)
+    return ((number, one_run(subject, plan, number)) for number in numbers)
 
 
 def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:

@@ -91,6 +91,7 @@ def _has_inputs(plan: FuzzPlan, subject: Subject) -> bool:
 
 
 def _without_faults(program: Program) -> Program:
+    """Return a run's program without the faults that the search has drawn."""
     return Program(
         tuple(
             item

@@ -30,16 +30,18 @@ They cost as much as runs of the search, so discovery stops once a later run fin
 """
 
 
-def of_link(item: Item) -> TypeGuard[External]:
+def is_link_fault(item: Item) -> TypeGuard[External]:
     """Return whether an item is a fault of a whole link or its repair, rather than of one message."""
     if not isinstance(item, External):
         return False
     return item.kind in (Kind.CUT, Kind.HEAL) or item.label == STALE_DNS
 
 
-def of_any_link(item: Item, follow: bool) -> TypeGuard[External]:
+def needs_link(item: Item, follow: bool) -> TypeGuard[External]:
     """Return whether a fault still needs a link. With `follow`, one of a message finds its own."""
-    return isinstance(item, External) and len(item.among) > 2 and (not follow or of_link(item))
+    return (
+        isinstance(item, External) and len(item.among) > 2 and (not follow or is_link_fault(item))
+    )
 
 
 class Traffic:
@@ -50,12 +52,14 @@ class Traffic:
         self.links: set[Link] = set()
 
     def began(self, boot: Step) -> None:
+        """Record the links on which the start-up has sent messages."""
         self.after(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Do nothing, since messages are known only after a step."""
 
     def after(self, step: Step) -> None:
+        """Record the links between two different nodes on which a step has sent messages."""
         for _, receiver, sender, _ in step.sent:
             if sender >= 0 and receiver != sender:
                 self.links.add((self._names[sender], self._names[receiver]))
@@ -66,7 +70,7 @@ def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> f
     seen = Traffic(subject.world.names)
     for seed, program in enumerate(programs):
         before = len(seen.links)
-        calm = Program(tuple([item for item in program.items if not of_link(item)]))
+        calm = Program(tuple([item for item in program.items if not is_link_fault(item)]))
         session = Session(subject.world, (), seed)
         try:
             with keeping_start_rule(subject.world):
@@ -81,12 +85,14 @@ def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> f
     return frozenset(seen.links)
 
 
-def at_links(items: Iterable[Item], links: Collection[Link], follow: bool) -> list[Item]:
+def move_faults_to_links(
+    items: Iterable[Item], links: Collection[Link], follow: bool
+) -> list[Item]:
     """Return the items, with each fault that may hit any link moved to one of `links` or its reverse.
 
     The new link follows from the one that was drawn among all links, so that the choice stays uniform.
     """
-    return [_at_link(item, links) if of_any_link(item, follow) else item for item in items]
+    return [_at_link(item, links) if needs_link(item, follow) else item for item in items]
 
 
 def _at_link(fault: External, links: Collection[Link]) -> External:
@@ -101,4 +107,4 @@ def _at_link(fault: External, links: Collection[Link]) -> External:
 def _ways(among: tuple[str, ...], both: bool) -> dict[tuple[str, ...], int]:
     """Return the index of each link between some nodes. With `both`, the two directions are one link."""
     pairs = combinations(among, 2) if both else permutations(among, 2)
-    return {pair: at for at, pair in enumerate(pairs)}
+    return {pair: index for index, pair in enumerate(pairs)}

@@ -140,12 +140,15 @@ class _ReadinessWatch:
         self.boot_calls = self.calls_until_last_new = 0
 
     def began(self, boot: Step) -> None:
+        """Record how many system calls it took to start the programs."""
         self.boot_calls = self.calls_until_last_new = self._meter.count_system_calls()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Count one more step of the trial run."""
         self._steps += 1
 
     def after(self, step: Step) -> None:
+        """If a step showed a new kind of message or log line, record the time and the system calls so far."""
         texts = [(-1, line) for line in step.log]
         texts += [(sent[1], self._world.label(sent)) for sent in step.sent]
         kinds = {(step.event[1], receiver, _DIGITS.sub("", text)) for receiver, text in texts}

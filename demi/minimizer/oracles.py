@@ -86,7 +86,7 @@ class PeekingReplay(Lenient):
             way.append(event)
             found = self._delivery(want, choice)
         world.restore(here)
-        self._look_again()
+        self._discard_indexes()
         if found is None:
             return None
         self._queue = [*way[1:], found]

@@ -276,7 +276,11 @@ class Problem:
                 self._note_other(run)
             run = None
         return Trial(
-            run, found, tuple(strategy.absent), same=strategy.same(), used=tuple(strategy.used)
+            run,
+            found,
+            tuple(strategy.absent),
+            same=strategy.equivalent_matchings(),
+            used=tuple(strategy.used),
         )
 
     def _refuse(self, refusal: str) -> Trial:

@@ -84,6 +84,7 @@ class RequestedEvent:
 
     @property
     def external(self) -> External | None:
+        """The input or fault that is requested, or None for a delivery or a timer."""
         return self.choice if isinstance(self.choice, External) else None
 
     @property
@@ -107,7 +108,7 @@ def sent_messages(step: Step) -> Iterator[tuple[int, int, Event]]:
 
 
 @lru_cache(maxsize=10_000)
-def unnumbered(label: str) -> str:
+def without_thread_number(label: str) -> str:
     """Return a timer's name without the number that distinguishes identical threads."""
     return _THREAD_NUMBER.sub("", label)
 
@@ -118,7 +119,11 @@ def wait_kind(label: str) -> str:
     The function before it may be renamed in a later version of a library, but the kind stays. The
     result is empty for a timer that the program named itself.
     """
-    return unnumbered(label).rpartition(".")[2] if "." in unnumbered(label) else ""
+    return (
+        without_thread_number(label).rpartition(".")[2]
+        if "." in without_thread_number(label)
+        else ""
+    )
 
 
 def _number_timers(trace: Trace) -> dict[str, int]:
@@ -137,7 +142,7 @@ def armed_timers(world: World, step: Step) -> Iterator[tuple[str, int, Event]]:
     """Yield (name, index among those with that name, event) for each timer that a step set."""
     counts: dict[str, int] = {}
     for event in step.armed:
-        name = unnumbered(world.label(event))
+        name = without_thread_number(world.label(event))
         nth = counts.get(name, 0)
         counts[name] = nth + 1
         yield name, nth, event
@@ -172,7 +177,7 @@ class CandidateRecorder:
         """For each event, the position of the event that sent or set it, or -1 if there is none."""
         return [row[4][0] if row[4] else -1 for row in self.rows]
 
-    def made(self) -> Made:
+    def pending_sources(self) -> Made:
         """Return the sources of the pending events, for a later `resume`."""
         return dict(self._sources)
 
@@ -182,12 +187,14 @@ class CandidateRecorder:
         self._sources = dict(made)
 
     def began(self, boot: Step) -> None:
+        """Discard the previous run, and record the messages and timers of the start-up."""
         self.rows.clear()
         self.written.clear()
         self._sources.clear()
         self._record_sources(-1, boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Record the chosen event with its label, its content and the event that created it."""
         world = self._world
         if event[0] >= FIRST_EXTERNAL:
             external = world.external(event)
@@ -197,6 +204,7 @@ class CandidateRecorder:
         self.rows.append(("", event, world.label(event), content, self._sources.pop(event, ())))
 
     def after(self, step: Step) -> None:
+        """Record this step as the source of the messages and timers that it created."""
         self._record_sources(len(self.rows) - 1, step)
 
     def _record_sources(self, position: int, step: Step) -> None:

@@ -58,6 +58,7 @@ class _RealServicesStrategy:
         }  # the calls whose response was a separate event in the trace
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and find the nodes that were models in the trace."""
         self._world = world
         self._namer = Namer(world, boot)
         self._modeled_nodes = {world.names.index(name) for name in self._modeled}
@@ -66,6 +67,10 @@ class _RealServicesStrategy:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return a message that the model handled internally, or else the trace's next possible event.
+
+        After the trace's end, deliver the remaining messages.
+        """
         if last is not None:
             self._namer.happened(last)
         messages = enabled[: bisect_left(enabled, (DELIVER + 1, -1, -1, -1))]
@@ -103,6 +108,7 @@ class _RealServicesStrategy:
         return self._namer.find(entry.id)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0, since this strategy makes no random choices."""
         return 0
 
 
@@ -115,12 +121,14 @@ class _CallLogLengths:
         self.ends: list[int] = []
 
     def began(self, boot: Step) -> None:
+        """Discard the lengths of the previous run."""
         self.ends.clear()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Do nothing."""
+        """Do nothing, since the call log is measured after each step."""
 
     def after(self, step: Step) -> None:
+        """Record the length of the call log after a step."""
         self.ends.append(len(self._world.calls.notes))
 
 

@@ -29,8 +29,8 @@ from demi.scheduler.candidate import (
     RequestedEvent,
     armed_timers,
     sent_messages,
-    unnumbered,
     wait_kind,
+    without_thread_number,
 )
 from demi.scheduler.record import Namer
 
@@ -145,6 +145,7 @@ class Lenient:
         self.apart: list[Match] = []
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run at the first event of the plan."""
         self.resume(world, 0, [], [])
         self.apart = []
         self._sent: dict[tuple[int, int, int], Event] = {}
@@ -156,6 +157,7 @@ class Lenient:
 
     @property
     def plan(self) -> Sequence[RequestedEvent]:
+        """The requested events that this strategy follows."""
         return self._plan
 
     @property
@@ -171,13 +173,13 @@ class Lenient:
         bare = type(self) is Lenient and not self._follows and not self._watch
         return (self._mask,) if bare else None
 
-    def resume(self, world: World, at: int, used: list[int], absent: list[int]) -> None:
-        """Continue in a world in which the plan has been replayed up to position `at`."""
+    def resume(self, world: World, position: int, used: list[int], absent: list[int]) -> None:
+        """Continue in a world in which the plan has been replayed up to position `position`."""
         self._world = world
-        self._at, self.used, self.absent = at, used, absent
-        self._look_again()
+        self._at, self.used, self.absent = position, used, absent
+        self._discard_indexes()
 
-    def _look_again(self) -> None:
+    def _discard_indexes(self) -> None:
         """Discard the indexes of messages in flight, after the world was reset or restored."""
         world = self._world
         self._typed = PendingEvents(world, world.label)
@@ -186,27 +188,32 @@ class Lenient:
         )
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the next event of the plan that can happen, marking the skipped ones as absent."""
         plan = self._plan
         if self._follows and last is not None:
             self._remember(last)
         while self._at < len(plan):
-            at = self._at
-            if plan[at].match is BEHIND and (first := self._in_the_way(plan[at])) is not None:
+            position = self._at
+            if (
+                plan[position].match is BEHIND
+                and (first := self._blocking_message(plan[position])) is not None
+            ):
                 self._place, self.apart = NOBODY, list(self._watch)
                 return first
-            self._at = at + 1
-            event = self._match(plan[at], enabled)
+            self._at = position + 1
+            event = self._match(plan[position], enabled)
             if event is not None:
-                self.used.append(at)
-                self._place = plan[at].place
+                self.used.append(position)
+                self._place = plan[position].place
                 return event
-            self.absent.append(at)
+            self.absent.append(position)
         return None
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0, since this strategy makes no random choices."""
         return 0
 
-    def same(self) -> tuple[Match, ...]:
+    def equivalent_matchings(self) -> tuple[Match, ...]:
         """Return the watched ways of matching that would have produced the same run."""
         return tuple([match for match in self._watch if match not in self.apart])
 
@@ -222,12 +229,12 @@ class Lenient:
         """Return the enabled event that corresponds to a requested one, or None."""
         choice = want.choice
         if isinstance(choice, External):
-            return self._outside(choice)
+            return self._offer_external(choice)
         if choice[0] == TIMER:
             return self._timer(want, choice, enabled)
         return self._delivery(want, choice)
 
-    def _in_the_way(self, want: RequestedEvent) -> Event | None:
+    def _blocking_message(self, want: RequestedEvent) -> Event | None:
         """Return the oldest message that must be delivered before the requested one can be."""
         if isinstance(want.choice, External) or want.is_timer or self._world.capabilities.lossy:
             return None
@@ -238,9 +245,11 @@ class Lenient:
         wanted = sent if sent in typed else next(iter(typed), None)
         if wanted is None or world.allowed(wanted):
             return None
-        return next((one for one in flight[: flight.index(wanted)] if world.allowed(one)), None)
+        return next(
+            (earlier for earlier in flight[: flight.index(wanted)] if world.allowed(earlier)), None
+        )
 
-    def _outside(self, external: External) -> Event | None:
+    def _offer_external(self, external: External) -> Event | None:
         """Offer an external and return its event; withdraw it and return None if it is not enabled."""
         event = self._world.offer((external,))[0]
         if self._world.allowed(event):
@@ -254,7 +263,7 @@ class Lenient:
         if not self._follows or not want.source:
             return named
         place, nth = want.source
-        armed = self._armed.get((place, choice[1], unnumbered(want.label), nth))
+        armed = self._armed.get((place, choice[1], without_thread_number(want.label), nth))
         if armed is None or armed == named or not _is_enabled(armed, enabled):
             return named
         by_cause = want.match.by_cause
@@ -287,12 +296,12 @@ class Lenient:
             match is Match.EXACT
         ):  # the key includes the type, since two types can have equal content
             found = self._alike.oldest(dst, src, (want.label, want.content))
-            return found or self._masked(want, dst, src)
+            return found or self._match_masked(want, dst, src)
         if match is Match.OLDEST:
             return self._typed.oldest(dst, src, want.label)
         return self._typed.newest(dst, src, want.label)
 
-    def _masked(self, want: RequestedEvent, dst: int, src: int) -> Event | None:
+    def _match_masked(self, want: RequestedEvent, dst: int, src: int) -> Event | None:
         """Return the first enabled message whose type and masked content equal the requested one's."""
         if self._mask is None:
             return None
@@ -306,15 +315,16 @@ class Lenient:
 
 
 def _is_enabled(event: Event, enabled: Sequence[Event]) -> bool:
-    at = bisect_left(enabled, event)
-    return at < len(enabled) and enabled[at] == event
+    """Tell whether an event is in the sorted sequence of enabled events."""
+    index = bisect_left(enabled, event)
+    return index < len(enabled) and enabled[index] == event
 
 
 def _enabled_timer(choice: Event, enabled: Sequence[Event]) -> Event | None:
     """Return the enabled instance of this timer, regardless of how often it has been set."""
-    at = bisect_left(enabled, (TIMER, choice[1], choice[2], -1))
-    if at < len(enabled) and enabled[at][:3] == choice[:3]:
-        return enabled[at]
+    index = bisect_left(enabled, (TIMER, choice[1], choice[2], -1))
+    if index < len(enabled) and enabled[index][:3] == choice[:3]:
+        return enabled[index]
     return None
 
 
@@ -341,6 +351,7 @@ class FollowRecorded(Lenient):
     # observer
 
     def began(self, boot: Step) -> None:
+        """Start assigning ids to events, and index the timers of the start-up."""
         self.alike = []
         self._namer = Namer(self._observed, boot)
         self._slots.clear()
@@ -348,9 +359,10 @@ class FollowRecorded(Lenient):
         self._note_timers(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Do nothing."""
+        """Do nothing, since new events are known only after a step."""
 
     def after(self, step: Step) -> None:
+        """Assign ids to the events that a step created, and index its timers."""
         assert self._namer is not None  # `began` comes first
         self._namer.happened(step)
         self._note_timers(step)
@@ -365,6 +377,7 @@ class FollowRecorded(Lenient):
     # the order of matching
 
     def _timer(self, want: RequestedEvent, choice: Event, enabled: Sequence[Event]) -> Event | None:
+        """Match a recorded timer by its id, or else by its position among its node's similar waits."""
         # Two waits at one place can be enabled together, and only their ids tell them apart.
         named = self._namer.find(want.name) if self._namer is not None else None
         if named is not None and named[:3] == choice[:3] and _is_enabled(named, enabled):
@@ -380,6 +393,10 @@ class FollowRecorded(Lenient):
         return found
 
     def _delivery(self, want: RequestedEvent, choice: Event) -> Event | None:
+        """Match a recorded delivery among the messages of its type on its link.
+
+        Prefer equal content, then the same id, then the oldest.
+        """
         world = self._world
         if NOWHERE in choice[1:3]:
             return None

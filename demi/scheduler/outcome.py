@@ -36,13 +36,13 @@ class Observer(Protocol):
     """Receives the steps of a run. Recorders, checkers and statistics implement this."""
 
     def began(self, boot: Step) -> None:
-        """Called after the nodes have started."""
+        """Receive the effects of the start-up, after the nodes have started."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Called when `event` has been chosen but not yet executed."""
+        """Receive the chosen event and the enabled ones, before the event is executed."""
 
     def after(self, step: Step) -> None:
-        """Called after the event has been executed."""
+        """Receive the effects of an event that has just been executed."""
 
 
 class Observers:
@@ -52,13 +52,16 @@ class Observers:
         self._observers = observers
 
     def began(self, boot: Step) -> None:
+        """Tell each observer that the nodes have started."""
         for observer in self._observers:
             observer.began(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Tell each observer which event is about to be executed."""
         for observer in self._observers:
             observer.before(event, enabled)
 
     def after(self, step: Step) -> None:
+        """Pass the effects of a finished step to each observer."""
         for observer in self._observers:
             observer.after(step)

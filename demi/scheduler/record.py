@@ -54,7 +54,7 @@ class Namer:
         return self.labeled(step, [self._label(event) for event in step.sent])
 
     def labeled(self, step: Step, labels: Sequence[str]) -> Named:
-        """Do the same as `happened`, given the labels of the messages that the step sent."""
+        """Assign ids to the events that a step created, given the labels of the messages that it sent."""
         pending, armed, lost = self._pending, _NO_NAMES, _NO_NAMES
         found = pending.pop(step.event, None)
         if found is None:
@@ -131,7 +131,7 @@ def _facts(world: World, step: Step) -> Facts:
     """Query the facts of a step immediately, for a world without deferred recording."""
     event = step.event
     digest = world.node_digest(event[1]) if event[1] >= 0 else ""
-    return world.payload(event), [world.label(one) for one in step.sent], digest
+    return world.payload(event), [world.label(sent) for sent in step.sent], digest
 
 
 BLOCK = 64  # recording steps in batches is about a third faster
@@ -168,6 +168,7 @@ class Recorder:
         self._enabled = 0
 
     def began(self, boot: Step) -> None:
+        """Start recording a run: note each node's initial state, and the start-up's messages and timers."""
         world = self._world
         self._buffered, self._noted = [], []
         self._namer = Namer(world, boot)
@@ -189,6 +190,7 @@ class Recorder:
         return self._namer
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Note the chosen event, how many events were enabled, and which thread it resumes."""
         self._event = event
         is_external = event[0] >= FIRST_EXTERNAL
         self._external = self._world.external(event) if is_external else None
@@ -198,7 +200,7 @@ class Recorder:
         if self._located_world is not None:
             self._resumed = self._located_world.locate_before(event)
 
-    def begun(self) -> Entry:
+    def pending_entry(self) -> Entry:
         """Return an entry for the event that is about to be executed, without its effects."""
         event_id, cause = self.namer.named(self._event)
         group = self._external.group if self._external is not None else ""
@@ -206,6 +208,7 @@ class Recorder:
         return Entry(event_id, cause, payload, en=self._enabled, group=group)
 
     def after(self, step: Step) -> None:
+        """Record a finished step with its state changes and source locations, now or in a later batch."""
         node, external = step.event[1], self._external
         delta, extra = _EMPTY, _EMPTY
         if node >= 0:
@@ -274,7 +277,7 @@ class Recorder:
             if also:
                 extra[ALSO] = also
         if self._external is not None and self._external.drawn is not None:
-            extra[DRAWN] = _drawn(self._external.drawn)
+            extra[DRAWN] = _draws_to_json(self._external.drawn)
         return extra
 
     def _changes_at_other_nodes(self, home: int) -> dict[str, Any]:
@@ -293,10 +296,13 @@ def footer_locations(world: World, violation: Violation) -> list[Any]:
     names = world.names
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
     if violation.detail.key.rpartition("/")[2] not in ("deadlock", "livelock", HANG):
-        unfinished = [one for one in unfinished if one.kind == DEADLOCKED]
+        unfinished = [suspension for suspension in unfinished if suspension.kind == DEADLOCKED]
     guilty_first = sorted(
         unfinished,
-        key=lambda one: (one.kind != DEADLOCKED, names[one.node] not in violation.detail.nodes),
+        key=lambda suspension: (
+            suspension.kind != DEADLOCKED,
+            names[suspension.node] not in violation.detail.nodes,
+        ),
     )
     cited = [
         Suspension(CITED, 0, "", (CodePoint(match[1], int(match[2]), ""),))
@@ -306,7 +312,7 @@ def footer_locations(world: World, violation: Violation) -> list[Any]:
     return SourceFiles().encode([*cited, *guilty_first], names)
 
 
-def _drawn(drawn: Drawn) -> dict[str, Any]:
+def _draws_to_json(drawn: Drawn) -> dict[str, Any]:
     """Convert the random draws behind a generated input to JSON for the trace."""
     return {"choice": drawn.choice, "number": drawn.number, "draws": list(drawn.draws)}
 
@@ -328,8 +334,8 @@ def changes(before: Any, now: Any) -> dict[str, Any]:
     if now is None:
         return {"up": False}
     if before is None or not hasattr(now, "_fields"):
-        was = shown(before) if before is not None else {}
-        return {k: to_json(v) for k, v in shown(now).items() if k not in was or was[k] != v}
+        was = state_fields(before) if before is not None else {}
+        return {k: to_json(v) for k, v in state_fields(now).items() if k not in was or was[k] != v}
     delta: dict[str, Any] = {}
     for name, old, new in zip(now._fields, before, now, strict=True):
         if old is new or old == new:
@@ -341,7 +347,7 @@ def changes(before: Any, now: Any) -> dict[str, Any]:
     return delta
 
 
-def shown(seen: Any) -> dict[str, Any]:
+def state_fields(seen: Any) -> dict[str, Any]:
     """Return a node's observed state as a dict of its fields."""
     if hasattr(seen, "_fields"):
         return dict(zip(seen._fields, seen, strict=True))

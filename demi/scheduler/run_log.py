@@ -41,7 +41,7 @@ _EMPTY = LogEntry(None, -1, (), (), -2)
 
 
 class RunLog:
-    """Implements `RunFacts` for one session."""
+    """Tracks one run's virtual time, active faults and printed lines for invariants; see `RunFacts`."""
 
     __slots__ = ("_world", "entry", "steps")
 
@@ -68,10 +68,12 @@ class RunLog:
         self.entry = LogEntry(entry, event[1], step.log, faults, last_fault_step)
 
     def now(self) -> float:
+        """Return the virtual time in seconds, which is that of the node whose clock is furthest ahead."""
         world = self._world
         return max(node_time_of(world, node) for node in range(len(world.names)))
 
     def faults(self) -> Sequence[Fault]:
+        """Return the faults that are in force now."""
         faults = self.entry.faults
         if not faults:
             return faults
@@ -79,15 +81,18 @@ class RunLog:
         return [fault for fault in faults if fault.until > now and self._has_effect(fault)]
 
     def _has_effect(self, fault: Fault) -> bool:
+        """Tell whether a fault affects the run. A stall does so only while it holds a thread."""
         # A stall disturbs nothing until some thread has entered its function.
         world = self._world
         is_stall = fault.kind == STALL and supports(world, SupportsFunctions)
         return not is_stall or cast(SupportsFunctions, world).has_stalled_thread(fault.nodes[0])
 
     def steps_since_fault(self) -> int:
+        """Return how many steps have been taken since a fault last began or was repaired."""
         return self.steps - self.entry.last_fault_step
 
     def printed(self, node: int) -> list[str]:
+        """Return all lines that a node has printed, without demi's own notes on preempted threads."""
         chunks = []
         entry: LogEntry | None = self.entry
         while entry is not None:
@@ -98,9 +103,11 @@ class RunLog:
         return [line for line in lines if not line.startswith(THREAD_STOPPED_PREFIX)]
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that may happen now."""
         return self._world.enabled()
 
     def due(self, timer: Event) -> float:
+        """Return the virtual time at which an armed timer is due."""
         return due_of(self._world, timer)
 
 

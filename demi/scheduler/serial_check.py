@@ -131,24 +131,26 @@ class InputOrders:
         return self._asked
 
     def start(self) -> _Past:
+        """Return the initial memory, with no operations and no timers."""
         return _Past()
 
     def check(self, view: View, memory: _Past) -> tuple[_Past, Detail | None]:
+        """Once overlapping operations have all ended, check that a sequential order explains them."""
         view.ask_every_step()
         if memory.over:
             return memory, None
-        ended = sum(one.answered > 0 for one in memory.operations)
-        past = self._seen(view, memory)
+        ended = sum(operation.answered > 0 for operation in memory.operations)
+        past = self._update_memory(view, memory)
         if past.over or past.open or past.waiting or not past.overlapped:
             return past, None
-        if sum(one.answered > 0 for one in past.operations) == ended:
+        if sum(operation.answered > 0 for operation in past.operations) == ended:
             return past, None
         self._asked = True
-        return self._judged(past)
+        return self._check_operations(past)
 
     # ---- what happened
 
-    def _seen(self, view: View, past: _Past) -> _Past:
+    def _update_memory(self, view: View, past: _Past) -> _Past:
         """Return the memory updated with the last event and the clients' new history entries."""
         event: Event = self._world.current.event
         progress, events = read_new_events(view, past.progress, history_of)
@@ -166,12 +168,16 @@ class InputOrders:
         past = past._replace(last=event)
         if source is not None:
             (node,) = source.nodes
-            begins = any(name == node and one.type == INVOKE for name, one in events)
+            begins = any(name == node and other.type == INVOKE for name, other in events)
             busy = any(process.partition("/")[0] == node for process, _ in past.open)
             if not begins and not busy:  # else the client does one thing at a time
                 past = past._replace(waiting=(*past.waiting, source))
-        for node, one in events:
-            past = _begun(past, node, one, source) if one.type == INVOKE else _ended(past, one)
+        for node, client_event in events:
+            past = (
+                _record_start(past, node, client_event, source)
+                if client_event.type == INVOKE
+                else _record_end(past, client_event)
+            )
             if past.over:
                 return past
         if not past.operations:
@@ -181,7 +187,7 @@ class InputOrders:
 
     # ---- judging
 
-    def _judged(self, past: _Past) -> tuple[_Past, Detail | None]:
+    def _check_operations(self, past: _Past) -> tuple[_Past, Detail | None]:
         """Search for a sequential order that explains the operations; return a violation if there is none."""
         why = None
         for exact in (False, True):
@@ -196,14 +202,14 @@ class InputOrders:
                 return past, None
             why = why or fault.why
         assert why is not None
-        nodes = dict.fromkeys(one.external.nodes[0] for one in past.operations)
+        nodes = dict.fromkeys(operation.external.nodes[0] for operation in past.operations)
         text = why.text.replace("requests", "operations")
         return past, Detail(tuple(nodes), text, why.key, rows=_rows(why))
 
 
-def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) -> _Past:
+def _record_start(past: _Past, node: str, event: ClientEvent, source: External | None) -> _Past:
     """Record the start of an operation; raise TargetError unless it has an input of its own."""
-    mine = [one for one in past.waiting if one.nodes == (node,)]
+    mine = [waiting for waiting in past.waiting if waiting.nodes == (node,)]
     if source is None or source.nodes != (node,) or source in past.waiting:
         if not mine:
             raise TargetError(
@@ -217,15 +223,17 @@ def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) 
         if len(mine) > 1:
             return past._replace(over=True)  # nobody knows which
         source = mine[0]
-        past = past._replace(waiting=tuple(one for one in past.waiting if one is not source))
-    if any(one.external == source for one in past.operations):
+        past = past._replace(
+            waiting=tuple(waiting for waiting in past.waiting if waiting is not source)
+        )
+    if any(operation.external == source for operation in past.operations):
         raise TargetError(
             f"the input {source.label} of {node} began two operations",
             remedy="demi.Serial() repeats inputs, so each input must start at most one operation",
         )
     if not past.operations and not past.calm:
         return past._replace(over=True)  # the system was still starting
-    inside = ", ".join(brief(one) for one in (event.key, event.value) if one is not None)
+    inside = ", ".join(brief(part) for part in (event.key, event.value) if part is not None)
     begun = _RepeatedOperation(
         source, event.process, event.f, f"{event.process}: {event.f}({inside})", past.moment
     )
@@ -236,18 +244,18 @@ def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) 
     )
 
 
-def _ended(past: _Past, event: ClientEvent) -> _Past:
+def _record_end(past: _Past, event: ClientEvent) -> _Past:
     """Record the end of an operation; an unknown outcome ends the checking."""
-    at = next((at for process, at in past.open if process == event.process), None)
-    if at is None or event.type == INFO:  # it may happen later, or never
+    index = next((position for process, position in past.open if process == event.process), None)
+    if index is None or event.type == INFO:  # it may happen later, or never
         return past._replace(over=True)
     value = event.value if event.type == OK else None
-    done = past.operations[at]._replace(
+    done = past.operations[index]._replace(
         answered=past.moment, status=STATUSES[event.type], value=value
     )
     return past._replace(
-        operations=(*past.operations[:at], done, *past.operations[at + 1 :]),
-        open=tuple(one for one in past.open if one[1] != at),
+        operations=(*past.operations[:index], done, *past.operations[index + 1 :]),
+        open=tuple(pair for pair in past.open if pair[1] != index),
     )
 
 
@@ -258,11 +266,16 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
     Otherwise they fire after those operations if they are still armed.
     """
     rows: list[tuple[int, int, dict[str, Any], HttpResult]] = []
-    for one in past.operations:
-        request: dict[str, Any] = {"node": one.external.nodes[0], "label": one.external.label}
-        request |= {"args": one.external.args, "nth": one.external.nth}
-        begun, ended = 2 * one.sent, 2 * one.answered  # odd moments are behind them
-        answer = HttpResult(one.f, one.status, one.value, begun, ended, one.asked)
+    for operation in past.operations:
+        request: dict[str, Any] = {
+            "node": operation.external.nodes[0],
+            "label": operation.external.label,
+        }
+        request |= {"args": operation.external.args, "nth": operation.external.nth}
+        begun, ended = 2 * operation.sent, 2 * operation.answered  # odd moments are behind them
+        answer = HttpResult(
+            operation.f, operation.status, operation.value, begun, ended, operation.asked
+        )
         rows.append((begun, ended, request, answer))
     fired, timer = list[tuple[int, list[str]]](), past.fired
     while timer is not None:
@@ -285,9 +298,10 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
     rows.sort(key=lambda row: row[:2])
     return [
         AnsweredRequest(
-            {"at": at, "operation": answer.operation, "method": "", "made": [], **request}, answer
+            {"at": index, "operation": answer.operation, "method": "", "made": [], **request},
+            answer,
         )
-        for at, (_, _, request, answer) in enumerate(rows)
+        for index, (_, _, request, answer) in enumerate(rows)
     ]
 
 
@@ -316,8 +330,9 @@ class _InputRuns:
         self._world = None
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        asked = (*program.first, *(program.at_once[at] for at in order), *program.then)
-        key = json.dumps([how, [{**one, "at": 0} for one in asked]], sort_keys=True)
+        """Run a scenario's inputs sequentially in the given order, or take the result from the cache."""
+        asked = (*program.first, *(program.at_once[index] for index in order), *program.then)
+        key = json.dumps([how, [{**request, "at": 0} for request in asked]], sort_keys=True)
         if key not in self._known:
             if len(self._known) >= KNOWN_MAX:
                 self._known.clear()
@@ -332,23 +347,23 @@ class _InputRuns:
         failed = world.reset(seed).failure is not None
         self._deliver()
         if seed:
-            self._later(seed * CLOCK_SHIFT_SECONDS)
+            self._advance_clocks(seed * CLOCK_SHIFT_SECONDS)
         answers = []
-        for one in asked:
-            nothing = HttpResult(one["operation"], 0)
-            if "fired" in one:
-                for node, label in one["fired"]:
+        for request in asked:
+            nothing = HttpResult(request["operation"], 0)
+            if "fired" in request:
+                for node, label in request["fired"]:
                     self._fire(node, label)
                 answers.append(replace(nothing, status=200))
                 continue
-            answer = None if failed else self._answer(one)
+            answer = None if failed else self._run_operation(request)
             failed = failed or answer is None
             answers.append(answer or nothing)
             if how != BACK_TO_BACK:
                 self._deliver()
         return tuple(answers)
 
-    def _later(self, seconds: float) -> None:
+    def _advance_clocks(self, seconds: float) -> None:
         """Advance the clocks of all nodes by `seconds`, if the world supports that."""
         for name in self._world.names:
             try:
@@ -359,7 +374,7 @@ class _InputRuns:
                 return
             self._world.step(event)
 
-    def _answer(self, request: ServiceRequest) -> HttpResult | None:
+    def _run_operation(self, request: ServiceRequest) -> HttpResult | None:
         """Inject one input and run until its operation ends; return the result, or None if it never does."""
         world, view = self._world, self._world.observe()
         node = world.names.index(request["node"])
@@ -373,19 +388,24 @@ class _InputRuns:
         for _ in range(STEPS_MAX):
             new = self._events(view, node)[before:]
             end = next(
-                (one for one in new if one.type != INVOKE and one.process == new[0].process), None
+                (
+                    client_event
+                    for client_event in new
+                    if client_event.type != INVOKE and client_event.process == new[0].process
+                ),
+                None,
             )
             if end is not None:
                 value = end.value if end.type == OK else None
                 return HttpResult(
                     new[0].f, STATUSES.get(end.type, 0), value, asked=_text_of(request, new[0])
                 )
-            enabled = [one for one in world.enabled() if one[0] < FIRST_EXTERNAL]
+            enabled = [candidate for candidate in world.enabled() if candidate[0] < FIRST_EXTERNAL]
             if not enabled:
                 return None
             following = enabled[0]
             if following[0] == Kind.TIMER:
-                following = min(enabled, key=lambda one: due_of(world, one))
+                following = min(enabled, key=lambda timer: due_of(world, timer))
             if world.step(following).failure is not None:
                 return None
         return None
@@ -421,6 +441,6 @@ class _InputRuns:
 
 def _text_of(request: ServiceRequest, begun: ClientEvent) -> str:
     """Format an operation for a report, as in `n1/c1: put(x, 1)`."""
-    inside = ", ".join(brief(one) for one in (begun.key, begun.value) if one is not None)
+    inside = ", ".join(brief(part) for part in (begun.key, begun.value) if part is not None)
     process = f"{request['node']}/{begun.process}" if begun.process else request["node"]
     return f"{process}: {begun.f}({inside})"

@@ -60,6 +60,7 @@ def _contents(sources: Iterable[Path]) -> list[bytes]:
 
 
 def _digest(parts: Iterable[bytes]) -> str:
+    """Return a short hexadecimal hash of some byte strings."""
     digest = blake2b(digest_size=8)
     for part in parts:
         digest.update(part)

@@ -41,7 +41,7 @@ class Killed:
         """How the worker died, such as `signal SIGSEGV` or `exit code 1`."""
         if self.code >= 0:
             return f"exit code {self.code}"
-        known = {int(one): one.name for one in signal.Signals}
+        known = {int(signal): signal.name for signal in signal.Signals}
         return f"signal {known.get(-self.code, -self.code)}"
 
 
@@ -132,6 +132,7 @@ class Workers(Generic[Task, Answer]):
         return [task for task, _ in (*running, *self._waiting)]
 
     def submit(self, task: Task) -> None:
+        """Queue a task, and send it to a worker if one is idle."""
         self._waiting.append((task, 1))
         self._dispatch()
 
@@ -142,7 +143,7 @@ class Workers(Generic[Task, Answer]):
         RemoteError.
         """
         busy = [worker for worker in self._workers if worker.task is not None]
-        wait([one for w in busy for one in (w.pipe, w.process.sentinel)], seconds)
+        wait([handle for w in busy for handle in (w.pipe, w.process.sentinel)], seconds)
         found: list[tuple[Task, Answer | Killed]] = []
         for worker in busy:
             alive = worker.process.is_alive()

@@ -18,7 +18,7 @@ from demi.core.calls import ARRIVED, REQUEST, RESPONSE, SENT, CallTree
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, Program
 from demi.core.target import configure
-from demi.fuzzer.fault_injection import Tried, inject
+from demi.fuzzer.fault_injection import FaultTrial, inject
 from demi.render.call_tree import CallPicture, RecordedCall, RecordedCalls
 from demi.scheduler.execute import Subject, record
 from demi.trace.model import Trace
@@ -35,17 +35,17 @@ def twice() -> Iterator[Subject]:
 
 
 @pytest.fixture(scope="module")
-def runs(twice: Subject) -> dict[str, Tried]:
+def runs(twice: Subject) -> dict[str, FaultTrial]:
     """Every fault at every call of one purchase."""
     tried, _ = inject(twice, Program((BUY,)), 1, 0.0)
     return {" ".join(f"{f.call.server} {f.word}" for f in one.faults): one for one in tried}
 
 
-def broken(subject: Subject, one: Tried) -> Trace:
+def broken(subject: Subject, one: FaultTrial) -> Trace:
     return record(subject, one.choices, 0, strategy="faults")
 
 
-def test_the_tree_of_a_run_can_be_asked(twice: Subject, runs: dict[str, Tried]) -> None:
+def test_the_tree_of_a_run_can_be_asked(twice: Subject, runs: dict[str, FaultTrial]) -> None:
     record(twice, runs[""].choices, 0, strategy="faults")
     calls = twice.world.observe().calls
     assert [call.way for call in calls] == [
@@ -64,13 +64,13 @@ def test_the_tree_of_a_run_can_be_asked(twice: Subject, runs: dict[str, Tried]) 
     assert calls.each(lambda call: call.status == 200) is None
 
 
-def test_each_property_is_broken_by_the_fault_that_it_is_about(runs: dict[str, Tried]) -> None:
+def test_each_property_is_broken_by_the_fault_that_it_is_about(runs: dict[str, FaultTrial]) -> None:
     found = {name: one.violation.fingerprint for name, one in runs.items() if one.violation}
     assert found == {"payment fail_after": "one_effect"}
 
 
 def test_a_violation_names_the_call_and_the_picture_marks_it(
-    twice: Subject, runs: dict[str, Tried]
+    twice: Subject, runs: dict[str, FaultTrial]
 ) -> None:
     trace = broken(twice, runs["payment fail_after"])
     assert trace.violation is not None
@@ -87,7 +87,7 @@ def test_a_violation_names_the_call_and_the_picture_marks_it(
     ]
 
 
-def test_a_recorded_run_has_the_same_tree(twice: Subject, runs: dict[str, Tried]) -> None:
+def test_a_recorded_run_has_the_same_tree(twice: Subject, runs: dict[str, FaultTrial]) -> None:
     """Also where a request never arrived, which no entry of the trace says."""
     for fault in (
         "",

@@ -30,14 +30,14 @@ def test_classes_are_the_runs_that_differ_at_some_node() -> None:
     projections = set()
     for number in range(RUNS):
         one_run(world, PLAN, number, coverage)
-        coverage.ended()
+        coverage.finish_run()
         own: dict[str, list[str]] = {}
         for entry in record_run(world, PLAN, number):
             own.setdefault(entry.name.node, []).append(entry.id)
         projections.add(tuple(sorted((node, *ids) for node, ids in own.items())))
-    classes, states = coverage.taken()
+    classes, states = coverage.take_new()
     assert len(classes) == len(projections) < RUNS
-    assert states and coverage.taken() == ([], [])
+    assert states and coverage.take_new() == ([], [])
 
 
 def test_counts_do_not_depend_on_the_number_of_workers() -> None:

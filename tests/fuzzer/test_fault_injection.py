@@ -17,14 +17,14 @@ from two_services import target
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, Program
 from demi.core.target import configure
-from demi.fuzzer.fault_injection import FaultTally, Tried, inject
+from demi.fuzzer.fault_injection import FaultTally, FaultTrial, inject
 from demi.scheduler.execute import Subject, record
 from demi.targets.raft import TARGET as RAFT
 
 BUY = External(Kind.INJECT, ("bob",), "buy", {"item": "pen"}, 1)
 
 
-def tried(most: int, *inputs: External, **settings: Any) -> tuple[list[Tried], FaultTally]:
+def tried(most: int, *inputs: External, **settings: Any) -> tuple[list[FaultTrial], FaultTally]:
     subject = Subject(target.target, configure(target.target, "", settings))
     try:
         return inject(subject, Program(inputs), most, 0.0)
@@ -32,7 +32,7 @@ def tried(most: int, *inputs: External, **settings: Any) -> tuple[list[Tried], F
         subject.world.close()
 
 
-def outcome(run: Tried) -> str:
+def outcome(run: FaultTrial) -> str:
     return run.violation.fingerprint if run.violation else " ".join(run.answers.values())
 
 

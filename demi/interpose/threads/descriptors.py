@@ -39,6 +39,7 @@ class HostPipe(PipeEnd):
         super().__init__(pipe, reads=reads, writes=not reads)
 
     def changed(self, about: int = 0) -> None:
+        """Wake the threads that wait for this end of the pipe."""
         self.host.machine.changed(self)
 
 
@@ -56,6 +57,7 @@ class HostPair(UnixSocket):
         self.timeout: float | None = None
 
     def changed(self, about: int = 0) -> None:
+        """Wake the threads that wait for this end of the socket pair."""
         self.host.machine.changed(self)
 
 
@@ -67,11 +69,11 @@ def pipe(host: ThreadHost) -> tuple[HostPipe, HostPipe]:
 
 def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
     """Create a pair of connected sockets."""
-    one, other = HostPair(host, kind), HostPair(host, kind)
+    first, other = HostPair(host, kind), HostPair(host, kind)
     if host.machine.lax:
-        one.most = other.most = ENDLESS
-    one.pairs(other)
-    return one, other
+        first.most = other.most = ENDLESS
+    first.pairs(other)
+    return first, other
 
 
 def unread_of(thing: Any) -> bytes:
@@ -80,4 +82,4 @@ def unread_of(thing: Any) -> bytes:
         return bytes(thing.buffer)
     if isinstance(thing, HostPipe):
         return b"".join(thing.pipe.filled)[thing.pipe.taken :] if thing.reads else b""
-    return b"".join(one.data for one in getattr(thing, "queue", ()))
+    return b"".join(message.data for message in getattr(thing, "queue", ()))

@@ -110,6 +110,7 @@ class ThreadHost(NodeHost):
         super().__init__(index, name, clock)
 
     def reset(self, seed: int) -> None:
+        """Clear the node's threads, descriptors, signal handlers and counters for a new run."""
         super().reset(seed)
         self.tasks: list[Task] = []  # alive, in order of their start
         self.runnable: deque[Task] = deque()

@@ -1,4 +1,4 @@
-"""Threaded programs for somebody who looks at them; see `demi/interpose/python/inspection.py`."""
+"""Let a debugger inspect threaded programs; see `demi/interpose/python/inspection.py`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from demi.interpose.python.inspection import (
 )
 from demi.interpose.threads.host import CURRENT, LOOKS_MAX, Task, rewind, unread
 from demi.interpose.threads.kernel import Kernel
-from demi.interpose.threads.lifecycle import deadlock
+from demi.interpose.threads.lifecycle import find_deadlock
 from demi.interpose.threads.program import Image
 from demi.interpose.threads.watchdog import suspend
 from demi.machine.lanes import LaneNet
@@ -41,6 +41,7 @@ def _sleep() -> Wake:
     current.now = 0.0
 
     def wake() -> None:
+        """Restore the running node's context, its modules and the watchdog, as they were before."""
         for name, value in zip(_FIELDS, kept, strict=True):
             setattr(current, name, value)
         rewind(looks)
@@ -72,6 +73,7 @@ class ThreadsInside:
     _request_sites: RequestSites | None = None
 
     def inside(self, node: int) -> Any:
+        """Return a node's variables and modules for a debugger, or None if it is down."""
         host, image = self.kernel.hosts[node], self._images[node]
         if not host.up:
             return None
@@ -83,6 +85,7 @@ class ThreadsInside:
         return NodeNames(self.names[node], image.names(), *own, image.modules)
 
     def resting(self, node: int) -> Sequence[Resting]:
+        """Return the stack of each suspended thread of a node, with what it waits for."""
         found = []
         for task in self.kernel.hosts[node].tasks:
             if task.green.gr_frame is not None:  # else it has not begun, or runs now
@@ -91,38 +94,42 @@ class ThreadsInside:
         return found
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
         if self._request_sites is None or self._request_sites.net is not self.links:
             self._request_sites = RequestSites(self.links)  # Each run has a network of its own.
         sender, task = self._request_sites.before(event), self._resumes.get(event)
         return sender if task is None else [_locate(RESUMED, task)]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the threads that the watched step has preempted."""
         self.links.on_request, resumes = None, self._resumes
         return [_locate(PREEMPTED, resumes[event]) for event in step.preempted if event in resumes]
 
     def locate_unfinished(self) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the source locations of all threads that have not finished."""
         found: list[Suspension] = []
         for host in self.kernel.hosts:
-            cycle = deadlock(host)
+            cycle = find_deadlock(host)
             found += [
                 _locate(DEADLOCKED if task in cycle else WAITING, task) for task in host.tasks
             ]
         return found
 
     def files(self) -> list[str]:
+        """Return the source files of the modules that the nodes have imported."""
         return [file for image in self._images for file in files_of(image.modules)]
 
     def packages(self) -> Sequence[str]:
+        """Return the packages of which each node has its own copy."""
         return sorted({root for image in self._images for root in image.roots})
 
     def running(self) -> bool:
+        """Return whether a thread of some node is running its own code."""
         return CURRENT.task is not None and CURRENT.inside is not None
 
     @contextmanager
     def looking(self, node: int) -> Iterator[None]:
+        """Make a node the current one, so that a debugger's expressions see its clock and files."""
         host, current = self.kernel.hosts[node], CURRENT
         kept = current.kernel, current.host, current.now
         current.kernel, current.host, current.now = self.kernel, host, self.kernel.now(host)

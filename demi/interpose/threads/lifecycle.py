@@ -59,6 +59,7 @@ class ThreadsView(View):
         self.unchanged: list[Sequence[int]] = [()] * len(world.names)
 
     def state(self, node: int) -> Any:
+        """Return a node's observed state, computing it on first use, or None while it is down."""
         found = self._seen[node]
         if found is self:
             found = self._seen[node] = self._world.look(node)
@@ -66,12 +67,15 @@ class ThreadsView(View):
 
     @property
     def calls(self) -> CallTree:
+        """The calls between services so far."""
         return self._world.calls.now()
 
     def quiescent(self) -> bool:
+        """Return whether no message can arrive and no timer can fire."""
         return is_quiescent(self._world.enabled())
 
     def ask_every_step(self) -> None:
+        """From now on, check invariants even after steps that change no observed state."""
         self.unchanged = [*self._each]
 
     def update(self, node: int, now: Any) -> None:
@@ -95,21 +99,22 @@ class Waits(Mapping[str, str]):
     _found: dict[str, str] | None
     _host: ThreadHost
 
-    def _all(self) -> dict[str, str]:
+    def _compute(self) -> dict[str, str]:
+        """Return what each thread waits for, marking those in a deadlock. It is computed once."""
         if self._found is None:
             self._found = {task.name: task.waits for task in self._host.tasks}
-            for task in deadlock(self._host):
+            for task in find_deadlock(self._host):
                 self._found[task.name] = "a lock, in a deadlock"
         return self._found
 
     def __getitem__(self, name: str) -> str:
-        return self._all()[name]
+        return self._compute()[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._all())
+        return iter(self._compute())
 
     def __len__(self) -> int:
-        return len(self._all())
+        return len(self._compute())
 
 
 class ThreadLifecycle(ConnectedWorld):
@@ -155,18 +160,24 @@ class ThreadLifecycle(ConnectedWorld):
                 current.now = kernel.clocks[kept.clock]
 
     def label(self, event: Event) -> str:
+        """Return an event's short name: its message label, timer name or input label."""
         kind = event[0]
         if kind == DELIVER:
             return str(self.packet(event).label)
         return self._labels[event[2]] if kind == TIMER else self.external(event).label
 
     def _text(self, node: int) -> str:
+        """Return a node's history, observed state, threads and unread bytes as text, for its digest."""
         host = self.kernel.hosts[node]
         threads = sorted((task.name, task.waits) for task in host.tasks)
         buffers = [unread_of(thing) for _, thing in sorted(host.fds.items())]
         return canonical([host.history(), self.observe().state(node), threads, buffers])
 
     def _waiting(self) -> object:
+        """Return (node, name, seconds left) of all armed timers, sorted.
+
+        Under free timers the time is 0.
+        """
         now = self.kernel.clocks[0]
         return sorted(
             (node, name, 0.0 if self._free else round(deadline - now, 9))
@@ -301,7 +312,7 @@ def _seconds_of(external: External) -> float:
     return float(seconds)
 
 
-def deadlock(host: ThreadHost) -> list[Task]:
+def find_deadlock(host: ThreadHost) -> list[Task]:
     """Return the threads of a host that wait for each other's locks in a cycle, if there are any."""
     for first in host.tasks:
         ring, task = [], first

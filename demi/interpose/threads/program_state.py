@@ -185,11 +185,11 @@ class _Quiet:
 
     def __init__(self, kept: Sequence[_Dict | _Class]) -> None:
         self.all = kept
-        self._counted = [one for one in kept if has_dict_versions(one.found)]
-        self._cells = [version_of(one.found) for one in self._counted]
+        self._counted = [saved for saved in kept if has_dict_versions(saved.found)]
+        self._cells = [version_of(saved.found) for saved in self._counted]
         self._seen = list(map(_version, self._cells))
-        self._others = [one for one in kept if not has_dict_versions(one.found)]
-        self._shown = _Shown([view for one in self._others for view in one.live])
+        self._others = [saved for saved in kept if not has_dict_versions(saved.found)]
+        self._shown = _Shown([view for other in self._others for view in other.live])
 
     def suspects(self) -> list[_Dict | _Class]:
         """Return the containers that may have changed since the last call."""
@@ -296,6 +296,7 @@ class Finalizers:
 
         @functools.wraps(plain)
         def finalize(thing: Any) -> None:
+            """Run an object's `__del__` now or, during a garbage collection, queue it for later."""
             if CURRENT.dying or CURRENT.host is None:
                 return  # its process is over
             if collecting:

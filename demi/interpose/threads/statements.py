@@ -64,6 +64,7 @@ class _Instrumenter(ast.NodeTransformer):
         self._function_line: int | None = None  # None outside of functions
 
     def generic_visit(self, node: ast.AST) -> ast.AST:
+        """Visit a node, and insert a preemption hook before each statement inside a function."""
         outer_line, depth = self._function_line, len(self._scopes)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             self._scopes.append(node.name)
@@ -138,10 +139,12 @@ class _Loader(importlib.machinery.SourceFileLoader):
     free_threaded = False
 
     def get_code(self, fullname: str) -> CodeType:
+        """Compile the module's source with preemption hooks."""
         path = self.get_filename(fullname)
         return _compile(self.get_data(path), path, fullname, self.free_threaded)
 
     def exec_module(self, module: ModuleType) -> None:
+        """Add the preemption hooks to the module's globals, and execute it."""
         vars(module).update({STATEMENT_HOOK: _before_statement, _STORE_HOOK: _before_store})
         super().exec_module(module)
 
@@ -163,6 +166,7 @@ class _Finder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Return an instrumenting spec if the running node has the module in `switches`, or else None."""
         if CURRENT.host is None or not is_under(name, CURRENT.host.switches):
             return None
         return instrument(importlib.machinery.PathFinder.find_spec(name, path, target))

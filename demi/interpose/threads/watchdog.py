@@ -181,10 +181,11 @@ def suspend() -> Callable[[], None]:
     """Pause the watchdog, and return the function that resumes it."""
     step, _ALARM.step = _ALARM.step, None
 
-    def go_on() -> None:
+    def resume() -> None:
+        """Resume watching the step that was running when the watchdog was paused."""
         _ALARM.step = step
 
-    return go_on
+    return resume
 
 
 def interrupt_now() -> None:

@@ -176,6 +176,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return step
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that may happen now, sorted, including the timers that the policy allows."""
         events, paused = self.events, self.paused
         if paused:
             events = without_paused_nodes(events, paused)
@@ -193,6 +194,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return events[:middle] + sorted([*timers, *events[middle:last]]) + events[last:]
 
     def _seconds(self) -> float:
+        """Return the first node's virtual time in seconds, which is everybody's if the clock is shared."""
         return self.kernel.clocks[0]
 
     def due(self, event: Event) -> float:
@@ -203,9 +205,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return 0.0 if task is None or task.deadline is None else task.deadline
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         events = self.enabled() if event[0] == TIMER or self.paused else self.events
-        at = bisect_left(events, event)
-        return at < len(events) and events[at] == event
+        index = bisect_left(events, event)
+        return index < len(events) and events[index] == event
 
     def _working(self, node: int) -> list[tuple[str, int]]:
         """Return the call that a node is serving, for `CallTree`."""
@@ -332,6 +335,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
 
     @cached_property
     def _package_sizes(self) -> dict[str, int]:
+        """Return the bytes of source that the nodes have imported from each of their own packages."""
         sizes = {
             name: image.source_bytes(name)
             for image in self._images
@@ -340,17 +344,19 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return dict(sorted(sizes.items()))
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
-        """See `SupportsPlaces`."""
+        """Append each visit of a preemption point to a list, for the rest of the run."""
         for host in self.kernel.hosts:
             host.visits = visits
 
     def qualify(self, violation: Violation) -> Violation:
+        """Return the violation with its conditions, such as a preemption that the GIL would prevent."""
         if self._divided_at:
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
         return super().qualify(violation)
 
     def observe(self) -> ThreadsView:
+        """Return the view of the nodes that invariants read."""
         if self._view is None:  # until somebody asks, nodes are not read
             self._view = ThreadsView(self)
         return self._view
@@ -502,12 +508,15 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     # ---- what faults ask for
 
     def work(self, node: int, function: Callable[[], None]) -> None:
+        """Call a function on a node, and run the threads that it wakes until they wait."""
         self._run(self.kernel.hosts[node], function)
 
     def later(self, node: int, seconds: float, function: Callable[[], None]) -> None:
+        """Call a function on a node after some virtual seconds, in a thread of its own."""
         kernel, host = self.kernel, self.kernel.hosts[node]
 
         def wait() -> None:
+            """Wait for the delay to pass, and then call the function."""
             kernel.block(seconds, "the end of a delay")
             function()
 

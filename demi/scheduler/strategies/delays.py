@@ -36,10 +36,12 @@ class _TimerRacer(Inserter):
         self._timers: set[Event] = set()
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and note the timers that the start-up has armed."""
         track_timers(self._timers, boot)
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Update the armed timers with the last step, and then choose as usual."""
         if last is not None and self._budget:
             track_timers(self._timers, last)
         return super().choose(enabled, last)
@@ -83,6 +85,7 @@ class Delayer(_TimerRacer):
         self._waits_for_effects = bool(draws.below(3))  # of the last timer that overtakes it
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Note the threads that the last step preempted, and then choose as usual."""
         if last is not None:
             self._preempted.update(last.preempted)
         return super().choose(enabled, last)
@@ -129,7 +132,8 @@ class Delayer(_TimerRacer):
 class _HasReadyThreads(Protocol):
     """A world of event loops that knows which events resume their threads."""
 
-    def ready_threads(self) -> Collection[Event]: ...
+    def ready_threads(self) -> Collection[Event]:
+        """Return the events that resume the threads which are ready to run."""
 
 
 class ThreadDelayer(Delayer):
@@ -142,6 +146,7 @@ class ThreadDelayer(Delayer):
         self._probability = 0.5 ** draws.below(6)
 
     def _is_selected(self, event: Event) -> bool:
+        """Decide at random whether to delay an event, if it resumes a ready thread."""
         ready = cast(_HasReadyThreads, self._world).ready_threads()
         self._timers.difference_update(ready)  # These are no timeouts.
         return event in ready and self._draws.unit() < self._probability
@@ -193,6 +198,7 @@ class FaultPlacer(Wrapper):
         self._steps = 0
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Let the inner strategy choose without the faults until the moment comes, then return a fault."""
         moment = self._moment
         if moment is None:
             return self._inner.choose(enabled, last)

@@ -83,7 +83,7 @@ Moment = tuple[float, int]
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """An event that happens at a fixed moment.
+    """An event that a schedule executes at a fixed moment, instead of in the default order.
 
     `name` is its id, and `choice` is the `External` or the event of the run that it came from. For an
     external event, `busiest` is the node that had lately sent most often.
@@ -96,6 +96,7 @@ class Chosen:
 
     @property
     def external(self) -> External | None:
+        """The input or fault that was chosen, or None for a delivery or a timer."""
         return self.choice if isinstance(self.choice, External) else None
 
 
@@ -108,7 +109,7 @@ class _Clock:
         self._world = world
         self.moment: Moment = (now_of(world), 0)
 
-    def passed(self) -> None:
+    def count_event(self) -> None:
         """Count one more event."""
         time, count = now_of(self._world), self.moment[1] + 1
         self.moment = (time, count if time == self.moment[0] else 0)
@@ -121,6 +122,7 @@ class Deviations:
         self._world = world
 
     def began(self, boot: Step) -> None:
+        """Start tracking the default order, the clock and the event ids of a new run."""
         self._order, self._clock = OrdinaryOrder(self._world, boot), _Clock(self._world)
         self._namer = Namer(self._world, boot)
         self._events: list[Chosen] = []
@@ -129,6 +131,7 @@ class Deviations:
         self._senders = RecentSenders()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Record the chosen event with its moment, and the older events that it overtakes."""
         here, order = len(self._events), self._order
         choice: Taken = event
         busiest = ""
@@ -138,14 +141,17 @@ class Deviations:
         else:
             mine = order.due(event)
             inside = enabled[: bisect_left(enabled, _OUTSIDE)]
-            self._passed += [(here, one) for one in inside if order.due(one) < mine]
+            self._passed += [
+                (here, overtaken) for overtaken in inside if order.due(overtaken) < mine
+            ]
             self._at[event] = here
         self._events.append(Chosen(self._namer.name(event), choice, self._clock.moment, busiest))
 
     def after(self, step: Step) -> None:
+        """Update the default order, the clock and the event ids with a finished step."""
         self._senders.note(step)
         self._order.note(step)
-        self._clock.passed()
+        self._clock.count_event()
         self._namer.happened(step)
 
     @property
@@ -158,21 +164,23 @@ class Deviations:
         pairs = [(early, self._at.get(late, early)) for early, late in self._passed]
         late = _cover(pairs)
         return [
-            (at, one)
-            for at, one in enumerate(self._events)
-            if one.external is not None or at in late
+            (index, event)
+            for index, event in enumerate(self._events)
+            if event.external is not None or index in late
         ]
 
 
 def _cover(pairs: list[tuple[int, int]]) -> set[int]:
     """Return a small set that contains one member of each pair, by the greedy rule for vertex covers."""
     others: dict[int, list[int]] = {}  # -> the other one of each of its pairs
-    for one, other in pairs:
-        others.setdefault(one, []).append(other)
-        if other != one:
-            others.setdefault(other, []).append(one)
-    left = {at: len(ends) for at, ends in others.items()}  # of its pairs, those without one so far
-    queue = [(-count, at) for at, count in left.items()]
+    for first, other in pairs:
+        others.setdefault(first, []).append(other)
+        if other != first:
+            others.setdefault(other, []).append(first)
+    left = {
+        vertex: len(ends) for vertex, ends in others.items()
+    }  # of its pairs, those without one so far
+    queue = [(-count, vertex) for vertex, count in left.items()]
     heapify(queue)
     found: set[int] = set()
     while queue:
@@ -202,9 +210,10 @@ class Scheduled(Lenient):
     def __init__(self, plan: Sequence[Chosen], steps: int) -> None:
         super().__init__(())
         self._events, self._most = plan, steps
-        self._waits = {one.name for one in plan if one.external is None}
+        self._waits = {planned.name for planned in plan if planned.external is None}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run at the first planned event, with a fresh default order and clock."""
         self._order, self._clock = OrdinaryOrder(world, boot), _Clock(world)
         self._namer = Namer(world, boot) if self._waits else None
         self.taken: list[Chosen] = []
@@ -215,9 +224,11 @@ class Scheduled(Lenient):
 
     @property
     def chosen(self) -> tuple[int, ...] | None:
+        """The positions in the run at which planned events were executed."""
         return tuple(self.positions)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the next planned event if its moment has come, or else the default schedule's next."""
         self._done += 1
         if last is not None:
             self._note(last)
@@ -225,16 +236,18 @@ class Scheduled(Lenient):
             return None
         ordinary = self._ordinary(enabled)
         while self._at < len(self._events):
-            one = self._events[self._at]
-            if ordinary is not None and one.moment > self._clock.moment:
+            planned = self._events[self._at]
+            if ordinary is not None and planned.moment > self._clock.moment:
                 return ordinary
-            self._waits.discard(one.name)
-            one = self._adapt(one)
-            event = self._find(one, enabled)
+            self._waits.discard(planned.name)
+            planned = self._adapt(planned)
+            event = self._find(planned, enabled)
             (self.absent if event is None else self.used).append(self._at)
             self._at += 1
             if event is not None:
-                self.taken.append(Chosen(one.name, one.choice, self._clock.moment, self._busiest()))
+                self.taken.append(
+                    Chosen(planned.name, planned.choice, self._clock.moment, self._busiest())
+                )
                 self.positions.append(self._done)
                 return event
             ordinary = self._ordinary(enabled)
@@ -252,7 +265,7 @@ class Scheduled(Lenient):
         """Update the event order, the clock and the event names with a step."""
         self._senders.note(step)
         self._order.note(step)
-        self._clock.passed()
+        self._clock.count_event()
         if self._namer is not None:
             self._namer.happened(step)
 
@@ -270,12 +283,12 @@ class Scheduled(Lenient):
         assert self._namer is not None  # some event waits
         return [event for event in events if self._namer.name(event) not in self._waits]
 
-    def _find(self, one: Chosen, enabled: Sequence[Event]) -> Event | None:
+    def _find(self, chosen: Chosen, enabled: Sequence[Event]) -> Event | None:
         """Return the event of this run that corresponds to a planned one, or None if it cannot happen now."""
-        if isinstance(one.choice, External):
-            return self._outside(one.choice)
+        if isinstance(chosen.choice, External):
+            return self._offer_external(chosen.choice)
         assert self._namer is not None  # it was asked for
-        event = self._namer.find(one.name)
+        event = self._namer.find(chosen.name)
         return event if event is not None and self._world.allowed(event) else None
 
 
@@ -295,6 +308,7 @@ class Deviate:
         self._by_class = weights or {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and draw the steps at which it deviates from the default schedule."""
         self._world, self._draws = world, Draws(seed)
         self._weights = Weights(self._by_class, world)
         self._step = 0
@@ -307,6 +321,7 @@ class Deviate:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return an input that is due, a deviation if one is planned here, or else the default event."""
         if last is not None:
             self._order.note(last)
         self._step += 1
@@ -346,7 +361,7 @@ class Deviate:
         for _, _, number, _ in offered:
             if number not in outside:
                 outside[number] = self._step + self._delay()
-        event = min(offered, key=lambda one: (outside[one[2]], one))
+        event = min(offered, key=lambda event: (outside[event[2]], event))
         if outside[event[2]] > self._step and first:
             return None
         del outside[event[2]]
@@ -365,8 +380,10 @@ class Deviate:
         return event
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 
 def make_deviate(profile: Profile, depth: int) -> Deviate:
+    """Return the `deviate` strategy for a profile, with at most `depth` deviations in a run."""
     return Deviate(depth, profile.steps, profile.weights)

@@ -36,13 +36,15 @@ ROUND_SECONDS = (1.0, 60.0, 3600.0)
 class _HasDurations(Protocol):
     """A world that knows the durations that its nodes use, such as timeouts."""
 
-    def durations(self) -> Sequence[float]: ...
+    def durations(self) -> Sequence[float]:
+        """Return the timeouts and delays that the nodes have used so far, in seconds."""
 
 
 class _HasWorkers(Protocol):
     """A world that knows how many server workers could accept the connection of an event."""
 
-    def workers(self, event: Event) -> int: ...
+    def workers(self, event: Event) -> int:
+        """Return how many workers of a server could accept the connection that an event opens."""
 
 
 class LoopInterrupter(Inserter):
@@ -66,6 +68,7 @@ class LoopInterrupter(Inserter):
         self._node, self._skip = node, skip
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and select the node to interrupt: the given one, or a random one."""
         names = world.names
         self._slow = names.index(self._node) if self._node else self._draws.below(len(names))
         return super().begin(world, seed, boot)
@@ -150,6 +153,7 @@ class InputHolder(_Holder):
         self._probability = 1 / (1 + draws.below(4))
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Give the early inputs at once, and the held one when its target step has been preempted."""
         if self._budget and not self._planned:
             self._release_if_interrupted(last)
             inputs = {event[2]: event for event in enabled if event[0] >= FIRST_EXTERNAL}
@@ -178,6 +182,7 @@ class HangUpHolder(_Holder):
         self._hang_ups: list[Event] = []
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Release the held event after an interruption, note the enabled hang-ups, and then choose."""
         if self._budget and not self._planned:
             self._release_if_interrupted(last)
             label = self._world.label

@@ -32,14 +32,17 @@ class Mixed:
         self._profile, self._depth = profile, depth
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Select the strategy for this seed, and start a run with it."""
         name = strategy_of_seed(self._profile, self.name, seed)
         self._current: Strategy = make_strategy(name, self._profile, self._depth)
         return self._current.begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the event that this run's strategy chooses."""
         return self._current.choose(enabled, last)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return the number below `bound` that this run's strategy draws."""
         return self._current.draw(kind, bound)
 
 

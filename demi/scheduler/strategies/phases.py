@@ -78,6 +78,7 @@ class Phases:
         self._by_name = weights or {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and draw its slow event classes and whether it begins with a storm."""
         self._draws = Draws(seed)
         self._classes = _Classes(world)
         self._slow_set = self._draws.below(1 << 30)
@@ -86,6 +87,7 @@ class Phases:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Draw an enabled event by the weights of the current phase, beginning a new phase if it is over."""
         if not self._events_left:
             self._begin_phase()
         self._events_left -= 1
@@ -117,6 +119,7 @@ class Phases:
             self._slow_set = draws.below(1 << 30)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 

@@ -28,24 +28,28 @@ MAX_MISSES = 12
 class _CountsStatements(Protocol):
     """A world that can estimate how many preemption points the step of an event passes."""
 
-    def turns(self, event: Event, draw: Callable[[int], int]) -> int: ...
+    def turns(self, event: Event, draw: Callable[[int], int]) -> int:
+        """Estimate how many preemption points the step of an event will pass."""
 
 
 class _HasRequests(Protocol):
     """A world that can tell whether an event overlaps with a request that is in progress."""
 
-    def overlaps(self, event: Event) -> bool: ...
+    def overlaps(self, event: Event) -> bool:
+        """Return whether an event delivers a request to a server, which another request could overtake."""
 
 
 class Preempter(Inserter):
     """A base for strategies that preempt threads and resume them only when nothing else can happen."""
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and draw the order in which preempted threads will resume."""
         self._preempted: list[Event] = []
         self._resume_order = self._draws.choice(("oldest", "newest", "any"))
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Update the list of preempted threads with the last step, and then choose as usual."""
         if last is not None:
             if last.event in self._preempted:
                 self._preempted.remove(last.event)
@@ -88,6 +92,7 @@ class PlacePreempter(Preempter):
         self._repeating: list[Aim] = []
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Set the repeating breakpoints again after a preemption, and then choose as usual."""
         if last is not None and last.preempted:
             self._unset += [Aim(aim.place, repeats=True) for aim in self._repeating]
             self._repeating.clear()
@@ -124,12 +129,14 @@ class CountingPreempter(Preempter):
     """
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and draw the probability with which each step is preempted."""
         self._probability = 0.5 ** (1 + self._draws.below(6))
         self._misses_left = MAX_MISSES
         self._aimed_at: Event | None = None
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Refund a preemption that its step never reached, and then choose as usual."""
         if last and last.event == self._aimed_at and not last.stopped and self._misses_left:
             self._misses_left -= 1
             self._budget += 1
@@ -157,7 +164,9 @@ class SystemCallPreempter(CountingPreempter):
     """Preempts a thread of a process before one of its first 2, 4, ... or 64 noticeable calls."""
 
     def _is_candidate(self, event: Event) -> bool:
+        """Return whether an event is a timer, or a request that another one could overtake."""
         return event[0] == Kind.TIMER or cast(_HasRequests, self._world).overlaps(event)
 
     def _draw_count(self, event: Event) -> int:
+        """Draw the system call before which the thread is preempted, favouring early ones."""
         return 1 + self._draws.below(2 << self._draws.below(6))

@@ -42,12 +42,14 @@ class RandomWalk:
         self._by_class = weights or {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run with a random stream derived from the seed."""
         self._draws = Draws(seed)
         self._unit = self._draws.unit
         self._weights = Weights(self._by_class, world) if self._by_class else None
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Draw an enabled event: uniformly, or by rejection sampling if classes have weights."""
         if self._weights is None:
             return enabled[int(self._unit() * len(enabled))]
         draws = self._draws
@@ -58,10 +60,12 @@ class RandomWalk:
         return event
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 
 def make_random(profile: Profile, depth: int) -> RandomWalk:
+    """Return the `random` strategy with a profile's event weights."""
     return RandomWalk(profile.weights)
 
 
@@ -78,7 +82,9 @@ def _span(length: int, draws: Draws) -> int:
 
 
 class Pct:
-    """PCT with the bug depth `depth`, whose change points are spread over `length` steps.
+    """Probabilistic concurrency testing (PCT): always run the enabled event with the highest priority.
+
+    `depth` is the bug depth, whose priority change points are spread over `length` steps.
 
     A class with a higher weight is likelier to get a high priority; without weights this is the
     algorithm of the paper.
@@ -95,6 +101,7 @@ class Pct:
         self._length = length
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and draw its priority change points."""
         self._draws = draws = Draws(seed)
         self._world = world
         self._weights = Weights(self._by_class, world)
@@ -111,6 +118,7 @@ class Pct:
         self._changes = {self._draws.below(self._span): -float(i) for i in range(1, self._depth)}
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the enabled event with the highest priority, lowering that first at a change point."""
         if self._step >= self._span:
             self._draw_anew()
         best: Event | None = None
@@ -150,15 +158,20 @@ class Pct:
         return (kind, node, peer) if kind in (Kind.DELIVER, Kind.TIMER) else (kind, peer)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 
 def make_pct(profile: Profile, depth: int) -> Pct:
+    """Return the `pct` strategy for a profile, with the bug depth `depth`."""
     return Pct(depth, profile.steps, profile.weights)
 
 
 class Pos:
-    """Gives each event a random priority, and new ones to the events of the node that has just run."""
+    """Partial order sampling (POS): always run the enabled event with the highest random priority.
+
+    The events of the node that has just run get new priorities.
+    """
 
     name = "pos"
     offers = False
@@ -168,6 +181,7 @@ class Pos:
         self._length = length
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run in which no event has a priority yet."""
         self._draws = Draws(seed)
         self._weights = Weights(self._by_class, world)
         self._priority: dict[Event, float] = {}
@@ -175,6 +189,7 @@ class Pos:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Redraw the priorities at the node that just ran, and return the event with the highest one."""
         priority, weights, draws = self._priority, self._weights, self._draws
         self._left -= 1
         if self._left < 0:
@@ -195,10 +210,12 @@ class Pos:
         return best
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 
 def make_pos(profile: Profile, depth: int) -> Pos:
+    """Return the `pos` strategy with a profile's run length and event weights."""
     return Pos(profile.steps, profile.weights)
 
 
@@ -209,6 +226,7 @@ class FifoOrder:
     offers = False
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run with the start-up's messages and timers in the queue."""
         self._draws = Draws(seed)
         self._queue: deque[Event] = deque([*boot.sent, *boot.armed])
         self._known = set(self._queue)
@@ -216,6 +234,7 @@ class FifoOrder:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Queue the events that are new since the last step, and return the oldest enabled one."""
         queue, known = self._queue, self._known
         if last is not None:
             known.difference_update((last.event, *last.lost, *last.cancelled))
@@ -239,14 +258,15 @@ class FifoOrder:
             event = queue.popleft()
             if event not in known:
                 continue
-            at = bisect_left(enabled, event)
-            if at < len(enabled) and enabled[at] == event:
+            index = bisect_left(enabled, event)
+            if index < len(enabled) and enabled[index] == event:
                 known.discard(event)
                 return event
             queue.append(event)
         return enabled[0]
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0, since this strategy makes no random choices."""
         return 0
 
 
@@ -265,6 +285,7 @@ class SrcDstFifo:
         self._by_class = weights or {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and begin counting the messages in flight."""
         self._draws = Draws(seed)
         self._world = world
         self._unit = self._draws.unit
@@ -318,12 +339,15 @@ class SrcDstFifo:
         return oldest[self._draws.below(len(oldest))]
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 
 def make_fifo(profile: Profile, depth: int) -> FifoOrder:
+    """Return the `fifo` strategy, which needs neither the profile nor the depth."""
     return FifoOrder()
 
 
 def make_srcdstfifo(profile: Profile, depth: int) -> SrcDstFifo:
+    """Return the `srcdstfifo` strategy with a profile's event weights."""
     return SrcDstFifo(profile.weights)

@@ -40,6 +40,7 @@ def kind_of(world: World, event: Event) -> StepKind:
 
 @lru_cache(maxsize=4096)
 def _without_numbers(label: str) -> str:
+    """Return a label without its numbers, so that similar steps get the same kind."""
     return _NUMBERS.sub("", label)
 
 
@@ -102,11 +103,13 @@ class ShapeRecorder:
         self._has_delivered = False
 
     def began(self, boot: Step) -> None:
+        """Start recording the preemption points of a run, and note the timers of its start-up."""
         if supports(self._world, SupportsPlaces):
             self._world.record_places(self._step_visits)
         track_timers(self._timers, boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Count the chosen event's kind of step, and note when the start-up is over."""
         shape = self._shape
         if self._has_delivered and not shape.startup and enabled[0][0] != Kind.DELIVER:
             shape.startup = self._steps
@@ -121,6 +124,7 @@ class ShapeRecorder:
             stats.races_timer |= bool(self._timers)
 
     def after(self, step: Step) -> None:
+        """Add a finished step to the run's length, together with the preemption points that it passed."""
         self._steps += 1
         track_timers(self._timers, step)
         uses_shared_state = any(visit.writes for visit in self._step_visits)

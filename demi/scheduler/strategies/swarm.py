@@ -68,21 +68,28 @@ class Swarm(SrcDstFifo):
         self._channels = channels
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, with new random weights for the classes of events."""
         self.drawn = _Drawn(self._base, world, seed)
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Draw an enabled event in proportion to this run's weights."""
         if last is not None:
             self._count(last)
         sums = list(accumulate(map(self.drawn.__getitem__, enabled)))
         heads = bisect_left(enabled, _FIRST_TIMER)
         messages = sums[heads - 1] if heads else 0.0
         share = self._flying / heads if self._channels and heads else 1.0
-        at = self._draws.unit() * (share * messages + sums[-1] - messages)
-        at = at / share if at < share * messages else at - share * messages + messages
-        self._taken = enabled[min(bisect_right(sums, at), len(enabled) - 1)]
+        threshold = self._draws.unit() * (share * messages + sums[-1] - messages)
+        threshold = (
+            threshold / share
+            if threshold < share * messages
+            else threshold - share * messages + messages
+        )
+        self._taken = enabled[min(bisect_right(sums, threshold), len(enabled) - 1)]
         return self._taken
 
 
 def make_swarm(profile: Profile, depth: int) -> Swarm:
+    """Return the `swarm` strategy with a profile's event weights."""
     return Swarm(profile.weights, profile.strategy == SrcDstFifo.name)

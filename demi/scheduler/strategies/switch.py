@@ -36,6 +36,7 @@ class Switch:
         self.given = after, first
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run in which no group of concurrent inputs has begun yet."""
         self._draws = Draws(seed)
         self._order = OrdinaryOrder(world, boot)
         self._left = -1  # events until the switch; below 0 while nothing has begun
@@ -45,14 +46,15 @@ class Switch:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Run the first input's messages until the switch, then the other inputs', and then the rest."""
         if last is not None:
             self._order.note(last)
-        inputs = [one for one in enabled if one[0] >= FIRST_EXTERNAL]
-        messages = [one for one in enabled if one[0] == Kind.DELIVER]
-        timers = [one for one in enabled if one[0] == Kind.TIMER]
+        inputs = [candidate for candidate in enabled if candidate[0] >= FIRST_EXTERNAL]
+        messages = [candidate for candidate in enabled if candidate[0] == Kind.DELIVER]
+        timers = [candidate for candidate in enabled if candidate[0] == Kind.TIMER]
         if self._left < 0:
             if len(inputs) > 1:
-                return self._begun(inputs)
+                return self._begin_group(inputs)
             return inputs[0] if inputs else self._order.first(messages, timers)
         if self._left:
             self._left -= 1
@@ -65,13 +67,13 @@ class Switch:
             self._held = frozenset(messages)
         if inputs:
             return inputs[0]
-        others = [one for one in messages if one not in self._held]
+        others = [message for message in messages if message not in self._held]
         if others:
             return min(others, key=self._order.age)
         self._left, self._held = -1, None
         return self._order.first(messages, timers)
 
-    def _begun(self, inputs: Sequence[Event]) -> Event:
+    def _begin_group(self, inputs: Sequence[Event]) -> Event:
         """Choose the first of several inputs, and the number of events until the switch."""
         after, first = self.given
         chosen = inputs[self._draws.below(len(inputs)) if first is None else first]
@@ -79,6 +81,7 @@ class Switch:
         return chosen
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a random number below `bound`, from the run's seeded stream."""
         return self._draws.below(bound)
 
 

@@ -23,13 +23,16 @@ class Wrapper:
         self._inner = inner
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Remember the world, and start a run of the inner strategy."""
         self._world = world
         return self._inner.begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the event that the inner strategy chooses."""
         return self._inner.choose(enabled, last)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return the number below `bound` that the inner strategy draws."""
         return self._inner.draw(kind, bound)
 
 
@@ -44,10 +47,12 @@ class PrefixFirst(Wrapper):
         self._count = count
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run in which none of the prefix's external events has happened yet."""
         self._left = self._count
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Let the inner strategy choose, hiding later inputs while one of the prefix is enabled."""
         if not self._left:
             return self._inner.choose(enabled, last)
         if any(map(self._is_in_prefix, enabled)):
@@ -86,6 +91,7 @@ class Inserter(Wrapper):
         self._planned: list[Event] = []  # The next one is last.
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return a planned event if there is one, or else the inner strategy's choice or its replacement."""
         while self._planned:
             event = self._planned.pop()
             if self._world.allowed(event):

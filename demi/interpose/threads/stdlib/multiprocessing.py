@@ -74,15 +74,19 @@ class SemLock:
         self.release()
 
     def _count(self) -> int:
+        """Return how often the lock is currently held."""
         return self._depth
 
     def _is_mine(self) -> bool:
+        """Return whether the running thread holds the lock."""
         return self._depth > 0 and self._owner == get_ident()
 
     def _get_value(self) -> int:
+        """Return the semaphore's current value."""
         return self._value
 
     def _is_zero(self) -> bool:
+        """Return whether the semaphore's value is 0, so that acquiring it would block."""
         return self._value == 0
 
 

@@ -72,20 +72,25 @@ class DescriptorFile(io.RawIOBase):
         return CURRENT.host is self._host and self._host.fds.get(self._fd) is self._target
 
     def readable(self) -> bool:
+        """Return True, since reading is left to the descriptor to refuse."""
         return True
 
     writable = readable
 
     def fileno(self) -> int:
+        """Return the simulated file descriptor."""
         return self._fd
 
     def readinto(self, buffer: Any) -> int:
+        """Read into a buffer, blocking the thread until data arrives, and return the number of bytes."""
         return _as_socket(self._fd).recv_into(buffer)
 
     def write(self, data: Any) -> int:
+        """Write bytes, and return how many were written. They are dropped if the descriptor is gone."""
         return _as_socket(self._fd).send(data) if self._open() else len(data)
 
     def close(self) -> None:
+        """Close the file, and its descriptor if that is still valid."""
         if not self.closed and self._open():
             close_fd(self._host, self._fd)
         super().close()
@@ -125,11 +130,13 @@ def _fcntl(fd: Any, command: int, argument: Any = 0) -> Any:
 
 
 def _set_blocking(fd: int, blocking: bool) -> None:
+    """Implement `os.set_blocking` for sockets and pipes. Files are not affected."""
     if not _is_file(fd):
         here().fds[fd].timeout = None if blocking else 0.0
 
 
 def _get_blocking(fd: int) -> bool:
+    """Implement `os.get_blocking`. Files always block."""
     return _is_file(fd) or here().fds[fd].timeout != 0
 
 
@@ -226,6 +233,7 @@ def _missing(name: str) -> Callable[..., Any]:
     """Return a function that refuses to create a kernel object which is not simulated."""
 
     def refuse(*args: Any, **kwargs: Any) -> Any:
+        """Raise MissingError for an `os` function that demi does not simulate."""
         raise MissingError(f"os.{name} is not supported", where=call_site(), remedy=_USE_PIPE)
 
     return refuse
@@ -293,6 +301,7 @@ def hold_random(module: types.ModuleType) -> None:
     original = kind.seed
 
     def seed(self: Any, a: Any = None, version: int = 2) -> None:
+        """Seed a generator, by default from the running node's random stream."""
         if a is None and CURRENT.host is not None:
             a = here().random.getrandbits(64)
         original(self, a, version)
@@ -323,6 +332,7 @@ def hold_logging(module: Any, lines: list[OutputLine]) -> None:
     """Patch a node's `logging`, so that its root logger appends to `lines`."""
 
     def emit(handler: Any, record: Any) -> None:
+        """Append a log record to the node's output lines, unless the run is over."""
         if not CURRENT.dying:
             trace = module.Formatter().formatException(record.exc_info) if record.exc_info else ""
             name = f"{record.module}.{record.funcName}:{record.lineno}"
@@ -334,6 +344,7 @@ def hold_logging(module: Any, lines: list[OutputLine]) -> None:
     original = module.Logger._log
 
     def log(logger: Any, *args: Any, **kwargs: Any) -> None:
+        """Log as usual unless the run is over, attributing the record to the real caller."""
         if not CURRENT.dying:  # errors during the teardown of a run are not the program's
             original(logger, *args, **{**kwargs, "stacklevel": kwargs.get("stacklevel", 1) + 1})
 

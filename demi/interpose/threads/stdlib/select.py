@@ -76,24 +76,28 @@ class Poll:
         self._waits = 0  # since the last lookup; from the second wait on it is registered
 
     def register(self, target: Any, mask: int = IN | OUT | 2) -> None:
+        """Watch a descriptor for the events in `mask`, replacing an earlier registration."""
         fd = _fd(target)
         if self._masks.get(fd) != mask:  # some programs register again after every message
             self._masks[fd] = mask
             self._known = -1
 
     def modify(self, target: Any, mask: int) -> None:
+        """Change the events for which a descriptor is watched. Raise OSError if it is not registered."""
         if _fd(target) not in self._masks:
             raise fail(errno.ENOENT)
         self._masks[_fd(target)] = mask
         self._known = -1
 
     def unregister(self, target: Any) -> None:
+        """Stop watching a descriptor. Raise KeyError if it is not registered."""
         del self._masks[_fd(target)]
         self._known = -1
 
     def poll(  # noqa: PLR0912 - hot: most programs of this kind end each step here
         self, timeout: float | None = None
     ) -> list[tuple[int, int]]:
+        """Return (descriptor, events) for those that are ready, blocking the thread up to `timeout`."""
         threads, host = CURRENT.kernel or kernel(), CURRENT.host or here()
         if self._known != host.changes:
             self._look_up(host)
@@ -174,17 +178,21 @@ class _Edge:
 
     @property
     def bits(self) -> int:
+        """The object's ready events if it has changed since they were last reported, or else 0."""
         return self.target.bits if self.seat.fresh else 0
 
     @property
     def watch(self) -> list[Any]:
+        """The list in which threads wait for the wrapped object."""
         return self.target.watch
 
     @property
     def seats(self) -> list[WaitSlot]:
+        """The permanent wait registrations of the wrapped object."""
         return self.target.seats
 
     def close(self) -> None:
+        """Remove this wrapper's wait registration from the wrapped object."""
         self.target.seats.remove(self.seat)
 
 
@@ -198,17 +206,20 @@ class Epoll(Poll):
         self._edges: dict[int, _Edge] = {}
 
     def register(self, target: Any, mask: int = IN | OUT | 2) -> None:
+        """Watch a descriptor for events. Raise OSError if it is already registered."""
         if _fd(target) in self._masks:
             raise fail(errno.EEXIST)
         super().register(target, mask)
 
     def unregister(self, target: Any) -> None:
+        """Stop watching a descriptor. Raise OSError if it is not registered."""
         if self._masks.pop(_fd(target), None) is None:
             raise fail(errno.ENOENT)
         self._disabled.discard(_fd(target))
         self._forget_edge(_fd(target))
 
     def modify(self, target: Any, mask: int) -> None:
+        """Change a descriptor's events, and re-arm it if it is one-shot or edge-triggered."""
         self._disabled.discard(_fd(target))
         self._forget_edge(_fd(target))
         super().modify(target, mask)
@@ -220,6 +231,7 @@ class Epoll(Poll):
         self._known = -1
 
     def _look_up(self, host: ThreadHost) -> None:
+        """Look up the registered objects again, skipping fired one-shots and wrapping edge-triggered ones."""
         super()._look_up(host)
         self._wanted = [entry for entry in self._wanted if entry[0] not in self._disabled]
         for index, (fd, target, mask) in enumerate(self._wanted):
@@ -231,6 +243,7 @@ class Epoll(Poll):
                 self._wanted[index] = fd, self._edges[fd], mask
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> list[tuple[int, int]]:
+        """Return up to `maxevents` ready descriptors with their events, blocking up to `timeout` seconds."""
         fds = here().fds
         for fd in [fd for fd in self._masks if fd not in fds]:  # closed: forgotten, as in Linux
             del self._masks[fd]
@@ -247,9 +260,11 @@ class Epoll(Poll):
         return found
 
     def fileno(self) -> int:
+        """Return a fixed placeholder, since this object has no real descriptor."""
         return 999
 
     def close(self) -> None:
+        """Mark the object as closed, and drop its edge-triggered registrations."""
         self.closed = True
         for fd in [*self._edges]:
             self._forget_edge(fd)

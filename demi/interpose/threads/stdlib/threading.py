@@ -53,13 +53,16 @@ class Handle:
         task.sentinel = self._alive
 
     def is_done(self) -> bool:
+        """Return whether the thread has started and ended. The main thread never counts as done."""
         return self._begun and self.ident != here().main_ident and not self._alive.locked()
 
     def _set_done(self) -> None:
+        """Mark the thread as ended, which wakes those that are joining it."""
         if self._alive.locked():
             self._alive.release()
 
     def join(self, timeout: float | None = None) -> None:
+        """Wait until the thread has ended, for at most `timeout` virtual seconds."""
         if not self._begun:
             raise RuntimeError("thread not started")
         if self._alive.acquire(timeout=-1 if timeout is None or timeout < 0 else timeout):
@@ -82,10 +85,12 @@ def _excepthook(args: Any) -> None:
 
 
 def _exit() -> None:
+    """Implement `_thread.exit` by raising SystemExit in the running thread."""
     raise SystemExit
 
 
 def _stack_size(size: int = 0) -> int:
+    """Implement `_thread.stack_size`: ignore the size, and report the default."""
     return 0
 
 
@@ -136,6 +141,7 @@ def hold_threading(module: Any) -> None:
     plain = module.Thread.run
 
     def run(self: Any) -> None:
+        """Run the thread's function, and report an uncaught exception as a failure of its node."""
         try:
             plain(self)
         except (SystemExit, greenlet.GreenletExit):
@@ -162,6 +168,7 @@ def _hash_by_age(kind: Any) -> None:
 
     @functools.wraps(plain)
     def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        """Give the new object the next number of its node as its hash, and then initialize it."""
         host = here()
         host.made += 1
         self._demi_age = host.made
@@ -183,6 +190,10 @@ class Lock(BaseLock):
         """The thread that holds it, for deadlock reports."""
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        """Offer a preemption, then acquire the lock, waiting if necessary.
+
+        Return whether it was acquired.
+        """
         # Programs take locks so often that a call of the base class would be measurable.
         if timeout != -1:
             check_timeout(blocking, timeout)
@@ -198,6 +209,10 @@ class Lock(BaseLock):
         return True
 
     def _wait_until_free(self, timeout: float) -> bool:
+        """Block the running thread until the lock is free, and return False on a timeout.
+
+        The thread remembers the lock meanwhile, so that deadlocks can be found.
+        """
         task = CURRENT.task
         if task is None:  # the program is being imported, or its run is over
             return not CURRENT.dying and kernel().block(None, "a lock")  # which raises
@@ -211,15 +226,19 @@ class Lock(BaseLock):
             task.lock = None
 
     def _is_free(self) -> bool:
+        """Return whether no thread holds the lock."""
         return not self._held
 
     def _wake_waiting(self) -> None:
+        """Make the threads that wait for this lock runnable."""
         kernel().notify(self._waiting)
 
     def _run_is_over(self) -> bool:
+        """Return whether the run has ended and its threads are being torn down."""
         return CURRENT.dying
 
     def release(self) -> None:
+        """Release the lock, and offer a preemption at the releasing line."""
         self.owner = None
         BaseLock.release(self)
         if CURRENT.watching is not None:
@@ -235,6 +254,7 @@ class Lock(BaseLock):
         self._held, self.owner = held, None
 
     def _acquire_restore(self, saved: object) -> None:
+        """Acquire the lock again after `Condition.wait`."""
         self.acquire()
 
     _release_save, _is_owned = release, BaseLock.locked  # for `threading.Condition`
@@ -259,6 +279,7 @@ class RLock(BaseRLock):
         super().__init__(Lock())
 
     def _current_thread(self) -> int:
+        """Return the identity of the running simulated thread."""
         task = CURRENT.task
         return get_ident() if task is None else task.ident
 

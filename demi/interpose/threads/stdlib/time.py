@@ -26,7 +26,7 @@ def wall() -> float:
 
 
 def date() -> float:
-    """Return the same for timestamps of files, without counting it as a read of the clock."""
+    """Return the running node's seconds since 1970 for a file's timestamp, not counting a clock read."""
     return EPOCH_SECONDS + CURRENT.now
 
 
