@@ -274,7 +274,7 @@ class HandDriven:
         for event_id in event_ids:
             self._driver.take(event_id, args)
 
-    def state(self, node: str) -> object:
+    def state(self, node: str) -> Any:
         """Return the observed state of a node, or None while it is down."""
         names = list(self._world.names)
         if node not in names:
@@ -347,7 +347,7 @@ class _DrivenInWorker(HandDriven):
         """Execute events by id in the worker process."""
         self._ask(methodcaller("take", *event_ids, args=args))
 
-    def state(self, node: str) -> object:
+    def state(self, node: str) -> Any:
         """Return the observed state of a node, or None while it is down."""
         return self._ask(methodcaller("state", node))
 

@@ -19,7 +19,7 @@ from demi.authoring.faults import input as put
 from demi.authoring.programs import processes
 from demi.core.errors import TargetError, nearest
 from demi.core.events import Wait
-from demi.core.target import Bug, Config
+from demi.core.target import Bug, Config, Target
 from demi.history.invariants import Linearizable
 from demi.history.models import Register
 from demi.history.operations import OK, Operation
@@ -139,7 +139,7 @@ kv.input(*CLIENTS, weight=2, key=KEYS)(_read_key)
 WORKLOADS = {"echo": echo.target, "broadcast": broadcast.target, "lin-kv": kv.target}
 
 
-def _workload_target(config: Config) -> object:
+def _workload_target(config: Config) -> Target:
     """Return the target of the configured workload. Raises TargetError for an unknown one."""
     name = str(config["workload"])
     if name not in WORKLOADS:

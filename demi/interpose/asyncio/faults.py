@@ -99,5 +99,5 @@ class FaultyHosts(ServiceLifecycle):
         host = self.hosts[node]
         assert host is not None
         until = host.clock.now + seconds
-        self.timers.last_until(until, seconds)
+        self.timers.extend_horizon(until, seconds)
         self.timers.arm(host, "delay", until, function, (), host.context)

@@ -122,7 +122,7 @@ class AsyncioInside:
         return suspended
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
         _cancelled.clear()
         type.__setattr__(HeldTask, "cancel", _cancel_and_locate)
         if self._request_sites is None or self._request_sites.net is not self.net:
@@ -134,7 +134,7 @@ class AsyncioInside:
         ]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the threads and tasks that the watched step has preempted or cancelled."""
         if "cancel" in vars(HeldTask):
             type.__delattr__(HeldTask, "cancel")
         self.net.on_request = None
@@ -151,14 +151,16 @@ class AsyncioInside:
         return found
 
     def locate_unfinished(self) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the source locations of all threads and tasks that have not finished."""
         found: list[Suspension] = []
         for node, host in enumerate(self.hosts):
             if host is not None:
                 found += [
                     _locate_task(WAITING, node, task) for task in host.tasks if not task.done()
                 ]
-                found += [_locate_thread(WAITING, one) for one in self._suspended_threads(node)]
+                found += [
+                    _locate_thread(WAITING, thread) for thread in self._suspended_threads(node)
+                ]
         return found
 
     def _suspended_threads(self, node: int) -> list[HostThread]:

@@ -92,8 +92,8 @@ class _Stops(ast.NodeTransformer):
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
         """Instrument a function's body, and add a preemption point at its start."""
         self._body(node, True)
-        at = int(ast.get_docstring(node, clean=False) is not None)
-        node.body.insert(at, _placed(_look(), node.body[-1]))
+        index = int(ast.get_docstring(node, clean=False) is not None)
+        node.body.insert(index, _placed(_look(), node.body[-1]))
         return node
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
@@ -103,7 +103,7 @@ class _Stops(ast.NodeTransformer):
     def _body(self, node: ast.FunctionDef | ast.AsyncFunctionDef, inside: bool) -> ast.AST:
         """Visit only a function's body, leaving its annotations and defaults untouched."""
         outside, self._inside = self._inside, inside
-        node.body = [self.visit(one) for one in node.body]
+        node.body = [self.visit(statement) for statement in node.body]
         self._inside = outside
         return node
 

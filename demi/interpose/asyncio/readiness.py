@@ -35,9 +35,11 @@ class Ready(msgspec.Struct, eq=False):
     context: contextvars.Context
 
     def cancel(self) -> None:
+        """Cancel the callback, so that the loop skips it."""
         self.call = _CANCELLED
 
     def cancelled(self) -> bool:
+        """Return whether the callback has been cancelled."""
         return self.call is _CANCELLED
 
 

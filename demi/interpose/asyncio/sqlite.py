@@ -183,12 +183,14 @@ class SqliteCursor(sqlite3.Cursor):
 
     @_without_frames
     def fetchone(self) -> Any:
+        """Return the next row or None, from the buffer if the statement had a RETURNING clause."""
         if self._returned_rows is None:
             return super().fetchone()
         return self._returned_rows.popleft() if self._returned_rows else None
 
     @_without_frames
     def fetchmany(self, size: int | None = None) -> Any:
+        """Return up to `size` further rows, from the buffer if the statement had a RETURNING clause."""
         count, rows = self.arraysize if size is None else size, self._returned_rows
         if rows is None:
             return super().fetchmany(count)
@@ -196,6 +198,7 @@ class SqliteCursor(sqlite3.Cursor):
 
     @_without_frames
     def fetchall(self) -> Any:
+        """Return all remaining rows, from the buffer if the statement had a RETURNING clause."""
         rows = self._returned_rows
         return super().fetchall() if rows is None else self.fetchmany(len(rows))
 
@@ -261,14 +264,17 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def execute(self, *args: Any) -> Any:
+        """Execute a statement on a new cursor, so that it runs under the scheduler."""
         return self.cursor().execute(*args)
 
     @_without_frames
     def executemany(self, *args: Any) -> Any:
+        """Execute a statement for many rows on a new cursor, so that it runs under the scheduler."""
         return self.cursor().executemany(*args)
 
     @_without_frames
     def executescript(self, *args: Any) -> Any:
+        """Execute a script on a new cursor, so that its statements run under the scheduler."""
         return self.cursor().executescript(*args)
 
     @_without_frames

@@ -32,6 +32,7 @@ class _TimerHandle:
         self.when, self.cancelled = timer.when, callback.cancelled
 
     def cancel(self) -> None:
+        """Cancel the timer, and also its callback if that is already queued."""
         self._timer.cancel()
         self._callback.cancel()
 
@@ -112,6 +113,7 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
             asyncio._set_running_loop(None)
 
     def run_until_complete(self, future: Any) -> Any:
+        """Run the loop in the current simulated thread until a future is done, and return its result."""
         task: Any = asyncio.ensure_future(future, loop=self)
         task.add_done_callback(self._stop_after)
         try:
@@ -127,15 +129,19 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
         self.stop()
 
     def stop(self) -> None:
+        """Ask `run_forever` to return."""
         self._stopping = True
 
     def close(self) -> None:
+        """Mark the loop as closed."""
         self._closed = True
 
     def is_running(self) -> bool:
+        """Return whether `run_forever` is in progress."""
         return self._running
 
     def is_closed(self) -> bool:
+        """Return whether the loop was closed or the run has ended."""
         return self._closed or self.dead
 
 

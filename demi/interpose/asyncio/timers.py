@@ -70,12 +70,14 @@ class LoopTimer:
         return self.due + self.host.ahead
 
     def cancel(self) -> None:
+        """Disarm the timer and drop its callback, unless that has happened already."""
         if self.callback is not None:
             self.callback = None
             self.args = ()
             self._timers.disarm(self)
 
     def cancelled(self) -> bool:
+        """Return whether the timer no longer has a callback to run."""
         return self.callback is None
 
 
@@ -197,7 +199,7 @@ class Timers:
         insort(self._due[timer.host.index], (timer.due, self._count, event))
         step.armed = [*step.armed, event]
 
-    def last_until(self, when: float, delay: float) -> None:
+    def extend_horizon(self, when: float, delay: float) -> None:
         """Extend the run's time limit by `delay` if a delayed message arrives after it, at `when`.
 
         Timers that now fall within the limit become eligible to fire.

@@ -301,8 +301,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
         events = self.enabled() if event[0] == TIMER or self.paused else self.events
-        at = bisect_left(events, event)
-        return at < len(events) and events[at] == event
+        index = bisect_left(events, event)
+        return index < len(events) and events[index] == event
 
     def late(self, node: int, seconds: float | None) -> None:
         """Advance the clock of a host that was paused: by some seconds, or for None to the latest

@@ -44,7 +44,7 @@ class NodeStream(io.TextIOBase):
         return 1 if self.name == "<stdout>" else 2
 
     @property
-    def buffer(self) -> object:
+    def buffer(self) -> NodeBytes:
         """A binary stream that writes to this one."""
         return NodeBytes(self)
 

@@ -66,7 +66,7 @@ class TlsEnd:
         """Return the protocol that ALPN has selected, or None if no real handshake was made."""
         return None if self.negotiated is None else self.negotiated.selected_alpn_protocol()
 
-    def cipher(self) -> object:
+    def cipher(self) -> tuple[str, str, int] | None:
         """Return the negotiated cipher, or a usual one of TLS 1.3 if no real handshake was made."""
         default = "TLS_AES_256_GCM_SHA384", "TLSv1.3", 256
         return default if self.negotiated is None else self.negotiated.cipher()
@@ -239,7 +239,7 @@ class _TlsSocketMethods:
         """Return 0, since no decrypted bytes are ever buffered."""
         return 0
 
-    def unwrap(self) -> object:
+    def unwrap(self) -> _TlsSocketMethods:
         """Return this same socket, since there is no encryption to remove."""
         return self
 

@@ -81,7 +81,7 @@ def find_order(every: Saturation, rule: Rule) -> Order:
     return _find_shortest_order(z3, events, asked, sizes)
 
 
-def _import_z3() -> object:
+def _import_z3() -> Any:
     """Import z3, or raise TargetError with the command that installs it."""
     try:
         import z3
