@@ -237,7 +237,10 @@ def test_accounts_without_a_login_operation_are_tried_with_basic_authentication(
 
     def server(state, method, path, headers, body):
         if path == "/accounts":
-            state["account"] = "{id}:{password}".format(**json.loads(body)["data"])
+            account = json.loads(body)["data"]
+            if "id" not in account:
+                return 400, {}
+            state["account"] = "{id}:{password}".format(**account)
             return 201, {}
         given = base64.b64decode(headers.get("authorization", " ").partition(" ")[2]).decode()
         return (200 if given == state.get("account") else 401), {}
