@@ -81,4 +81,7 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[
             settings["timers"] = f"bounded({SUGGESTED_HORIZON_SECONDS})"
     elif any(event.startswith(f"{TIMER} ") for event in stats.never):
         settings["timers"] = "free"
+    elif capabilities.timers == "ordered" and capabilities.loop_threads:
+        # A timeout that waits for a thread is cancelled within the step that sets it, so no run shows it.
+        settings["timers"] = "free"
     return settings

@@ -442,3 +442,10 @@ def test_processes_with_ordered_timers_are_advised_a_policy_before_any_run_in_th
     with Subject(target, {}) as subject:
         settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), stats)
     assert settings == {"timers": "bounded(60)"}
+
+
+def test_a_service_with_threads_and_ordered_timers_is_advised_free_ones():
+    target = slow_job(0.5, timers="ordered").target
+    with Subject(target, {}) as subject:
+        settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), RunStats(1))
+    assert settings == {"timers": "free"}

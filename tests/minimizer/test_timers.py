@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from systems import inject, program, subject_of
 
+import demi
 from demi.core.events import TIME_PASSES, Wait
 from demi.core.invariant import Detail, StateInvariant, View
 from demi.interpose.asyncio.host import Host, Service
@@ -99,3 +100,34 @@ def test_passing_time_fires_the_same_timers_in_the_same_order(subject: Subject) 
     (entry,) = passed.entries
     assert entry.delta == {"ticks": 40, "over": True}
     assert len(entry.armed) == 1, "those that were armed and fired within it are none of its timers"
+
+
+THREADED_LEASE = """
+import threading, time
+over = False
+
+def tick():
+    while True:
+        time.sleep(1)
+
+def main():
+    global over
+    threading.Thread(target=tick, daemon=True).start()
+    time.sleep(40)
+    over = True
+    time.sleep(1000)
+"""
+
+
+def test_the_ticks_of_a_thread_are_one_event_too(tmp_path) -> None:
+    (tmp_path / "threaded_lease.py").write_text(THREADED_LEASE)
+    nodes = {"server": f"{tmp_path}/threaded_lease.py:main"}
+    target = demi.programs("lease", nodes, items=(1, 1), prefix=[Wait(steps=60)])
+
+    @target.input("server")
+    def write(program):
+        assert not program.over
+
+    (found,) = demi.fuzz(target, runs=1, seed=1).violations
+    assert len(found.run) > 40
+    assert [entry.name.label for entry in found.best.trace] == [TIME_PASSES, "write"]

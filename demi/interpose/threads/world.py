@@ -320,6 +320,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             ]
             woken = [(0.0, event) for event in step.armed if event in self._resumes]
             deadline, event = min(woken or timers, default=(inf, BOOT))
+            if self._resumes and (event == BOOT or not self.allowed(event)):
+                # Threads that were ready before hold back the timers, or have yet to set them.
+                deadline, event = 0.0, min(self._resumes)
             if step.failure or step.stopped or deadline > until or not self.allowed(event):
                 return
             self._forget_timer(event)
