@@ -19,7 +19,6 @@ from typing import Any, NamedTuple
 from demi.core.errors import TargetError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step
-from demi.history.operations import Journal
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
@@ -46,8 +45,9 @@ from demi.webapp.exceptions import exception_in_output, find_variable_in
 from demi.webapp.multiprocess.deployment import SETUP_NODE, STEPS, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
+from demi.webapp.multiprocess.pending_request import PendingRequest
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
-from demi.webapp.multiprocess.recorded import client_result, job_result, looks_into, state_results
+from demi.webapp.multiprocess.recorded import job_result, looks_into, state_results
 from demi.webapp.multiprocess.start_checkpoint import StartCheckpoint
 from demi.webapp.multiprocess.traffic import (
     PreparedStatements,
@@ -426,12 +426,12 @@ class ProcessBackend:
 
     def _switch_with_jobs(
         self, session: HttpSession, scenario: Scenario, switch: Switch
-    ) -> list[_PendingRequest]:
+    ) -> list[PendingRequest]:
         """Do what `Switch` does for requests, where at least one of two participants is a job.
 
         Only statements count toward the switch, since a worker exchanges dozens of messages with its broker.
         """
-        (depth, first), pending = switch.given, list[_PendingRequest]()
+        (depth, first), pending = switch.given, list[PendingRequest]()
         service, switch.way = self.world.index[self.deployment.service], []
 
         def begin(participant: ServiceRequest) -> None:
@@ -741,7 +741,7 @@ class ProcessBackend:
 
     def _begin_requests(
         self, session: HttpSession, requests: Sequence[ServiceRequest]
-    ) -> list[_PendingRequest]:
+    ) -> list[PendingRequest]:
         """Offer each request to a client of its own."""
         inputs, pending = [], []
         for client, request in zip(CLIENTS, requests, strict=False):
@@ -749,12 +749,12 @@ class ProcessBackend:
             message = {"method": method, "path": path, "headers": headers, "body": body.decode()}
             inputs.append((client, "ask", {"request": {**message, "port": self._ports()[0]}}))
             pending.append(
-                _PendingRequest(request, self.world.speech[self.world.index[client]].journal)
+                PendingRequest(request, self.world.speech[self.world.index[client]].journal)
             )
         self._offer(*inputs)
         return pending
 
-    def _await_responses(self, pending: Sequence[_PendingRequest]) -> None:
+    def _await_responses(self, pending: Sequence[PendingRequest]) -> None:
         """Execute events until every pending request has its response."""
 
         deadline = self.world.now + PATIENCE_SECONDS
@@ -769,37 +769,6 @@ class ProcessBackend:
             return False
 
         self._until(all_answered)
-
-
-class _PendingRequest:
-    """A request that has been offered to a client, whose journal records its sending and its response."""
-
-    def __init__(self, request: ServiceRequest, journal: Journal) -> None:
-        self._request, self._journal = request, journal
-        self._start = len(journal.events)
-        self._moments = [0, 0]
-
-    @property
-    def is_answered(self) -> bool:
-        return self._moments[1] > 0
-
-    def note_progress(self, now: int) -> None:
-        """Record `now` as the time at which the request was sent or answered, if that has just happened."""
-        for index, moment in enumerate(self._moments):
-            if not moment and len(self._journal.events) > self._start + index:
-                self._moments[index] = now
-
-    def result(self, session: HttpSession, setup_position: int | None, rules: int) -> HttpResult:
-        """Return the request's response, with the times at which it was sent and answered."""
-        exchange = self._journal.events[self._start : self._start + 1 + self.is_answered]
-        return client_result(
-            session,
-            self._request,
-            exchange,
-            self._moments,
-            setup_position=setup_position,
-            rules=rules,
-        )
 
 
 def _advise_on_start(output: Sequence[str]) -> str:
