@@ -15,7 +15,7 @@ from demi.interpose.python.call_sites import EscapeError, MissingError
 _ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingError)}
 
 
-def to_data(result: HuntResult) -> dict[str, Any]:
+def to_data(result: HuntResult) -> dict[str, object]:
     """Convert the result of the finished runs of a search to JSON data."""
     activity = result.activity
     return {
@@ -109,7 +109,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
         ) from None
 
 
-def _found_to_data(found: FoundRun) -> dict[str, Any]:
+def _found_to_data(found: FoundRun) -> dict[str, object]:
     """Convert a violating run's number, seed, length and violation to JSON data."""
     return {
         "number": found.number,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence, Sized
-from typing import Any
 from zlib import crc32
 
 from demi.core.errors import TargetError
@@ -34,7 +33,7 @@ class AbstractStates:
     def __init__(self, view: View, abstract: Callable[[View], object] | None) -> None:
         self._view = view
         self._abstract = abstract
-        self._nodes: list[Any] = [None] * len(view.names)
+        self._nodes: list[object] = [None] * len(view.names)
         self._sizes: dict[str, list[object]] = {}
         self._ranks: dict[str, tuple[object, ...]] = {}
         self._known: dict[object, int] = {}
@@ -84,7 +83,7 @@ class AbstractStates:
             )
         return text
 
-    def _rank(self, node: int, fields: dict[str, Any]) -> None:
+    def _rank(self, node: int, fields: dict[str, object]) -> None:
         """Update the rank of each of a node's fields among the same fields of all nodes."""
         for name in {**self._sizes, **fields}:
             sizes = self._sizes.setdefault(name, [None] * len(self._nodes))
@@ -97,7 +96,7 @@ class AbstractStates:
                 )
 
 
-def _size(value: Any) -> object:
+def _size(value: object) -> object:
     """Return a number or a length as a 1-tuple to be ranked.
 
     Other values are kept, or replaced by their type.

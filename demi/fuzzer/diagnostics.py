@@ -388,7 +388,7 @@ class RunStats:
         for line, count in other.logged.items():
             said.add(line, count)
 
-    def as_data(self) -> dict[str, Any]:
+    def as_data(self) -> dict[str, object]:
         """Return the form for `--json`, whose keys must stay as they are."""
 
         def join_keys(counts: dict[What, int]) -> dict[str, int]:
@@ -482,7 +482,7 @@ class ActivityWatch:
         self._order = crc32(
             repr(subject.config).encode()
         )  # digest of the settings and events so far
-        self._owed: dict[str, tuple[Any, Any]] = {
+        self._owed: dict[str, tuple[Any, object]] = {
             judge.name: (replace(judge, loops=False), None)
             for judge in judges
             if hasattr(judge, "loops")  # an `Obligation`, whose module most targets do not import

@@ -110,7 +110,7 @@ class FuzzPlan:
     events_min: int = 0
     each: bool = False
     only: tuple[str, ...] = ()
-    vary: Mapping[str, Sequence[Any]] = field(default_factory=dict)
+    vary: Mapping[str, Sequence[object]] = field(default_factory=dict)
     links: dict[str, frozenset[Link]] = field(default_factory=dict, compare=False, repr=False)
     shapes: dict[str, RunShape] = field(default_factory=dict, compare=False, repr=False)
     """What ordinary runs look like, for each combination of settings that has been surveyed."""

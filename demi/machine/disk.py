@@ -46,7 +46,7 @@ class FileLock:
         self.exclusive = False
         self.watch: list[Callable[[], None]] = []
 
-    def take(self, holder: Any, exclusive: bool) -> bool:
+    def take(self, holder: object, exclusive: bool) -> bool:
         """Try to lock for an open file, and return whether that succeeded.
 
         As in flock(2), converting between shared and exclusive first releases the lock.
@@ -59,7 +59,7 @@ class FileLock:
         self.holders, self.exclusive = [*self.holders, holder], exclusive
         return True
 
-    def leave(self, holder: Any) -> None:
+    def leave(self, holder: object) -> None:
         """Release the lock held by an open file, and wake the waiters."""
         if holder in self.holders:
             self.holders.remove(holder)
@@ -345,7 +345,7 @@ def resolve_descriptor(fd: int) -> tuple[Disk | None, Any]:
     return disk, thing
 
 
-def new_descriptor(disk: Disk, thing: Any) -> int:
+def new_descriptor(disk: Disk, thing: object) -> int:
     """Allocate a simulated descriptor for an open file or folder."""
     fd = FIRST_FD + len(OPEN_FILES)
     OPEN_FILES[fd] = (disk, thing)

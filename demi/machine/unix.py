@@ -87,7 +87,7 @@ class _Message:
 
     __slots__ = ("cost", "data", "src", "taken", "with_it")
 
-    def __init__(self, src: UnixSocket, data: bytes, cost: int, with_it: Any) -> None:
+    def __init__(self, src: UnixSocket, data: bytes, cost: int, with_it: object) -> None:
         self.src, self.data, self.cost, self.with_it = src, data, cost, with_it
         self.taken = 0
 
@@ -256,7 +256,7 @@ class UnixSocket:
 
     # ---- bytes
 
-    def send(self, data: bytes, name: str | None = None, with_it: Any = None) -> int:
+    def send(self, data: bytes, name: str | None = None, with_it: object = None) -> int:
         """Send data and return the number of bytes taken, or a negative errno.
 
         `name` is a datagram's destination if that is not the peer, and `with_it` is ancillary data. The
@@ -291,7 +291,7 @@ class UnixSocket:
         self._puts(there, data, cost(len(data), _PLAIN_DATAGRAM), with_it)
         return len(data)
 
-    def _write(self, data: bytes, with_it: Any) -> int:
+    def _write(self, data: bytes, with_it: object) -> int:
         """Write as much to a stream as the send buffer allows; return the count or a negative errno."""
         there, done = self.peer, 0
         if there is None:
@@ -305,7 +305,7 @@ class UnixSocket:
             done, with_it = done + len(part), None
         return done if done or not data else -EAGAIN
 
-    def _puts(self, there: UnixSocket, data: bytes, size: int, with_it: Any) -> None:
+    def _puts(self, there: UnixSocket, data: bytes, size: int, with_it: object) -> None:
         """Queue a message at `there`, and charge `size` bytes to this socket's send buffer."""
         self.used += size
         there.queue.append(_Message(self, data, size, with_it))

@@ -76,7 +76,7 @@ class RequestedEvent:
     name: str
     choice: Taken
     label: str
-    content: Any = None
+    content: object = None
     match: Match = Match.EXACT
     place: int = -1
     source: tuple[int, ...] = ()

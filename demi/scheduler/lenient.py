@@ -131,7 +131,7 @@ class Lenient:
     offers = True
     alone = True
     results: ClassVar[Sequence[str]] = ("used", "absent", "apart")
-    taken: Sequence[Any] = ()
+    taken: Sequence[object] = ()
 
     def __init__(
         self, plan: Sequence[RequestedEvent], mask: Mask | None = None, watch: Sequence[Match] = ()

@@ -124,7 +124,7 @@ class Namer:
         return name
 
 
-_EMPTY: dict[str, Any] = {}  # the shared empty delta, which must never be modified
+_EMPTY: dict[str, object] = {}  # the shared empty delta, which must never be modified
 
 
 def _facts(world: World, step: Step) -> Facts:
@@ -160,8 +160,8 @@ class Recorder:
         self._sources = SourceFiles()
         self._block = block
         self._buffered: list[Noticed] = []
-        self._noted: list[Any] = []  # of the same steps
-        self._seen: list[Any] = []
+        self._noted: list[object] = []  # of the same steps
+        self._seen: list[object] = []
         self.boot: dict[str, Any] = {}
         self._event: Event = (0, 0, 0, 0)
         self._external: External | None = None  # what happens, if it comes from outside
@@ -269,9 +269,9 @@ class Recorder:
             )
         )
 
-    def _extra_keys(self, step: Step, node: int) -> dict[str, Any]:
+    def _extra_keys(self, step: Step, node: int) -> dict[str, object]:
         """Return the entry's optional keys, which few steps have."""
-        extra: dict[str, Any] = {}
+        extra: dict[str, object] = {}
         if step.wide or step.involved:
             also = self._changes_at_other_nodes(node)
             if also:
@@ -280,9 +280,9 @@ class Recorder:
             extra[DRAWN] = _draws_to_json(self._external.drawn)
         return extra
 
-    def _changes_at_other_nodes(self, home: int) -> dict[str, Any]:
+    def _changes_at_other_nodes(self, home: int) -> dict[str, object]:
         """Return the changes that a step made to nodes other than its own, by node name."""
-        found: dict[str, Any] = {}
+        found: dict[str, object] = {}
         for node in self._view.touched:
             now, before = self._view.state(node), self._seen[node]
             if node != home and now != before:
@@ -291,7 +291,7 @@ class Recorder:
         return found
 
 
-def footer_locations(world: World, violation: Violation) -> list[Any]:
+def footer_locations(world: World, violation: Violation) -> list[object]:
     """Return where threads and tasks wait at a deadlock or hang, and the lines that a violation cites."""
     names = world.names
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
@@ -312,7 +312,7 @@ def footer_locations(world: World, violation: Violation) -> list[Any]:
     return SourceFiles().encode([*cited, *guilty_first], names)
 
 
-def _draws_to_json(drawn: Drawn) -> dict[str, Any]:
+def _draws_to_json(drawn: Drawn) -> dict[str, object]:
     """Convert the random draws behind a generated input to JSON for the trace."""
     return {"choice": drawn.choice, "number": drawn.number, "draws": list(drawn.draws)}
 
@@ -336,7 +336,7 @@ def changes(before: Any, now: Any) -> dict[str, Any]:
     if before is None or not hasattr(now, "_fields"):
         was = state_fields(before) if before is not None else {}
         return {k: to_json(v) for k, v in state_fields(now).items() if k not in was or was[k] != v}
-    delta: dict[str, Any] = {}
+    delta: dict[str, object] = {}
     for name, old, new in zip(now._fields, before, now, strict=True):
         if old is new or old == new:
             continue
@@ -347,7 +347,7 @@ def changes(before: Any, now: Any) -> dict[str, Any]:
     return delta
 
 
-def state_fields(seen: Any) -> dict[str, Any]:
+def state_fields(seen: Any) -> dict[str, object]:
     """Return a node's observed state as a dict of its fields."""
     if hasattr(seen, "_fields"):
         return dict(zip(seen._fields, seen, strict=True))

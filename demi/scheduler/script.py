@@ -97,7 +97,7 @@ def _elapsed_condition(
     return lambda view: clock.now >= until or (sooner is not None and sooner(view))
 
 
-def _lookup(table: Mapping[str, Callable[..., Any]], name: str, what: str) -> Callable[..., Any]:
+def _lookup(table: Mapping[str, Callable[..., object]], name: str, what: str) -> Callable[..., Any]:
     """Return the condition or selector with this name; raise TargetError if the target has none."""
     if name not in table:
         raise TargetError(f"the target has no {what} {name!r}", remedy=nearest(name, list(table)))

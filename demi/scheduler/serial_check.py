@@ -265,9 +265,9 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
     With `exact`, timers that fired during operations are included too, which allows more orders.
     Otherwise they fire after those operations if they are still armed.
     """
-    rows: list[tuple[int, int, dict[str, Any], HttpResult]] = []
+    rows: list[tuple[int, int, dict[str, object], HttpResult]] = []
     for operation in past.operations:
-        request: dict[str, Any] = {
+        request: dict[str, object] = {
             "node": operation.external.nodes[0],
             "label": operation.external.label,
         }

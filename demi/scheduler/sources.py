@@ -89,10 +89,10 @@ def _root_files(target: Target, *more: str) -> tuple[str, ...]:
 
 def _reachable_functions(target: Target) -> Iterator[FunctionType]:
     """Yield the functions that a target refers to, through closures, containers and demi's objects."""
-    level: list[Any] = [target.make, target.invariants, target.profile]
+    level: list[object] = [target.make, target.invariants, target.profile]
     seen: set[int] = set()
     for _ in range(DEPTH_MAX):
-        following: list[Any] = []
+        following: list[object] = []
         for value in level:
             if id(value) in seen:
                 continue
@@ -112,7 +112,7 @@ def _reachable_functions(target: Target) -> Iterator[FunctionType]:
         level = following
 
 
-def _attribute_values(value: object) -> Iterator[Any]:
+def _attribute_values(value: object) -> Iterator[object]:
     """Yield the attribute values of an object, whether it uses `__slots__` or `__dict__`."""
     yield from getattr(value, "__dict__", {}).values()
     for kind in type(value).__mro__:
@@ -121,7 +121,7 @@ def _attribute_values(value: object) -> Iterator[Any]:
             yield getattr(value, name, None)
 
 
-def _cell_contents(cell: Any) -> Any:
+def _cell_contents(cell: Any) -> object:
     """Return the value of a closure cell, or None if it is empty."""
     try:
         return cell.cell_contents

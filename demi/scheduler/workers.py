@@ -199,10 +199,12 @@ class Workers(Generic[Task, Answer]):
         return _Worker(process, ours)
 
 
-def _serve(pipe: Connection, coordinator: int, begin: Callable[[], Callable[[Any], Any]]) -> None:
+def _serve(
+    pipe: Connection, coordinator: int, begin: Callable[[], Callable[[Any], object]]
+) -> None:
     """Perform tasks in a worker until it is killed."""
     begin_worker(coordinator)
-    work: Callable[[Any], Any] | None = None
+    work: Callable[[Any], object] | None = None
     while True:
         task = pipe.recv()
         try:
@@ -223,12 +225,12 @@ def may_have_children() -> None:
     multiprocessing.current_process().daemon = False
 
 
-def forking(begin: Callable[[], Callable[[], Callable[[Any], Any]]]) -> Callable[[Any], Any]:
+def forking(begin: Callable[[], Callable[[], Callable[[Any], object]]]) -> Callable[[Any], object]:
     """Return a function that performs each task in a fork of this process, which is cheap to replace."""
     may_have_children()
     pool: Workers[Any, Any] = Workers(1, begin())
 
-    def work(task: Any) -> Any:
+    def work(task: object) -> object:
         """Run one task in the forked worker and wait for its result."""
         pool.submit(task)
         while not (found := pool.answers(1.0)):

@@ -45,8 +45,8 @@ def _patch_version_4(module: Any) -> None:
     real = backend.run_sync_in_worker_thread
 
     async def run_sync(
-        func: Any, args: Any, abandon: bool = False, limiter: Any = None, **options: Any
-    ) -> Any:
+        func: Any, args: Any, abandon: bool = False, limiter: object = None, **options: object
+    ) -> object:
         """Replace anyio 4's `run_sync_in_worker_thread`; outside a host, call the original."""
         host = HOST.get()
         if host is None:
@@ -57,7 +57,7 @@ def _patch_version_4(module: Any) -> None:
         await backend.checkpoint()
         loop = module.get_running_loop()
 
-        def claim(scope: Any) -> AbstractContextManager[object]:
+        def claim(scope: object) -> AbstractContextManager[object]:
             """Return a context manager that marks the current thread as an anyio worker."""
             _thread_locals.current_cancel_scope = scope
             worker: AbstractContextManager[object] = module.claim_worker_thread(backend, loop)
@@ -73,8 +73,8 @@ def _patch_version_3(module: Any) -> None:
     real = module.run_sync_in_worker_thread
 
     async def run_sync(
-        func: Any, *args: Any, cancellable: bool = False, limiter: Any = None
-    ) -> Any:
+        func: Any, *args: Any, cancellable: bool = False, limiter: object = None
+    ) -> object:
         """Replace anyio 3's `run_sync_in_worker_thread`; outside a host, call the original."""
         host = HOST.get()
         if host is None:
@@ -82,7 +82,7 @@ def _patch_version_3(module: Any) -> None:
         await module.checkpoint()
         loop = module.get_running_loop()
 
-        def claim(scope: Any) -> AbstractContextManager[object]:
+        def claim(scope: object) -> AbstractContextManager[object]:
             """Return a context manager that marks the current thread as an anyio worker."""
             _thread_locals.loop = loop
             worker: AbstractContextManager[object] = module.claim_worker_thread("asyncio")
@@ -100,7 +100,7 @@ async def _run_in_thread(
     abandon_on_cancel: bool,
     limiter: Any,
     claim: Callable[[Any], AbstractContextManager[object]],
-) -> Any:
+) -> object:
     """Do what anyio does. claim(cancel scope) marks the running thread as one of anyio's workers."""
     threads = host.loop.threads
     if threads is None:
@@ -117,7 +117,7 @@ async def _run_in_thread(
         with anyio.CancelScope(shield=not abandon_on_cancel) as scope:
             worker_scope = scope if abandon_on_cancel else scope._parent_scope or scope
 
-            def work() -> Any:
+            def work() -> object:
                 """Call the function as an anyio worker thread, outside any async library."""
                 if "sniffio" in sys.modules:
                     sys.modules["sniffio"].current_async_library_cvar.set(None)

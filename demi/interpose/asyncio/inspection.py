@@ -54,7 +54,7 @@ _cancelled: list[Suspension] = []
 
 
 @functools.wraps(asyncio.Task.cancel)  # a timer is named after its callback, which this may be
-def _cancel_and_locate(task: asyncio.Task[Any], msg: Any = None) -> bool:
+def _cancel_and_locate(task: asyncio.Task[Any], msg: object = None) -> bool:
     """Replace `Task.cancel` during a recorded step: afterwards the task has left its `await`."""
     host, is_running = HOST.get(), getattr(task.get_coro(), "cr_running", False)
     is_suspended = not (task.done() or is_running or _is_connecting(task))
@@ -195,7 +195,7 @@ class AsyncioInside:
             HOST.reset(token)
 
 
-def _awaited_frames(coroutine: Any) -> tuple[FrameType, ...]:
+def _awaited_frames(coroutine: object) -> tuple[FrameType, ...]:
     """Return the Python frames of a coroutine and of those that it awaits."""
     frames: list[FrameType] = []
     while coroutine is not None:

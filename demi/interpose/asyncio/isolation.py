@@ -42,7 +42,7 @@ class Absent:
         sys.meta_path.insert(0, self._first)
         sys.meta_path.append(self._last)
 
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
         """Record a top-level name that a host has tried to import in vain."""
         if path is None and HOST.get() is not None and sys.meta_path[-1] is self._last:
             self._first.names.add(name)
@@ -59,7 +59,7 @@ class _KnownMissing:
     def __init__(self) -> None:
         self.names: set[str] = set()
 
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
         """Raise ModuleNotFoundError for the import of a name that is known to be missing."""
         # A program that only asks, with `importlib.util.find_spec`, expects None.
         is_known = name in self.names and HOST.get() is not None

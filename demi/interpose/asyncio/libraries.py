@@ -26,14 +26,14 @@ def _bcrypt(module: Any) -> None:
     """Patch bcrypt to use its lowest cost inside hosts."""
     real = module.gensalt
 
-    def gensalt(rounds: int = 12, prefix: bytes = b"2b") -> Any:
+    def gensalt(rounds: int = 12, prefix: bytes = b"2b") -> object:
         """Generate a bcrypt salt, with the minimum number of rounds inside a host."""
         return real(rounds if HOST.get() is None else 4, prefix)
 
     module.gensalt = gensalt
 
 
-def _passlib(module: Any) -> None:
+def _passlib(module: object) -> None:
     """Lower the default rounds of passlib's hash schemes to their minimum."""
     for kind in vars(module).values():
         if isinstance(kind, type) and "default_rounds" in vars(kind):
@@ -46,7 +46,7 @@ def _argon2(module: Any) -> None:
     real = module.PasswordHasher.__init__
 
     @functools.wraps(real)
-    def init(self: Any, *args: Any, **options: Any) -> None:
+    def init(self: object, *args: object, **options: object) -> None:
         """Initialize a `PasswordHasher`, with minimal cost parameters inside a host."""
         if HOST.get() is not None:
             args, options = (), {**options, "time_cost": 1, "memory_cost": 8, "parallelism": 1}
@@ -81,7 +81,7 @@ def _django(module: Any) -> None:
     module.BCryptSHA256PasswordHasher.rounds = 4
 
 
-def _django_cache(module: Any) -> None:
+def _django_cache(module: object) -> None:
     """Give each run its own in-memory cache, and let threads be preempted before they use it.
 
     Django is imported once for all runs, and its modules have no other preemption points.
@@ -92,7 +92,7 @@ def _django_cache(module: Any) -> None:
     def per_run(name: str) -> property:
         """Return a property that gives each run and host its own value of a cache attribute."""
 
-        def get(cache: Any) -> Any:
+        def get(cache: object) -> Any:
             """Return the running host's copy of the attribute. Reading the lock is a preemption point."""
             host, shared = HOST.get(), vars(cache)[name]
             if host is None or host.loop.dead or host.loop.wires.rules.shared_django_cache:
@@ -112,7 +112,7 @@ def _django_cache(module: Any) -> None:
 def _sqlalchemy(module: Any) -> None:
     """Make SQLAlchemy iterate over a mapper's properties in a deterministic order."""
 
-    def _prop_set(self: Any) -> Any:
+    def _prop_set(self: object) -> object:
         """Return a mapper's properties as an ordered set."""
         return module.util.OrderedSet(vars(self)["_props"].values())
 

@@ -59,10 +59,10 @@ class _Leaving:
     def __init__(self, manager: Any) -> None:
         self._manager = manager
 
-    def __enter__(self) -> Any:
+    def __enter__(self) -> object:
         return self._manager.__enter__()
 
-    def __exit__(self, kind: Any, *error: Any) -> Any:
+    def __exit__(self, kind: Any, *error: object) -> Any:
         result = self._manager.__exit__(kind, *error)
         return call_ended(result) if kind is None else result
 

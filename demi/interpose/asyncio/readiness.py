@@ -62,11 +62,11 @@ class SocketReadiness:
             raise refusal(f"loop.{method}() supports only sockets of this host", INSTEAD)
         return found
 
-    def _add_reader(self, fd: Any, *callback: Any) -> Ready:
+    def _add_reader(self, fd: object, *callback: object) -> Ready:
         """Register a callback for when a simulated socket is readable."""
         return self.reads(self._watched(fd, "add_reader"), callback)
 
-    def reads(self, sock: Any, callback: tuple[Any, ...]) -> Ready:
+    def reads(self, sock: Any, callback: tuple[object, ...]) -> Ready:
         """Register the callback for when a socket is readable."""
         if sock.reader is not None:
             sock.reader.cancel()
@@ -75,7 +75,7 @@ class SocketReadiness:
             self.ready.append(Ready((self._reads, sock, handle), handle.context))
         return handle
 
-    def _add_writer(self, fd: Any, *callback: Any) -> Ready:
+    def _add_writer(self, fd: Any, *callback: object) -> Ready:
         """Register a callback for when a simulated socket is writable."""
         sock = self._watched(fd, "add_writer")
         if sock.writer is not None:

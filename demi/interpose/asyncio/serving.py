@@ -27,7 +27,7 @@ MAX_HEADER_BYTES = 1 << 20  # bytes of headers
 _REASONS = {200: "OK", 404: "Not Found", 500: "Internal Server Error"}
 
 
-def kind_of(app: Any) -> str:
+def kind_of(app: object) -> str:
     """Return the interface of an application (`ASGI`, `WSGI` or `AIOHTTP`), or "" for other objects."""
     package = type(app).__module__.partition(".")[0]
     if package == "aiohttp" and hasattr(app, "router"):
@@ -45,7 +45,7 @@ def kind_of(app: Any) -> str:
     return WSGI if names[:2] == ["environ", "start_response"] else ""
 
 
-async def _enter_aiohttp_request(request: Any, handler: Any) -> Any:
+async def _enter_aiohttp_request(request: Any, handler: Any) -> object:
     """Attribute the handler's work to the request named in its header; an aiohttp middleware."""
     enter_request(request.headers.get(REQUEST_HEADER))
     return await handler(request)
@@ -127,7 +127,7 @@ def _log_error(error: BaseException) -> None:
 # ---- ASGI
 
 
-async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
+async def _start_lifespan(host: Host, app: Any) -> dict[str, object]:
     """Run the start-up of an ASGI lifespan, and return the state that it shares with requests."""
     messages: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue()
     pending_events = [{"type": "lifespan.startup"}]
@@ -153,7 +153,7 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
         else:
             await messages.put({"type": "raised", "message": ""})
 
-    state: dict[str, Any] = {}
+    state: dict[str, object] = {}
     host.loop.create_task(run_lifespan())
     answer = await messages.get()
     if answer["type"] == "lifespan.startup.failed":
@@ -171,7 +171,7 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
 
 
 async def _call_asgi(
-    state: Mapping[str, Any], app: Any, method: str, target: str, headers: Any, body: bytes
+    state: Mapping[str, object], app: Any, method: str, target: str, headers: Any, body: bytes
 ) -> Reply:
     """Send one request to an ASGI application, and return its status, headers and body."""
     path, _, query = target.partition("?")
@@ -265,8 +265,8 @@ async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: byt
         started: list[Any] = []
 
         def start_response(
-            status: str, headers: Any, exc_info: Any = None
-        ) -> Callable[[bytes], Any]:
+            status: str, headers: Any, exc_info: object = None
+        ) -> Callable[[bytes], object]:
             """Record the status and headers, as WSGI's `start_response`."""
             started[:] = [int(status.split()[0]), list(headers)]
             return written.append

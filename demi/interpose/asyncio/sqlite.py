@@ -105,14 +105,14 @@ def appear(path: str) -> None:
         databases.announce(host, path)
 
 
-def _without_frames(method: Callable[..., Any]) -> Any:
+def _without_frames(method: Callable[..., object]) -> Any:
     """Wrap a method so that, like one written in C, it leaves no frame in a traceback.
 
     Such a frame would keep the cursor alive, and with it the locks of a closed connection.
     """
 
     @functools.wraps(method)
-    def call(*args: Any, **options: Any) -> Any:
+    def call(*args: object, **options: object) -> Any:
         """Call the method, and remove this module's frames from any traceback."""
         try:
             return method(*args, **options)
@@ -304,7 +304,7 @@ class SqliteConnection(sqlite3.Connection):
         _wake_waiting_threads(self)
 
     @_without_frames
-    def __exit__(self, kind: Any, *error: Any) -> Any:
+    def __exit__(self, kind: Any, *error: object) -> Any:
         """Commit the transaction, or roll it back after an exception."""
         if kind is not None:
             self.rollback()
@@ -354,7 +354,7 @@ _CALCULATOR = _real_connect(":memory:", check_same_thread=False)
 """A connection that still has SQLite's own time functions."""
 
 
-def _call_time_function(name: str, *args: Any) -> Any:
+def _call_time_function(name: str, *args: object) -> Any:
     """Call a time function of SQLite with the host's time in place of 'now'."""
     host, values = HOST.get(), list(args)
     index = int(name == "strftime")  # its format comes first
@@ -443,7 +443,7 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
 
 
 def _run_redirected(
-    connection: SqliteConnection, call: Callable[..., Any], sql: str, *args: Any
+    connection: SqliteConnection, call: Callable[..., object], sql: str, *args: object
 ) -> Any:
     """Execute ATTACH or VACUUM on the run's copy of the file that it names."""
     rewritten = redirect_file(sql)
@@ -468,7 +468,11 @@ def _apply_busy_timeout(connection: SqliteConnection, pragma: str, rules: Rules)
 
 
 def _retry_while_locked(
-    connection: Any, databases: RunDatabases, keyword: str, call: Callable[..., Any], *args: Any
+    connection: Any,
+    databases: RunDatabases,
+    keyword: str,
+    call: Callable[..., object],
+    *args: object,
 ) -> Any:
     """Do what SQLite's busy handler does, in virtual time."""
     pauses, seconds_left = iter(RETRY_SECONDS), connection._busy_seconds

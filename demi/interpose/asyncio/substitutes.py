@@ -38,11 +38,11 @@ from demi.interpose.random_stream import Stream
 
 
 def _dispatch(
-    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
+    name: str, real: Callable[..., object], simulated: Callable[..., object]
 ) -> Callable[..., Any]:
     """Return a function that calls `simulated(host, ...)` while a host runs, and `real` otherwise."""
 
-    def replacement(*args: Any, **kwargs: Any) -> Any:
+    def replacement(*args: object, **kwargs: object) -> object:
         """Call the simulated function if a host is running, and otherwise the real one."""
         host = HOST.get()
         return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
@@ -58,7 +58,7 @@ def _exit(host: Host, code: int = 0) -> None:
     )
 
 
-def _signal(host: Host, number: Any, handler: Any) -> Any:
+def _signal(host: Host, number: object, handler: object) -> object:
     """Ignore a signal handler. A host receives no signals; it is stopped by a crash."""
     return signal.SIG_DFL
 
@@ -98,17 +98,17 @@ def _kill(host: Host, process: int, number: int) -> None:
         _signals_itself(host, number)
 
 
-def _refused(what: str, remedy: str) -> Callable[..., Any]:
+def _refused(what: str, remedy: str) -> Callable[..., object]:
     """Return a replacement function that refuses to run, with this explanation."""
 
-    def refuse(host: Host, *args: Any, **options: Any) -> Any:
+    def refuse(host: Host, *args: object, **options: object) -> object:
         """Raise the error for an unsupported function."""
         raise refusal(what, remedy)
 
     return refuse
 
 
-def _at_exit(host: Host, function: Any, *args: Any, **kwargs: Any) -> Any:
+def _at_exit(host: Host, function: object, *args: object, **kwargs: object) -> object:
     """Ignore an exit handler: a host ends by a crash or with the run."""
     return function
 
@@ -130,7 +130,7 @@ def _new_event_loop(host: Host) -> ThreadLoop:
     return ThreadLoop(host)
 
 
-def _all_tasks(host: Host, loop: Any = None) -> set[asyncio.Task[Any]]:
+def _all_tasks(host: Host, loop: object = None) -> set[asyncio.Task[Any]]:
     """Replace `asyncio.all_tasks`: return only this host's unfinished tasks."""
     loop = loop or asyncio._get_running_loop() or host.loop
     return {task for task in host.tasks if not task.done() and task.get_loop() is loop}
@@ -165,7 +165,7 @@ _RANDOM_FUNCTIONS = (
 )
 
 
-def _without_host(function: Callable[..., Any]) -> Callable[..., Any]:
+def _without_host(function: Callable[..., object]) -> Callable[..., object]:
     """Adapt a function to the replacement signature by ignoring the host argument."""
     return lambda host, *args: function(*args)
 
@@ -200,7 +200,7 @@ def _urandom(host: Host, size: int) -> bytes:
     return host.entropy(size) if stream is host.random else stream.randbytes(size)
 
 
-def _draw(name: str) -> Callable[..., Any]:
+def _draw(name: str) -> Callable[..., object]:
     """Return a replacement for `random.NAME` that uses the host's seeded stream."""
     return lambda host, *args, **kwargs: getattr(_stream_of(host), name)(*args, **kwargs)
 
@@ -227,7 +227,7 @@ files.register(HOST.get)
 tls.register(HOST.get)
 
 
-def _uuid1(host: Host, node: Any = None, clock_seq: Any = None) -> uuid.UUID:
+def _uuid1(host: Host, node: object = None, clock_seq: object = None) -> uuid.UUID:
     """Replace `uuid.uuid1` with a value from the host's seeded stream."""
     return uuid.UUID(bytes=host.entropy(16), version=1)
 
@@ -236,7 +236,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     """Return the (module, name, replacement) of every patch."""
     rows: list[tuple[Any, str, Any]] = []
 
-    def add(module: Any, name: str, simulated: Callable[..., Any]) -> None:
+    def add(module: Any, name: str, simulated: Callable[..., object]) -> None:
         """Add a patch that calls `simulated` in place of `module.name` while a host runs."""
         rows.append((module, name, _dispatch(name, getattr(module, name), simulated)))
 

@@ -57,7 +57,7 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
         """Whether the run is over."""
         return self._host.loop.dead
 
-    def call_soon(self, *call: Any, context: Any = None, callback: Any = None) -> Any:
+    def call_soon(self, *call: object, context: object = None, callback: object = None) -> Any:
         """Queue a callback, and wake the thread that runs this loop."""
         handle = super().call_soon(*call, context=context, callback=callback)
         host_threads.wake(self._waiting, "loop")
@@ -65,12 +65,16 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
 
     call_soon_threadsafe = call_soon
 
-    def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
+    def call_later(
+        self, delay: float, callback: object, *args: object, context: object = None
+    ) -> object:
         """Arm a timer that queues `callback` after `delay` virtual seconds."""
         due = self._host.clock.now + delay
         return self._arm(timer_name(callback), due, (callback, *args), context)
 
-    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
+    def call_at(
+        self, when: float, callback: object, *args: object, context: object = None
+    ) -> object:
         """Arm a timer that queues `callback` at the loop time `when`."""
         return self._arm(timer_name(callback), when - self._host.ahead, (callback, *args), context)
 
@@ -112,7 +116,7 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
             self._running = self._stopping = False
             asyncio._set_running_loop(None)
 
-    def run_until_complete(self, future: Any) -> Any:
+    def run_until_complete(self, future: Any) -> object:
         """Run the loop in the current simulated thread until a future is done, and return its result."""
         task: Any = asyncio.ensure_future(future, loop=self)
         task.add_done_callback(self._stop_after)

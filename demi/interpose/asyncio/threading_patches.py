@@ -106,7 +106,7 @@ class _LockFactoryType(type):
     real: Any
     simulated: type
 
-    def __call__(cls) -> Any:
+    def __call__(cls) -> object:
         """Create a simulated lock in a host with threads, and a real one otherwise."""
         return cls.real() if threads_of(HOST.get()) is None else cls.simulated()
 
@@ -132,7 +132,7 @@ class RLock(metaclass=_LockFactoryType):
 # ---- threading.Thread
 
 
-def _current_thread() -> Any:
+def _current_thread() -> object:
     """Replace `threading.current_thread` with the simulated thread's `Thread` object."""
     thread = running()
     if thread is None:
@@ -207,7 +207,7 @@ def pool_of(host: Host, executor: Executor) -> WorkerPool | None:
     return threads.pool(host, executor, size=size, initializer=initializer)
 
 
-def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: object) -> object:
     """Replace `ThreadPoolExecutor.submit`: in a host, run the job in a simulated pool."""
     host = HOST.get()
     pool = None if host is None else pool_of(host, executor)

@@ -40,7 +40,13 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     _closing: bool
 
     def __init__(
-        self, loop: Any, sock: SimulatedSocket, protocol: Any, waiter: Any, extra: Any, server: Any
+        self,
+        loop: Any,
+        sock: SimulatedSocket,
+        protocol: object,
+        waiter: object,
+        extra: object,
+        server: object,
     ) -> None:
         # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
@@ -49,14 +55,14 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         if self.silent:
             self._extra["socket"] = _Unnumbered(sock)
 
-    def set_protocol(self, protocol: Any) -> None:
+    def set_protocol(self, protocol: object) -> None:
         """Replace the transport's protocol, and update the fast path for received data."""
         _Stream.set_protocol(self, protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
             self._update_fast_path()
 
-    def _add_reader(self, fd: int, *call: Any) -> None:
+    def _add_reader(self, fd: int, *call: object) -> None:
         """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
@@ -103,13 +109,13 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         else:
             super().write(data)
 
-    def _fatal_error(self, error: Any, message: str = "Fatal error on transport") -> None:
+    def _fatal_error(self, error: object, message: str = "Fatal error on transport") -> None:
         """Handle a fatal error as asyncio does, but let demi's own errors propagate."""
         if isinstance(error, DemiError):  # it ends the run, not the connection
             raise error
         super()._fatal_error(error, message)
 
-    def _call_connection_lost(self, error: Any) -> None:
+    def _call_connection_lost(self, error: object) -> None:
         """Tell the protocol that the connection is lost, and break a reference cycle."""
         _Stream._call_connection_lost(self, error)
         self._read_ready_cb = None  # break a reference cycle
@@ -138,16 +144,16 @@ class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: i
 
     _paused = False  # Early releases of Python 3.11, such as Debian 12's, do not set it.
 
-    def __init__(self, loop: Any, sock: SimulatedSocket, *args: Any) -> None:
+    def __init__(self, loop: object, sock: SimulatedSocket, *args: object) -> None:
         self.end: Any = sock.end
         super().__init__(loop, sock, *args)
 
-    def set_protocol(self, protocol: Any) -> None:
+    def set_protocol(self, protocol: object) -> None:
         """Replace the transport's protocol, and update the fast path for received datagrams."""
         super().set_protocol(protocol)
         self._update_fast_path()
 
-    def _add_reader(self, fd: int, *call: Any) -> None:
+    def _add_reader(self, fd: int, *call: object) -> None:
         """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)

@@ -147,9 +147,9 @@ def _label(data: bytes) -> str:
     return make_label(f"{name} {said['key'] or said['exchange']}".rstrip())
 
 
-def _arguments(name: str, content: bytes) -> dict[str, Any]:
+def _arguments(name: str, content: bytes) -> dict[str, object]:
     """Decode the leading arguments of a method frame."""
-    found: dict[str, Any] = {}
+    found: dict[str, object] = {}
     offset = 4
     for word in _ARGUMENTS.get(name, "").split():
         argument, _, form = word.partition(":")

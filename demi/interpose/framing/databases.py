@@ -204,7 +204,7 @@ def read(data: bytes) -> Any:
     return _value(data, 0)[0]
 
 
-def _value(data: bytes, offset: int) -> tuple[Any, int]:
+def _value(data: bytes, offset: int) -> tuple[object, int]:
     """Decode the RESP value at offset `offset`, and return it with its end offset."""
     line = data.index(b"\r\n", offset)
     kind, head, here = data[offset], data[offset + 1 : line], line + 2
@@ -397,7 +397,7 @@ def _types(data: bytes) -> str:
     return "".join(chr(kind) for kind, _, _ in postgres_messages(data))
 
 
-def _read_request(data: bytes) -> Any:
+def _read_request(data: bytes) -> object:
     """Decode a request for display: its SQL, or else its message types."""
     for kind, body, _ in postgres_messages(data):
         if kind in b"QP":
@@ -406,7 +406,7 @@ def _read_request(data: bytes) -> Any:
     return _types(data)
 
 
-def _read_response(data: bytes) -> Any:
+def _read_response(data: bytes) -> object:
     """Decode a response for display: its rows, command tag and error, or else its message types."""
     shown: dict[str, Any] = {}
     for kind, body, _ in postgres_messages(data):

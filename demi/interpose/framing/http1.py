@@ -380,10 +380,10 @@ def read(data: bytes) -> Any:
     return shown
 
 
-def _decode_head(head: bytes) -> tuple[dict[str, Any], dict[str, str]]:
+def _decode_head(head: bytes) -> tuple[dict[str, object], dict[str, str]]:
     """Decode an HTTP header block for display into (fields of the start line, relevant headers)."""
     start, headers = head_of(head)
-    shown: dict[str, Any] = {}
+    shown: dict[str, object] = {}
     if start[0].startswith("HTTP/"):
         shown["status"] = int(start[1])
     else:

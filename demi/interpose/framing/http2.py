@@ -41,7 +41,7 @@ DEPTH_MAX = 16  # of nested messages
 _FIXED = {1: 8, 5: 4}  # wire type -> bytes
 
 
-def read_protobuf(data: bytes) -> Any:
+def read_protobuf(data: bytes) -> object:
     """Decode a protocol buffer without its schema into a dict from field number to value.
 
     A repeated field becomes a list. Bytes that are not a protocol buffer go to `value_of`.
@@ -50,9 +50,9 @@ def read_protobuf(data: bytes) -> Any:
     return value_of(data) if found is None else found
 
 
-def _fields(data: bytes, depth: int) -> dict[str, Any] | None:
+def _fields(data: bytes, depth: int) -> dict[str, object] | None:
     """Decode the fields of a protocol buffer, or return None if `data` is not one."""
-    shown: dict[str, Any] = {}
+    shown: dict[str, object] = {}
     offset = 0
     while offset < len(data):
         key, offset = _read_varint(data, offset)
@@ -88,7 +88,7 @@ def _fields(data: bytes, depth: int) -> dict[str, Any] | None:
     return shown
 
 
-def _field_bytes(data: bytes, depth: int) -> Any:
+def _field_bytes(data: bytes, depth: int) -> object:
     """Decode a length-delimited field as text, else as a nested message, else with `value_of`."""
     try:
         if data.decode().isprintable():
@@ -203,7 +203,7 @@ class Half:
         `data` is ignored, because compressed headers cannot be decoded in isolation.
         """
         headers = self._headers
-        shown: dict[str, Any] = {}
+        shown: dict[str, object] = {}
         if self._call is not None and self._call.grpc:
             if "grpc-status" in headers:
                 shown["status"] = _status(headers["grpc-status"])

@@ -112,7 +112,7 @@ class MessagePack:
         return _Values()
 
 
-def _label(value: Any) -> str:
+def _label(value: object) -> str:
     """Return a value's event label: its name field or, for a list, an early string in it."""
     names = [value.get(key) for key in _NAME_KEYS] if isinstance(value, dict) else []
     if isinstance(value, list):  # In msgpack-rpc, the method is the first string of an array.
@@ -120,7 +120,7 @@ def _label(value: Any) -> str:
     return make_label(next((name for name in names if isinstance(name, str)), "message"))
 
 
-def read_value(data: bytes) -> Any:
+def read_value(data: bytes) -> object:
     """Return one value as JSON data, or as hexadecimal if it cannot be decoded."""
     try:
         try:
@@ -146,7 +146,7 @@ def _mark_binary_strings(data: bytes) -> Iterator[bytes]:
         yield encoded
 
 
-def _as_json(value: Any) -> Any:
+def _as_json(value: object) -> object:
     """Convert a decoded MessagePack value to JSON data, with binary data as text or hexadecimal."""
     if isinstance(value, dict):
         return {str(_as_json(key)): _as_json(item) for key, item in value.items()}
@@ -158,7 +158,7 @@ def _as_json(value: Any) -> Any:
     return value if is_plain or (isinstance(value, float) and math.isfinite(value)) else str(value)
 
 
-def with_message_pack(shown: Any) -> Any:
+def with_message_pack(shown: object) -> object:
     """Decode a message, or the body of one, that is shown in hexadecimal but is MessagePack."""
     if isinstance(shown, dict) and isinstance(shown.get("body"), str):
         return {**shown, "body": with_message_pack(shown["body"])}
@@ -167,7 +167,7 @@ def with_message_pack(shown: Any) -> Any:
     return shown
 
 
-def _guess_values(data: bytes) -> Any:
+def _guess_values(data: bytes) -> object:
     """Return data as JSON if it consists of a few values, among them a map with names; otherwise None.
 
     Most bytes are valid MessagePack by chance, but such a map hardly ever is.
@@ -188,7 +188,7 @@ def _guess_values(data: bytes) -> Any:
     return values if len(values) > 1 else values[0]
 
 
-def _has_named_map(value: Any) -> bool:
+def _has_named_map(value: object) -> bool:
     """Tell whether a value is, or directly contains, a map whose keys all look like field names."""
     return any(
         isinstance(item, dict) and item and all(len(key) > 1 and key[0].isalpha() for key in item)

@@ -21,7 +21,6 @@ import json
 import zlib
 from collections.abc import Iterator
 from functools import partial
-from typing import Any
 
 from demi.interpose.framing.base import (
     FRAME_MAX,
@@ -150,7 +149,7 @@ def frame_label(data: bytes, content: bytes | None = None) -> str:
     return kind
 
 
-def read_frame(data: bytes, content: bytes | None = None) -> Any:
+def read_frame(data: bytes, content: bytes | None = None) -> object:
     """Decode a WebSocket frame for display as JSON, text or hexadecimal.
 
     `content` is the decompressed payload, if the frame is compressed.
@@ -223,14 +222,14 @@ def _nats_label(data: bytes) -> str:
     return f"{verb.decode()} {known}"
 
 
-def _read_nats(data: bytes) -> Any:
+def _read_nats(data: bytes) -> object:
     """Decode a NATS message for display, with its payload and headers if it has any."""
     line, _, rest = data.partition(b"\r\n")
     verb, _, args = line.partition(b" ")
     if verb.upper() not in _PAYLOAD:
         return {verb.decode(): json_or_text(args)} if args.startswith(b"{") else value_of(line)
     words = value_of(line).split()
-    shown: dict[str, Any] = {"to": " ".join(words[1:-1])}
+    shown: dict[str, object] = {"to": " ".join(words[1:-1])}
     body = rest[:-2]
     if verb.upper().startswith(b"H"):
         size = int(words[-2])
@@ -327,7 +326,7 @@ def _mqtt_label(data: bytes) -> str:
     return f"{kind} {_text(data, layout[0])[0].decode()}".rstrip()
 
 
-def _read_mqtt(data: bytes, version: int) -> Any:
+def _read_mqtt(data: bytes, version: int) -> object:
     """Decode an MQTT packet for display, leaving out MQTT 5 properties."""
     kind = _TYPES[data[0] >> 4]
     layout = _layout(data)
@@ -335,7 +334,7 @@ def _read_mqtt(data: bytes, version: int) -> Any:
     offset = layout[0]
     if kind == "PUBLISH":
         topic, offset = _text(data, offset)
-        shown: dict[str, Any] = {"topic": value_of(topic)}
+        shown: dict[str, object] = {"topic": value_of(topic)}
         qos = data[0] >> 1 & 3
         if qos:
             shown |= {"qos": qos, "id": int.from_bytes(data[offset : offset + 2], "big")}

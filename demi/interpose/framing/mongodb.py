@@ -99,7 +99,7 @@ class _ConnectionState:
         )
 
 
-def _is_error(said: dict[str, Any]) -> bool:
+def _is_error(said: dict[str, object]) -> bool:
     """Return whether a MongoDB reply reports a failed command or write errors."""
     return not said.get("ok", 1) or "writeErrors" in said
 
@@ -167,9 +167,9 @@ def unsnappy(data: bytes) -> bytes:
     return bytes(found)
 
 
-def _document_sequences(data: bytes) -> dict[str, Any]:
+def _document_sequences(data: bytes) -> dict[str, object]:
     """Return the document sequences of an OP_MSG message, by their identifier."""
-    found: dict[str, Any] = {}
+    found: dict[str, object] = {}
     offset = _HEAD + 4
     end = len(data) - 4 * (data[_HEAD] & 1)  # a checksum
     while offset < end:
@@ -188,7 +188,7 @@ def _document_sequences(data: bytes) -> dict[str, Any]:
 # ---- BSON
 
 
-def document(data: bytes, offset: int) -> tuple[dict[str, Any], int]:
+def document(data: bytes, offset: int) -> tuple[dict[str, object], int]:
     """Decode the BSON document at offset `offset` and return (document, end offset).
 
     Raises ValueError, IndexError or struct.error for invalid BSON.
@@ -210,7 +210,7 @@ _WORDS = {0x06: None, 0x0A: None, 0x7F: "the largest", 0xFF: "the smallest"}
 _NUMBERS = {0x01: "<d", 0x08: "<?", 0x09: "<q", 0x10: "<i", 0x11: "<II", 0x12: "<q"}
 
 
-def _value(kind: int, data: bytes, offset: int) -> tuple[Any, int]:
+def _value(kind: int, data: bytes, offset: int) -> tuple[object, int]:
     """Decode the BSON value of type `kind` at offset `offset` and return (value, end offset)."""
     if kind in _NUMBERS:
         found = struct.unpack_from(_NUMBERS[kind], data, offset)

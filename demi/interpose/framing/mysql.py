@@ -272,21 +272,21 @@ def _sql(data: bytes) -> str:
     return value_of(data[_HEAD + 1 :].removeprefix(b"\0\1"))
 
 
-def _read_command(data: bytes) -> Any:
+def _read_command(data: bytes) -> object:
     """Decode a client command for display."""
     if data[_HEAD] in (_QUERY, _PREPARE):
         return {"sql": _sql(data)}
     return value_of(data[_HEAD + 1 :])
 
 
-def _login(data: bytes) -> Any:
+def _login(data: bytes) -> object:
     """Decode a handshake packet for display: the server version or user name, never credentials."""
     if data[3] > 1 or (data[3] and len(data) < 40):
         return ""
     return value_of(data[36 if data[3] else 5 :].partition(b"\0")[0])
 
 
-def _read_answer(asked: _Request, data: bytes) -> Any:
+def _read_answer(asked: _Request, data: bytes) -> object:
     """Decode a response for display: its rows, the number of changed rows, or the error text."""
     shown: dict[str, Any] = {}
     walk, offset = _packets(asked), 0

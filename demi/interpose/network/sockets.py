@@ -44,11 +44,11 @@ class SocketCalls:
 
     # ---- what a way of intercepting says
 
-    def ask(self, call: Callable[..., Any], *args: Any) -> Any:
+    def ask(self, call: Callable[..., object], *args: object) -> Any:
         """Call a method of `end` and return its result, waiting if necessary; raise OSError on failure."""
         raise NotImplementedError
 
-    def numeric(self, address: Any, anywhere: str) -> Address:
+    def numeric(self, address: object, anywhere: str) -> Address:
         """Resolve a program's address to a numeric one; an empty host becomes `anywhere`."""
         raise NotImplementedError
 
@@ -152,7 +152,7 @@ class SocketCalls:
         found: int = self.ask(self.end.send, data if type(data) is bytes else bytes(data))
         return found
 
-    def sendto(self, data: Any, *where: Any) -> int:
+    def sendto(self, data: Any, *where: object) -> int:
         """Send a datagram to the address in the last argument, and return its size. TCP ignores that."""
         if isinstance(self.end, TcpSocket) or not where or where[-1] is None:
             return self.send(data)

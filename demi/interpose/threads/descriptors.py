@@ -6,8 +6,6 @@ threads.
 
 from __future__ import annotations
 
-from typing import Any
-
 from demi.interpose.network.host import NVAL, Waitable
 from demi.interpose.threads.host import Task, ThreadHost, WaitSlot
 from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
@@ -76,7 +74,7 @@ def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
     return first, other
 
 
-def unread_of(thing: Any) -> bytes:
+def unread_of(thing: object) -> bytes:
     """Return the bytes in a socket or pipe that the program has not read yet."""
     if isinstance(thing, TcpSocket):
         return bytes(thing.buffer)

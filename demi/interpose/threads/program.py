@@ -211,7 +211,7 @@ class Image:
         self.output.clear()
         self.finalizers.clear()
 
-    def main(self, *args: Any) -> Any:
+    def main(self, *args: object) -> Any:
         """Call the program's main function."""
         return getattr(self.modules[self._module], self._function)(*args)
 
@@ -251,7 +251,7 @@ class Image:
 
     # ---- importing
 
-    def _load(self, before: Mapping[str, Any]) -> None:
+    def _load(self, before: Mapping[str, object]) -> None:
         """Import the program, with fresh patched copies of the standard modules that it needs."""
         self.place.clear(before, (*self.roots, *AGAIN))
         try:
@@ -323,7 +323,7 @@ def _check(program: Program) -> None:
         )
 
 
-def early(func: Callable[..., Any]) -> None:
+def early(func: Callable[..., object]) -> None:
     """Raise EscapeError if a function's module has already imported real threads, sockets or clocks."""
     name = getattr(func, "__module__", "") or ""
     real = [

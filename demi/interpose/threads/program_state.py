@@ -137,7 +137,7 @@ class Snapshot:
             return ()
         return self._dict(fields, False) if type(fields) is dict else ()
 
-    def _dict(self, found: dict[Any, Any], keys: bool) -> list[Any]:
+    def _dict(self, found: dict[Any, object], keys: bool) -> list[Any]:
         """Save the contents of a dict and return its values."""
         saved = dict(found)
         self._kept.append(_Dict(found, saved, keys))
@@ -220,7 +220,7 @@ class _Shown:
         )
 
 
-def _places(things: tuple[Any, ...]) -> bytes:
+def _places(things: tuple[object, ...]) -> bytes:
     """Return the addresses of a tuple's items as bytes, to compare many identities at once."""
     return ctypes.string_at(id(things) + tuple.__basicsize__, len(things) * tuple.__itemsize__)
 
@@ -233,7 +233,7 @@ class _Dict:
 
     __slots__ = ("_saved", "found", "live", "shown")
 
-    def __init__(self, found: dict[Any, Any], saved: dict[Any, Any], keys: bool) -> None:
+    def __init__(self, found: dict[Any, object], saved: dict[Any, object], keys: bool) -> None:
         self.found, self._saved = found, saved
         self.live: tuple[Any, ...] = (found.values(), found.keys()) if keys else (found.values(),)
         self.shown = _Shown(self.live)
@@ -252,7 +252,7 @@ class _Class:
 
     __slots__ = ("_names", "_owner", "_size", "_state", "found", "live", "shown")
 
-    def __init__(self, owner: type, state: dict[str, Any], names: frozenset[str]) -> None:
+    def __init__(self, owner: type, state: dict[str, object], names: frozenset[str]) -> None:
         self._owner, self._state, self._names = owner, state, names
         self._size = len(vars(owner))
         self.live = (vars(owner).values(),)
@@ -291,11 +291,11 @@ class Finalizers:
             top = made.__module__.partition(".")[0]
             self.exist = self.exist or top not in sys.stdlib_module_names
 
-    def _later(self, plain: Callable[[Any], Any]) -> Callable[[Any], None]:
+    def _later(self, plain: Callable[[Any], object]) -> Callable[[Any], None]:
         """Wrap a `__del__` so that a call from the garbage collector is queued for `run`."""
 
         @functools.wraps(plain)
-        def finalize(thing: Any) -> None:
+        def finalize(thing: object) -> None:
             """Run an object's `__del__` now or, during a garbage collection, queue it for later."""
             if CURRENT.dying or CURRENT.host is None:
                 return  # its process is over
@@ -326,7 +326,7 @@ class Finalizers:
         self._found.clear()
 
 
-def _call(plain: Callable[[Any], Any], thing: Any) -> None:
+def _call(plain: Callable[[Any], object], thing: object) -> None:
     """Call a finalizer, printing and ignoring any exception as the interpreter does."""
     try:
         plain(thing)
@@ -339,7 +339,7 @@ def _ignored(unraisable: Any) -> None:
     _print(unraisable.object, unraisable.exc_value)
 
 
-def _print(function: Any, error: BaseException | None) -> None:
+def _print(function: object, error: BaseException | None) -> None:
     """Write an "Exception ignored in" line to the node's standard error."""
     if not CURRENT.dying:
         name = getattr(function, "__qualname__", type(function).__name__)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step, World
@@ -75,7 +74,7 @@ class InputNumbers:
     def __init__(self, planned: Iterable[External]) -> None:
         self._used = Counter(external.stem for external in planned)
 
-    def make_input(self, node: str, label: str, args: Mapping[str, Any]) -> External:
+    def make_input(self, node: str, label: str, args: Mapping[str, object]) -> External:
         """Return an input with the next free number."""
         stem = External(Kind.INJECT, (node,), label).stem
         self._used[stem] += 1
@@ -107,7 +106,7 @@ class Inserter(Wrapper):
         """Return the chosen event, or the one that comes in its place."""
         raise NotImplementedError
 
-    def _insert(self, label: str, args: Mapping[str, Any], *following: Event) -> Event:
+    def _insert(self, label: str, args: Mapping[str, object], *following: Event) -> Event:
         """Return a new input at the node of `following[0]`, and plan the following events.
 
         Where the node is down or paused, the first of those is returned instead.
@@ -118,7 +117,7 @@ class Inserter(Wrapper):
         self._planned = [*reversed(following)]
         return inserted
 
-    def _offer(self, node: int, label: str, args: Mapping[str, Any]) -> Event | None:
+    def _offer(self, node: int, label: str, args: Mapping[str, object]) -> Event | None:
         """Offer an input and return its event, or return None if it cannot happen now."""
         world = self._world
         event = world.offer((self._numbers.make_input(world.names[node], label, args),))[0]

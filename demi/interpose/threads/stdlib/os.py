@@ -81,7 +81,7 @@ class DescriptorFile(io.RawIOBase):
         """Return the simulated file descriptor."""
         return self._fd
 
-    def readinto(self, buffer: Any) -> int:
+    def readinto(self, buffer: object) -> int:
         """Read into a buffer, blocking the thread until data arrives, and return the number of bytes."""
         return _as_socket(self._fd).recv_into(buffer)
 
@@ -162,11 +162,11 @@ def _is_file(fd: int) -> bool:
     return fd < FIRST_FD or fd >= disk.FIRST_FD
 
 
-def _no_lock(fd: Any, *args: Any) -> None:
+def _no_lock(fd: object, *args: object) -> None:
     """Implement `lockf`, which excludes other processes only; a node's disk has none."""
 
 
-def _lock(fd: Any, operation: int) -> None:
+def _lock(fd: object, operation: int) -> None:
     """Implement `flock`, under which open files exclude each other even within one program."""
     wakes, task = kernel().wake, CURRENT.task
     assert task is not None
@@ -198,7 +198,7 @@ def _write_many(fd: int, buffers: Any) -> int:
     return _write(fd, b"".join(buffers))
 
 
-def _duplicate(fd: int, *second: Any, **options: Any) -> int:
+def _duplicate(fd: int, *second: object, **options: object) -> int:
     """Implement `os.dup` for files; duplicating a socket or pipe is not supported."""
     if _is_file(fd) and not second:
         return real_os.dup(fd)
@@ -232,7 +232,7 @@ def _kill(pid: int, number: int) -> None:
 def _missing(name: str) -> Callable[..., Any]:
     """Return a function that refuses to create a kernel object which is not simulated."""
 
-    def refuse(*args: Any, **kwargs: Any) -> Any:
+    def refuse(*args: object, **kwargs: object) -> Any:
         """Raise MissingError for an `os` function that demi does not simulate."""
         raise MissingError(f"os.{name} is not supported", where=call_site(), remedy=_USE_PIPE)
 
@@ -300,7 +300,7 @@ def hold_random(module: types.ModuleType) -> None:
     kind = module.Random
     original = kind.seed
 
-    def seed(self: Any, a: Any = None, version: int = 2) -> None:
+    def seed(self: object, a: object = None, version: int = 2) -> None:
         """Seed a generator, by default from the running node's random stream."""
         if a is None and CURRENT.host is not None:
             a = here().random.getrandbits(64)
@@ -331,7 +331,7 @@ class OutputLine(NamedTuple):
 def hold_logging(module: Any, lines: list[OutputLine]) -> None:
     """Patch a node's `logging`, so that its root logger appends to `lines`."""
 
-    def emit(handler: Any, record: Any) -> None:
+    def emit(handler: object, record: Any) -> None:
         """Append a log record to the node's output lines, unless the run is over."""
         if not CURRENT.dying:
             trace = module.Formatter().formatException(record.exc_info) if record.exc_info else ""

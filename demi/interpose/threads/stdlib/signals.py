@@ -11,7 +11,6 @@ import math
 import signal as real_signal
 import types
 from functools import partial
-from typing import Any
 
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost, here
 from demi.interpose.threads.kernel import kernel
@@ -27,7 +26,7 @@ def end_program(how: str) -> None:
     kernel().block(None, "nothing: its process is over")
 
 
-def _wait_for_signal(numbers: Any = ()) -> int:
+def _wait_for_signal(numbers: object = ()) -> int:
     """Implement `signal.sigwait` and `signal.pause`, which return on any signal."""
     kernel().block(None, _SIGNAL)
     return here().signal
@@ -135,7 +134,7 @@ def _get_timer(which: int) -> tuple[float, float]:
     return _alarm().left() if which == real_signal.ITIMER_REAL else (0.0, 0.0)
 
 
-def _signal(number: int, handler: Any) -> Any:
+def _signal(number: int, handler: object) -> object:
     """Implement `signal.signal`."""
     before = here().handlers.get(int(number), real_signal.SIG_DFL)
     here().handlers[int(number)] = handler

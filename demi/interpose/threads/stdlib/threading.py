@@ -22,7 +22,7 @@ from demi.interpose.threads.kernel import kernel
 from demi.interpose.threads.places import ACQUIRE, RELEASE
 
 
-def start_new_thread(func: Any, args: Any, kwargs: Any = None) -> int:
+def start_new_thread(func: object, args: object, kwargs: object = None) -> int:
     """Start a thread on the running node."""
     return kernel().spawn(here(), func, args, kwargs).ident
 
@@ -70,7 +70,7 @@ class Handle:
 
 
 def start_joinable_thread(
-    func: Any, *, handle: Handle | None = None, daemon: bool = True
+    func: object, *, handle: Handle | None = None, daemon: bool = True
 ) -> Handle:
     """Start a thread on the running node, and return the handle that joins it."""
     found = handle or Handle()
@@ -140,7 +140,7 @@ def hold_threading(module: Any) -> None:
     """Patch a node's `threading` to report uncaught exceptions, even if a hook swallows them."""
     plain = module.Thread.run
 
-    def run(self: Any) -> None:
+    def run(self: object) -> None:
         """Run the thread's function, and report an uncaught exception as a failure of its node."""
         try:
             plain(self)
@@ -167,7 +167,7 @@ def _hash_by_age(kind: Any) -> None:
     plain = kind.__init__
 
     @functools.wraps(plain)
-    def init(self: Any, *args: Any, **kwargs: Any) -> None:
+    def init(self: Any, *args: object, **kwargs: object) -> None:
         """Give the new object the next number of its node as its hash, and then initialize it."""
         host = here()
         host.made += 1
