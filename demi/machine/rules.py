@@ -69,28 +69,28 @@ class Rules:
 
     # ---- the behaviour of version 1
 
-    pairs: bool = False
+    one_queue_per_node_pair: bool = False
     """Threads and processes have one queue for each pair of nodes, not for each connection."""
-    silent: bool = False
+    drops_without_reset: bool = False
     """Data that arrives at a closed connection is dropped without a reset. A crash and `abort()`
     reset connections, half-closed connections stay open, and asyncio's sockets have no descriptors."""
-    drawn: bool = False
+    random_from_start: bool = False
     """A process uses its node's random stream from its start, not only once others can notice it."""
     timers: str = "bounded(1)"
     """The default timer policy of asyncio services."""
-    endless: bool = False
+    unbounded_total_delay: bool = False
     """Under `bounded(h)`, a message can wait for any number of timers that are each due within h
     seconds. Later versions bound the total delay."""
     few_protocols: bool = False
     """Messages of MySQL, MongoDB and AMQP have no labels."""
-    drowsy: bool = False
+    coalesce_short_sleeps: bool = False
     """A process that sleeps for at most 10 ms sleeps until the next deadline of another one. Every
     timeout of a polling process is an event, and a process that only yields never sleeps."""
-    zombies: bool = False
+    keeps_ignored_children: bool = False
     """A child can be waited for although its parent ignores SIGCHLD."""
-    watchful: bool = False
+    wake_idle_go_sysmon: bool = False
     """Go's system monitor thread wakes on time although it has nothing to do."""
-    high: bool = False
+    descriptors_from_512: bool = False
     """Sockets and pipes of a process have descriptors from 512 on, and no new file gets 0."""
 
 
@@ -117,16 +117,16 @@ _VERSION_1 = replace(
     _VERSION_2,
     machine=1,
     skips_overdue_naps=False,
-    pairs=True,
+    one_queue_per_node_pair=True,
     timers="bounded(0.25)",
-    endless=True,
-    silent=True,
-    drawn=True,
+    unbounded_total_delay=True,
+    drops_without_reset=True,
+    random_from_start=True,
     few_protocols=True,
-    drowsy=True,
-    zombies=True,
-    watchful=True,
-    high=True,
+    coalesce_short_sleeps=True,
+    keeps_ignored_children=True,
+    wake_idle_go_sysmon=True,
+    descriptors_from_512=True,
 )
 _RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, NEWEST)}
 

@@ -50,7 +50,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     ) -> None:
         # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
-        self.silent: bool = loop.wires.rules.silent
+        self.silent: bool = loop.wires.rules.drops_without_reset
         _Stream.__init__(self, loop, sock, protocol, waiter, extra, server)
         if self.silent:
             self._extra["socket"] = _Unnumbered(sock)

@@ -192,7 +192,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         clocks = [HostClock() for _ in range(count)] if free else [HostClock()] * count
         self.clocks = clocks
         self.calls = CallTree(self.names, decode_message, self._working)
-        aged = self._policy.word == "bounded" and not self.rules.endless
+        aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
         time_of = (lambda node: clocks[node].now) if free else None
         self.net = LaneNet(self.events, self.calls.notes, time_of)
         if aged:

@@ -315,7 +315,7 @@ class NodePorts(Ports):
     def line(self, src: Any, dst: Any, label: str, data: bytes) -> None:
         """Send a line to the standard input of `dst`; it is subject to the same faults as a datagram."""
         lane = self.net.datagrams(src.index, dst.index)
-        if not (self.loses(lane) or (self.rules.silent and not dst.up)):
+        if not (self.loses(lane) or (self.rules.drops_without_reset and not dst.up)):
             read = getattr(data, "read", None)
             ends = (dst.address, 0), (src.address, 0), None
             self.net.push(lane, WirePacket(DATAGRAM, label, bytes(data), read=read, args=ends))

@@ -148,7 +148,7 @@ class Ports:
     def loses(self, lane: Lane) -> bool:
         """Return whether datagrams on this lane are lost because of a partition."""
         way = lane.src, lane.dst
-        return way in self.net.cut or (way in self.net.held and not self.rules.silent)
+        return way in self.net.cut or (way in self.net.held and not self.rules.drops_without_reset)
 
     def numeric(self, host: Any, address: Address) -> Address:
         """Resolve an address given by a program on `host` to a numeric one."""
@@ -303,7 +303,7 @@ class Ports:
         """
         for end in [*host.machine.connections]:
             end.vanish(off)
-        if self.rules.silent:
+        if self.rules.drops_without_reset:
             return
         if off:
             self._off.setdefault(host.index, {})
@@ -316,7 +316,7 @@ class Ports:
         For even seeds, which includes explorations (seed 0), reads return packet-sized pieces. A
         program that handles those correctly also handles whole messages.
         """
-        if not (self.whole or self.rules.silent):
+        if not (self.whole or self.rules.drops_without_reset):
             machine.packet = PACKET
         machine.used.update(self._kept.pop(node, {}))
         return machine
@@ -378,11 +378,15 @@ class Ports:
             if sock.local[0] == ANYWHERE and not sock.remote[1]:  # as most: it hears everybody
                 sock.hears(packet.data, sender)
                 return True
-        sock = nearest(there) if self.rules.silent else find_receiver(there, address, sender)
+        sock = (
+            nearest(there)
+            if self.rules.drops_without_reset
+            else find_receiver(there, address, sender)
+        )
         if sock is not None:
             sock.hears(packet.data, sender)
             return True
-        if asks is not None and not self.rules.silent:  # its machine says so (ICMP)
+        if asks is not None and not self.rules.drops_without_reset:  # its machine says so (ICMP)
             asks.unreachable(host.index)
         return False
 
@@ -397,7 +401,7 @@ class Ports:
             return False
         made: Any = host.machine.child(listener, opening.address, opening.peer)
         made.joins(opening.back, lane, opening.framing)
-        if opening.answer and (self.rules.silent or not opening.back.deaf):
+        if opening.answer and (self.rules.drops_without_reset or not opening.back.deaf):
             self.net.push(opening.back, WirePacket(ACCEPTED, ACCEPTED))
         listener.wakes()
         return True

@@ -243,7 +243,7 @@ class StreamSocket(TcpSocket):
         TcpSocket.close(self)
         if asks:  # given up: the server may still accept, and is told
             self.push(WirePacket(RESET, RESET))
-        self.hears_no_more(asks or self.wires.rules.silent)
+        self.hears_no_more(asks or self.wires.rules.drops_without_reset)
 
     def hears_no_more(self, nothing: bool = False) -> None:
         """Drop the packets in flight to a closed socket that can have no effect.

@@ -93,16 +93,18 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         self.calls = CallTree(self.names, self._decode_packet, self._working)
         self.events, self.paused = [], set()
         self._timers_race_until, self._condition = -inf, ""
-        aged = self._policy.word == "bounded" and not self.rules.endless
+        aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
         free = self._policy.word == "free"
         self.links = LaneNet(
             self.events,
             self.calls.notes,
             self.kernel.clocks.__getitem__ if free else None,
-            pairs=self.rules.pairs,
+            pairs=self.rules.one_queue_per_node_pair,
             now=self._seconds if aged else None,
         )
-        self.net = self.kernel.network = (SilentPorts if self.rules.silent else NodePorts)(
+        self.net = self.kernel.network = (
+            SilentPorts if self.rules.drops_without_reset else NodePorts
+        )(
             self.kernel,
             self.links,
             self.rules,

@@ -15,36 +15,40 @@ from demi.interpose.processes.syscalls.readiness import Interest
 from demi.machine.tcp import LISTEN
 
 
-def _lines(node: ProcessNode) -> Iterator[list[Any]]:
+def _listener_queues(node: ProcessNode) -> Iterator[list[Any]]:
     """Yield the list of waiters of each listening socket of a node."""
     for there in node.machine.listening.values():
         sockets: Any = there
-        yield from (one.watch for one in sockets)
-    yield from (one.watch for one in node.unix.values() if one.state == LISTEN)
+        yield from (socket.watch for socket in sockets)
+    yield from (sock.watch for sock in node.unix.values() if sock.state == LISTEN)
 
 
 def _waiting(line: list[Any]) -> list[Any]:
     """Return the waiters in a list, without the epoll instances that no thread is polling."""
-    return [one for one in line if not isinstance(one, Interest) or one.epoll.watch]
+    return [waiter for waiter in line if not isinstance(waiter, Interest) or waiter.epoll.watch]
 
 
-def _sharing(node: ProcessNode) -> Iterator[dict[Any, None]]:
+def _reuseport_groups(node: ProcessNode) -> Iterator[dict[Any, None]]:
     """Yield each group of sockets that listen on one port with SO_REUSEPORT."""
-    return (there for there in node.machine.listening.values() if all(one.shares for one in there))
+    return (
+        there for there in node.machine.listening.values() if all(sock.shares for sock in there)
+    )
 
 
 def workers_of(node: ProcessNode) -> int:
     """Return the largest number of workers that could accept the next connection on any socket."""
-    return max(map(len, [*map(_waiting, _lines(node)), *_sharing(node)]), default=0)
+    return max(
+        map(len, [*map(_waiting, _listener_queues(node)), *_reuseport_groups(node)]), default=0
+    )
 
 
 def pass_over(node: ProcessNode, many: int) -> None:
     """Move the first `many` workers of each listening socket to the back of its queue."""
-    for line in _lines(node):
+    for line in _listener_queues(node):
         waiting = _waiting(line)
-        for one in waiting[: many % (len(waiting) or 1)]:
-            line.remove(one)
-            line.append(one)
-    for there in _sharing(node):
-        for one in [*there][: many % (len(there) or 1)]:
-            there[one] = there.pop(one)
+        for worker in waiting[: many % (len(waiting) or 1)]:
+            line.remove(worker)
+            line.append(worker)
+    for there in _reuseport_groups(node):
+        for worker in [*there][: many % (len(there) or 1)]:
+            there[worker] = there.pop(worker)

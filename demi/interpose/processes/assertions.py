@@ -99,6 +99,10 @@ class AssertionLog:
                     ) from None
 
     def _take(self, node: str, record: dict[str, Any]) -> Iterator[str]:
+        """Process one record of the SDK's output: the end of the setup, or an assertion.
+
+        Yield log lines.
+        """
         if record.get("antithesis_setup", {}).get("status") == "complete" and not self.is_set_up:
             self.is_set_up = True
             yield "the setup is complete"

@@ -109,9 +109,9 @@ class ProcessClock:
         self.words[0] += CLOCK_READ_COST_NS
         return self.words[0]
 
-    def reach(self, at: int) -> None:
-        """Advance the clock to `at`, unless it is already later."""
-        self.words[0] = max(self.words[0], at)
+    def reach(self, moment: int) -> None:
+        """Advance the clock to `moment`, unless it is already later."""
+        self.words[0] = max(self.words[0], moment)
 
     def close(self) -> None:
         """Unmap and close the shared page."""
@@ -139,8 +139,8 @@ def functions() -> dict[str, tuple[int, int]]:
             places = dict(struct.iter_unpack("<QQ", image[offset : offset + size]))
     symbols, strings = places.get(_SYMBOLS, 0), places.get(_STRINGS, 0)
     found = {}
-    for at in range(symbols, strings - 23, 24):
-        name, _, _, _, value, size = struct.unpack_from("<IBBHQQ", image, at)
+    for entry_offset in range(symbols, strings - 23, 24):
+        name, _, _, _, value, size = struct.unpack_from("<IBBHQQ", image, entry_offset)
         text = image[strings + name : image.index(b"\0", strings + name)].decode()
         if text.startswith("__vdso_"):
             found[text.removeprefix("__vdso_")] = value, size

@@ -66,6 +66,7 @@ class ElfFile:
         return self._image[start : self._image.find(b"\0", start)].decode("utf-8", "replace")
 
     def _content(self, section: _Section) -> bytes:
+        """Return the bytes of a section."""
         return self._image[section.offset : section.offset + section.size]
 
     def _symbols(self, *tables: int) -> Iterator[tuple[int, int, int, int]]:
@@ -80,7 +81,9 @@ class ElfFile:
 
     def _find_sections(self, name: str) -> Iterator[_Section]:
         """Yield the sections with this name."""
-        return (one for one in self._sections if self._string(self._names, one.name) == name)
+        return (
+            section for section in self._sections if self._string(self._names, section.name) == name
+        )
 
     def section(self, name: str) -> bytes:
         """Return the content of a section, which is empty if the file has none of this name."""
@@ -116,7 +119,9 @@ class ElfFile:
         """Return the link-time address of each function that has a symbol."""
         symbols = self._symbols(_SYMBOLS, _DYNAMIC_SYMBOLS)
         return {
-            self._string(table, name): at for table, name, kind, at in symbols if kind == _FUNCTION
+            self._string(table, name): address
+            for table, name, kind, address in symbols
+            if kind == _FUNCTION
         }
 
     @cached_property

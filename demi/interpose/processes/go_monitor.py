@@ -22,16 +22,20 @@ _PRIVATE_WAIT, _POLL, _GO_POLL_EVENTS = 128, NUMBERS["epoll_pwait"], 128
 
 def is_of_go(process: Process) -> bool:
     """Return whether a process runs a program written in Go."""
-    for one in mapped(process.pid):
-        if one.inode and not one.offset:
-            return _GO_ELF_NOTE in process.read(one.first, 4096)
+    for mapping in mapped(process.pid):
+        if mapping.inode and not mapping.offset:
+            return _GO_ELF_NOTE in process.read(mapping.first, 4096)
     return False
 
 
 def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
     """Recognize Go's monitor thread by the `duration`, in nanoseconds, of its first sleep."""
     process = thread.process
-    if duration != _FIRST_SLEEP_NS or process.monitor is not None or node.network.rules.watchful:
+    if (
+        duration != _FIRST_SLEEP_NS
+        or process.monitor is not None
+        or node.network.rules.wake_idle_go_sysmon
+    ):
         return
     if is_of_go(process):
         process.monitor = thread

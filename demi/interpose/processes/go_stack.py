@@ -46,12 +46,15 @@ class _LineTable:
             "<9I", self._data, position
         )
 
-        def point(at: int) -> CodePoint:
+        def point(position: int) -> CodePoint:
+            """Return the file, line and function for an offset into the Go function's code."""
             (file,) = struct.unpack_from(
-                "<I", self._data, self._units + 4 * (unit + self._value(files, at))
+                "<I", self._data, self._units + 4 * (unit + self._value(files, position))
             )
             function = self._string(self._names + name)
-            return CodePoint(self._string(self._files + file), self._value(lines, at), function)
+            return CodePoint(
+                self._string(self._files + file), self._value(lines, position), function
+            )
 
         found = point(offset - start)
         if tables > _INLINE_TABLE:
@@ -99,6 +102,7 @@ class _LineTable:
             yield end, value
 
     def _value(self, table: int, offset: int) -> int:
+        """Return the value that a PC table gives for an offset into a function, or -1."""
         return next((value for end, value in self._ranges(table) if offset < end), -1)
 
 
@@ -128,7 +132,9 @@ class GoRuntime:
     @classmethod
     def find(cls, process: Process, mappings: list[Mapping]) -> GoRuntime | None:
         """Return the runtime of a process whose program is written in Go."""
-        program = next((one for one in mappings if one.inode and not one.offset), None)
+        program = next(
+            (mapping for mapping in mappings if mapping.inode and not mapping.offset), None
+        )
         elf = elf_of(process.pid, program) if program else None
         table = _line_table(elf) if elf else None
         return cls(table, elf.load_bias(program)) if table and elf and program else None

@@ -31,7 +31,7 @@ class ProcessInspection(ProcessLifecycle):
             host.on_send = None
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
         host = self.kernel.hosts[event[1]]
         # Watching slows a node down, so servers in C are left alone. An input may start any program.
         if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
@@ -55,13 +55,13 @@ class ProcessInspection(ProcessLifecycle):
             self._senders.update(dict.fromkeys(new, sender))
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the threads that the watched step has preempted."""
         self.kernel.hosts[step.event[1]].on_send = None
         aside = self._aside
         return [self._locate(PREEMPTED, aside[event]) for event in step.preempted if event in aside]
 
     def locate_unfinished(self) -> Sequence[Suspension]:
-        """See `SupportsLocations`."""
+        """Return the source locations of all threads that have not finished."""
         return [
             self._locate(WAITING, thread)
             for host in self.kernel.hosts

@@ -211,7 +211,9 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
     ]
     argv = [put(os.fsencode(part)) for part in command.argv]
     environment = [put(os.fsencode(f"{k}={v}")) for k, v in sorted(command.environment.items())]
-    lists = [put(struct.pack(f"{len(one) + 1}Q", *one, 0)) for one in (argv, environment)]
+    lists = [
+        put(struct.pack(f"{len(pointers) + 1}Q", *pointers, 0)) for pointers in (argv, environment)
+    ]
     ids, user = ids_of(command.user), []
     if ids is not None:
         groups, uid, gid = ids
@@ -302,22 +304,22 @@ def prepare_image(memory: int, stack: int, chance: bytes) -> tuple[int, int]:
     vDSO, the address of that entry in the vector), or zeros.
     """
     found, vdso = bytearray(), (0, 0)
-    at = skipped = 0
+    offset = skipped = 0
     while True:  # The stack holds argc, argv and envp (each ending with 0), then the vector.
         found += os.pread(memory, 4096, stack + len(found))
-        while skipped < 2 and at + 8 <= len(found):
-            word = int.from_bytes(found[at : at + 8], "little")
-            at += 8
-            skipped += word == 0 and at > 8
-        while skipped == 2 and at + 16 <= len(found):
-            kind, value = _PAIR.unpack_from(found, at)
+        while skipped < 2 and offset + 8 <= len(found):
+            word = int.from_bytes(found[offset : offset + 8], "little")
+            offset += 8
+            skipped += word == 0 and offset > 8
+        while skipped == 2 and offset + 16 <= len(found):
+            kind, value = _PAIR.unpack_from(found, offset)
             if kind == _AT_NULL:
                 return vdso
             if kind == _AT_VDSO:
-                vdso = value, stack + at
+                vdso = value, stack + offset
             elif kind == _AT_RANDOM:
                 os.pwrite(memory, chance, value)
-            at += 16
+            offset += 16
 
 
 def hide_vdso(memory: int, place: int) -> None:

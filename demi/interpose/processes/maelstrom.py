@@ -44,7 +44,7 @@ ANSWERS = "init_ok", "topology_ok"
 
 def first_lines(name: str, names: Sequence[str], neighbours: bool) -> bytes:
     """Return the `init` message for a node, and with `neighbours` its `topology`; empty for a client."""
-    nodes = [one for one in names if _NODE.fullmatch(one)]
+    nodes = [name for name in names if _NODE.fullmatch(name)]
     if name not in nodes:
         return b""
     bodies: list[dict[str, object]] = [
@@ -53,15 +53,15 @@ def first_lines(name: str, names: Sequence[str], neighbours: bool) -> bytes:
     if neighbours:
         bodies.append({"type": "topology", "msg_id": 1, "topology": grid(nodes)})
     said = [{"src": "c0", "dest": name, "body": body} for body in bodies]
-    return b"".join(json.dumps(one).encode() + b"\n" for one in said)
+    return b"".join(json.dumps(message).encode() + b"\n" for message in said)
 
 
 def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
     """Return each node's neighbours in a square grid, which is Maelstrom's default topology."""
     width = ceil(sqrt(len(nodes)))
     found = {}
-    for at, node in enumerate(nodes):
-        row, column = divmod(at, width)
+    for index, node in enumerate(nodes):
+        row, column = divmod(index, width)
         beside = ((row + 1, column), (row - 1, column), (row, column + 1), (row, column - 1))
         places = [r * width + c for r, c in beside if r >= 0 and 0 <= c < width]
         found[node] = [nodes[place] for place in places if place < len(nodes)]

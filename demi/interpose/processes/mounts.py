@@ -44,6 +44,7 @@ def own_mounts(place: str, seen: str, layers: bool, put: Callable[[bytes], int])
     """
 
     def text(word: str) -> int:
+        """Store a string for the new process, and return its address."""
         return put(os.fsencode(word))
 
     return [
@@ -116,10 +117,10 @@ def _may_be_layered(folder: str, mounted: list[str]) -> bool:
     """Return whether a folder can get an overlay without hiding mounts below it; `/run` always can."""
     if not os.path.isdir(folder) or os.path.islink(folder):
         return False
-    return folder == "/run" or not any(one.startswith(f"{folder}/") for one in mounted)
+    return folder == "/run" or not any(mount.startswith(f"{folder}/") for mount in mounted)
 
 
-def layered(pid: int) -> tuple[str, ...]:
+def overlaid_folders(pid: int) -> tuple[str, ...]:
     """Return the shared folders on which a process has an overlay."""
     return tuple(
         folder
@@ -129,7 +130,7 @@ def layered(pid: int) -> tuple[str, ...]:
     )
 
 
-def listed(place: str, folders: tuple[str, ...]) -> dict[str, str]:
+def upper_layers(place: str, folders: tuple[str, ...]) -> dict[str, str]:
     """Map `/tmp` and `/dev/shm`, if overlaid, to their upper layers, which hold only the node's own files.
 
     `place` is the folder of the run, and `folders` are those that have an overlay.
@@ -157,6 +158,7 @@ class _Space:
         self._initial_state = self._state()
 
     def _open(self, path: str) -> int:
+        """Open a path, and return a descriptor that is closed when this object is collected."""
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         finalize(self, os.close, descriptor)
         return descriptor
@@ -176,6 +178,7 @@ class _Space:
         return self._state() == self._initial_state
 
     def overlays(self) -> Iterator[Overlay]:
+        """Yield the paths of each overlay that this node has."""
         for number, folder in enumerate(LAYERED):
             if str(number) in self._names:
                 merged = f"/proc/self/fd/{self._root}{folder}"

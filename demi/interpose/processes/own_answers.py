@@ -221,18 +221,20 @@ class SyscallBuffer:
     def write(self, thread: Thread) -> None:
         """Send the writes buffered in the page, each at its own virtual time, and apply buffered options."""
         page, words = self._page, self._words
-        at, end, now = _WRITTEN, _WRITTEN + words[_USED], words[0]
+        offset, end, now = _WRITTEN, _WRITTEN + words[_USED], words[0]
         words[_USED] = 0
-        while at < end:
-            when, fd, size = _WRITE.unpack_from(page, at)
+        while offset < end:
+            when, fd, size = _WRITE.unpack_from(page, offset)
             opened: Any = thread.process.files[fd]
             if size:
                 words[0] = when
-                has_written(thread, opened, page[at + _WRITE.size : at + _WRITE.size + size])
+                has_written(
+                    thread, opened, page[offset + _WRITE.size : offset + _WRITE.size + size]
+                )
             else:
-                value, level, option = _OPTION.unpack_from(page, at)
+                value, level, option = _OPTION.unpack_from(page, offset)
                 opened.options[level, option] = value
-            at += _WRITE.size + size
+            offset += _WRITE.size + size
         words[0] = now
 
     def forget(self) -> None:
@@ -301,24 +303,24 @@ def _patch_site(thread: Thread, site: int) -> None:
     process = thread.process
     if process.read(site, 3) == _CANCELLED and thread.machine.regs[NR] not in _GET_IDS:
         return
-    used = sum(one < OWN_CODE + OWN_CODE_SIZE for one in process.sites)
+    used = sum(site < OWN_CODE + OWN_CODE_SIZE for site in process.sites)
     free = next(_find_padding(process, site), None)
     if free is None or (used + 1) * OWN_ROOM > OWN_CODE_SIZE:
         return
     if not used and thread.machine.make("mmap", OWN_CODE, OWN_CODE_SIZE, *_MAP) != OWN_CODE:
         return
-    at = OWN_CODE + used * OWN_ROOM
-    process.write(at, CODE + struct.pack("<Q", site + SYSCALL_SIZE))
+    address = OWN_CODE + used * OWN_ROOM
+    process.write(address, CODE + struct.pack("<Q", site + SYSCALL_SIZE))
     # A system call clobbers rcx anyway.
-    process.write(free, b"\xb9" + struct.pack("<I", at + _ENTRY) + b"\xff\xe1")
+    process.write(free, b"\xb9" + struct.pack("<I", address + _ENTRY) + b"\xff\xe1")
     process.write(site, b"\xeb" + struct.pack("<b", free - site - SYSCALL_SIZE))
-    process.sites[at + _SYSCALL] = process.sites[site] = site
+    process.sites[address + _SYSCALL] = process.sites[site] = site
 
 
 def _find_padding(process: Process, site: int) -> Iterator[int]:
     """Yield addresses of unused padding within a short jump of an instruction."""
     parts = mapped(process.pid, " r-x")
-    here = next((one for one in parts if one.first <= site < one.last), None)
+    here = next((part for part in parts if part.first <= site < part.last), None)
     if here is None or not here.inode or "w" in here.rights:
         return
     first, last = max(here.first, site - _REACH), min(here.last, site + _REACH)
@@ -326,7 +328,7 @@ def _find_padding(process: Process, site: int) -> Iterator[int]:
     for found in _INT3_PADDING.finditer(code):
         yield first + found.start()
     parts = mapped(process.pid, f" {here.inode} ")
-    start = next(one.first for one in parts if one.inode == here.inode)
+    start = next(part.first for part in parts if part.inode == here.inode)
     for end in _function_ends(process, start, first, last - _JUMP):
         size = -end % _ALIGNED
         if size >= _JUMP and _NOP_PADDING.fullmatch(code, end - first, end - first + size):
@@ -351,8 +353,8 @@ def _function_ends(process: Process, start: int, first: int, last: int) -> Itera
         return
     table += moved
     pairs = memoryview(process.read(table + 12, 8 * process.word(table + 8))).cast("i")
-    for at in range(max(0, bisect_left(pairs[::2], first - table) - 1), len(pairs) // 2):
-        function, told = pairs[2 * at], pairs[2 * at + 1]
+    for index in range(max(0, bisect_left(pairs[::2], first - table) - 1), len(pairs) // 2):
+        function, told = pairs[2 * index], pairs[2 * index + 1]
         end = table + function + process.word(table + told + 12)
         if function > last - table:
             return

@@ -308,11 +308,11 @@ def begin_process(calls: Sequence[tuple[int, ...]]) -> tuple[int, Any]:
     caller must keep the array until the process has called `execve` or ended.
     """
     listed = _pack_calls([*calls, *[(0,)] * _STACK])
-    at = listed[:].index(OWN)
-    listed[at] = 0
+    index = listed[:].index(OWN)
+    listed[index] = 0
     base = ctypes.addressof(listed)
     top = base + ctypes.sizeof(listed) & ~15
-    pid = _load_helpers()[2](base, len(calls), top, base + 8 * at)
+    pid = _load_helpers()[2](base, len(calls), top, base + 8 * index)
     if pid < 0:
         raise OSError(-pid, os.strerror(-pid))
     return pid, listed
@@ -347,13 +347,13 @@ class Registers:
         self._made = False  # see `is_made`
         self.regs = (ctypes.c_ulonglong * WORDS)()
         self._status = ctypes.c_uint()
-        at, status = ctypes.addressof(self.regs), ctypes.addressof(self._status)
+        registers, status = ctypes.addressof(self.regs), ctypes.addressof(self._status)
         self._calls = (ctypes.c_longlong * 32)(
             SYS_PTRACE,
             SETREGS,
             tid,
             0,
-            at,
+            registers,
             0,
             0,
             0,
@@ -377,7 +377,7 @@ class Registers:
             GETREGS,
             tid,
             0,
-            at,
+            registers,
             0,
             0,
             0,

@@ -74,7 +74,7 @@ class PythonInterpreter:
     def find(cls, process: Process, mappings: list[Mapping]) -> PythonInterpreter | None:
         """Return the interpreter in a process's program or in its libpython, if it has one."""
         starts = [mapping for mapping in mappings if mapping.inode and not mapping.offset]
-        for mapping in [one for one in starts if "/libpython3" in one.path] or starts[:1]:
+        for mapping in [first for first in starts if "/libpython3" in first.path] or starts[:1]:
             elf = elf_of(process.pid, mapping)
             if elf is None or "_PyRuntime" not in elf.exported:
                 continue

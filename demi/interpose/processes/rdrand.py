@@ -58,24 +58,24 @@ def _find_offsets(path: str) -> tuple[int, ...]:
         before, start = b"", 0
         while part := file.read(_CHUNK_BYTES):
             text = before + part
-            at = text.find(_OPCODE)
-            while at >= 0:
-                if _is_instruction(text, at):
-                    found.append(start + at)
-                at = text.find(_OPCODE, at + 1)
+            offset = text.find(_OPCODE)
+            while offset >= 0:
+                if _is_instruction(text, offset):
+                    found.append(start + offset)
+                offset = text.find(_OPCODE, offset + 1)
             before = text[-_LOOKAHEAD_BYTES - 8 :]
             start += len(text) - len(before)
     return tuple(dict.fromkeys(found))
 
 
-def _is_instruction(text: bytes, at: int) -> bool:
-    """Return whether the bytes at `at` are really a `rdrand` or `rdseed` instruction."""
-    end = at + 3
+def _is_instruction(text: bytes, offset: int) -> bool:
+    """Return whether the bytes at `offset` are really a `rdrand` or `rdseed` instruction."""
+    end = offset + 3
     if text[end - 1 : end] < bytes([_MIN_MODRM]) or not _IS_USED.match(
         text, end, end + _LOOKAHEAD_BYTES
     ):
         return False
-    for call in range(max(0, at - 4), at):
+    for call in range(max(0, offset - 4), offset):
         if text[call] in _RELATIVE_JUMPS:
             distance = int.from_bytes(text[call + 1 : call + 5], "little", signed=True)
             # The bytes are the displacement of a plausible jump.
@@ -92,36 +92,36 @@ def hide(process: Process, path: str, address: int, offset: int, size: int) -> N
         return
     for place in places:
         if offset <= place < offset + size:
-            at = address + place - offset
-            process.write(at + 1, _ILLEGAL_BYTE)
-            process.changed_code.add(at)
+            site = address + place - offset
+            process.write(site + 1, _ILLEGAL_BYTE)
+            process.changed_code.add(site)
     mark_loops(process, path, address, offset, size)
 
 
 def hide_all(process: Process) -> None:
     """Patch the random instructions in all code of a program that was just loaded."""
     process.changed_code, process.loops = set(), {}
-    for one in mapped(process.pid):
-        if "x" in one.rights and one.inode:
-            path = mapped_file(process.pid, one)
-            hide(process, path, one.first, one.offset, one.last - one.first)
+    for mapping in mapped(process.pid):
+        if "x" in mapping.rights and mapping.inode:
+            path = mapped_file(process.pid, mapping)
+            hide(process, path, mapping.first, mapping.offset, mapping.last - mapping.first)
 
 
 def answer(thread: Thread, chance: int) -> bool:
     """Emulate a patched random instruction with the 64 bits of `chance`; return False if it is not one."""
     process, regs = thread.process, thread.machine.regs
-    start = at = regs[RIP]
-    code = process.read(at, 8)
+    start = address = regs[RIP]
+    code = process.read(address, 8)
     wide = high = short = False
-    while code[at - start] in _REX_PREFIXES or code[at - start] == 0x66:
-        prefix = code[at - start]
+    while code[address - start] in _REX_PREFIXES or code[address - start] == 0x66:
+        prefix = code[address - start]
         short = short or prefix == 0x66
         if prefix != 0x66:
             wide, high = bool(prefix & 8), bool(prefix & 1)
-        at += 1
-    if at not in process.changed_code:
+        address += 1
+    if address not in process.changed_code:
         return False
-    register = _REGISTER_POSITIONS[(code[at - start + 2] & 7) + 8 * high]
+    register = _REGISTER_POSITIONS[(code[address - start + 2] & 7) + 8 * high]
     if wide:
         regs[register] = chance
     elif short:
@@ -129,5 +129,5 @@ def answer(thread: Thread, chance: int) -> bool:
     else:
         regs[register] = chance & 0xFFFFFFFF
     regs[FLAGS] = regs[FLAGS] & ~_OTHER_FLAGS | _CARRY
-    regs[RIP] = at + 3
+    regs[RIP] = address + 3
     return True

@@ -134,7 +134,11 @@ class Loop:
         if node.rounds < 0:
             node.rounds += 1
             return None
-        threads = [one for one in node.sleepers if not (one.nap and (one.deadline or 0) > until)]
+        threads = [
+            sleeper
+            for sleeper in node.sleepers
+            if not (sleeper.nap and (sleeper.deadline or 0) > until)
+        ]
         if not 0 < len(threads) <= _MAX_THREADS or not _is_quiet(node):
             return None
         table, place = self._table, _NODE.size
@@ -207,12 +211,14 @@ class Loop:
 
     def _read_back_threads(self, node: ProcessNode, threads: list[Thread]) -> None:
         """Update each thread from the shared table to the state that the Python loop would have left."""
-        found, at = [], _NODE.size + 8 * _GIVEN
+        found, offset = [], _NODE.size + 8 * _GIVEN
         for thread in threads:
-            found.append((_FOUND.unpack_from(self._table, at), thread))
-            at += _THREAD.size
+            found.append((_FOUND.unpack_from(self._table, offset), thread))
+            offset += _THREAD.size
         if len(found) > 1:
-            found.sort(key=lambda one: one[0][3])  # Restore the order in which they began to wait.
+            found.sort(
+                key=lambda entry: entry[0][3]
+            )  # Restore the order in which they began to wait.
         woken = []
         for (deadline, naps, state, _, kind, expired, address, wakes, answered), thread in found:
             if answered:

@@ -99,15 +99,17 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
                 thread.rounds.append(machine.regs[:])
     finally:
         machine.step_singly(False)
-    at = place[1]
+    address = place[1]
     waits = _is_repeating(thread) and not _is_interpreter_loop(process, seen)
-    for one in mapped(process.pid) if waits else ():
-        if one.first <= at < one.last and one.inode:
+    for mapping in mapped(process.pid) if waits else ():
+        if mapping.first <= address < mapping.last and mapping.inode:
             with suppress(
                 OSError
             ):  # the file was deleted, so only this process gets the breakpoint
-                _save_loop(mapped_file(process.pid, one), at - one.first + one.offset)
-            _set_breakpoint(process, at)
+                _save_loop(
+                    mapped_file(process.pid, mapping), address - mapping.first + mapping.offset
+                )
+            _set_breakpoint(process, address)
     thread.aside = True
     node.ready(thread)
     return None
@@ -116,7 +118,7 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
 def _is_repeating(thread: Thread) -> bool:
     """Return whether a thread had identical registers at its last few visits of a loop."""
     last = thread.rounds[-_EQUAL_ITERATIONS:]
-    return len(last) == _EQUAL_ITERATIONS and all(one == last[0] for one in last)
+    return len(last) == _EQUAL_ITERATIONS and all(visit == last[0] for visit in last)
 
 
 def _is_interpreter_loop(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
@@ -124,16 +126,16 @@ def _is_interpreter_loop(process: Process, seen: Sequence[tuple[int, int]]) -> b
     one call.
     """
     jumps = set()
-    for at in {at for _, at in seen}:
-        code = process.read(at, 5).lstrip(_PREFIXES)
+    for address in {jump_address for _, jump_address in seen}:
+        code = process.read(address, 5).lstrip(_PREFIXES)
         if code[:1] == b"\xff" and code[1] >> 3 & 7 == _JUMP and code[1] != _FIXED:
-            jumps.add(at)
+            jumps.add(address)
     # The negated stack pointers of the active functions that have made such a jump.
     jumping_frames: list[int] = []
-    for stack, at in seen:
+    for stack, address in seen:
         while jumping_frames and jumping_frames[-1] > stack:
             jumping_frames.pop()
-        if at in jumps:
+        if address in jumps:
             if jumping_frames[-1:] == [stack]:
                 return True
             jumping_frames.append(stack)
@@ -148,10 +150,10 @@ def mark_loops(process: Process, path: str, address: int, offset: int, size: int
             _set_breakpoint(process, address + place - offset)
 
 
-def _set_breakpoint(process: Process, at: int) -> None:
+def _set_breakpoint(process: Process, address: int) -> None:
     """Set a breakpoint at an address, saving the original byte."""
-    process.loops[at] = process.read(at, 1)
-    process.write(at, _TRAP)
+    process.loops[address] = process.read(address, 1)
+    process.write(address, _TRAP)
 
 
 def is_at_loop(thread: Thread) -> bool:
@@ -162,12 +164,12 @@ def is_at_loop(thread: Thread) -> bool:
 def at_loop(node: ProcessNode, thread: Thread) -> int | None:
     """Handle a spin loop's breakpoint; return the thread's next stop, or None if it is preempted."""
     machine, process = thread.machine, thread.process
-    at = machine.regs[RIP] = machine.regs[RIP] - 1
+    address = machine.regs[RIP] = machine.regs[RIP] - 1
     machine.put()
     thread.rounds.append(machine.regs[:])
     if not _is_repeating(thread):
         if len(thread.rounds) > _MAX_UNEQUAL_VISITS:
-            process.write(at, process.loops.pop(at))
+            process.write(address, process.loops.pop(address))
         return go_on(thread)
     thread.rounds.clear()
     thread.aside = True
@@ -181,12 +183,12 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
 def go_on(thread: Thread) -> int:
     """Resume a thread, stepping over a spin loop's breakpoint if it is at one; return its next stop."""
     machine, process = thread.machine, thread.process
-    at = machine.regs[RIP]
-    if at not in process.loops:
+    address = machine.regs[RIP]
+    if address not in process.loops:
         return machine.go_on()
-    process.write(at, process.loops[at])
+    process.write(address, process.loops[address])
     machine.step_singly(True)
     status = machine.go_on()
     machine.step_singly(False)
-    process.write(at, _TRAP)
+    process.write(address, _TRAP)
     return machine.go_on() if status >> 8 == signal.SIGTRAP else status

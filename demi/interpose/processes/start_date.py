@@ -50,6 +50,7 @@ def parse_date(text: object) -> int:
 
 
 def format_date(seconds: int) -> str:
+    """Format seconds since 1970 as an ISO 8601 date and time in UTC."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -100,6 +101,7 @@ def _periods_in(content: bytes) -> Iterator[Validity]:
 
 
 def _parse_time(digits: bytes) -> int:
+    """Parse a certificate's time, whose year has two or four digits, into seconds since 1970."""
     century = b"" if len(digits) == 14 else b"19" if digits >= b"50" else b"20"
     date = datetime.strptime(f"{(century + digits).decode()}Z", "%Y%m%d%H%M%S%z")
     return int(date.timestamp())

@@ -23,6 +23,7 @@ SEEDS_ALIKE = 32
 
 
 def _calls(names: str) -> frozenset[int]:
+    """Return the numbers of the system calls whose names are separated by spaces."""
     return frozenset(NUMBERS[name] for name in names.split())
 
 

@@ -14,7 +14,7 @@ from demi.interpose.network.ports import Ports
 
 
 class AimedFaults(ConnectionFaults):
-    """The faults of processes.
+    """The external events of processes, among which a fault can be aimed at the middle of a request.
 
     `aimed` holds the interruptions that are waiting for their node's next request.
     """
@@ -26,9 +26,10 @@ class AimedFaults(ConnectionFaults):
         self._aimed = aimed
 
     def _holds(self, event: Event) -> bool:
+        """Return whether an external event is possible. A fault waits for the interruption of its group."""
         external = self._all[event[2]]
         if external.group and external.label != INTERRUPT:
-            for one in (*self.open(), *self._aimed):
-                if one.label == INTERRUPT and one.group == external.group:
+            for other in (*self.open(), *self._aimed):
+                if other.label == INTERRUPT and other.group == external.group:
                     return False
         return super()._holds(event)

@@ -99,6 +99,7 @@ def _near_client_random(memory: bytes, query: SecretQuery) -> Iterator[bytes]:
 
 
 def _candidates_by_chunks(parts: Sequence[bytes], size: int) -> Iterator[list[bytes]]:
+    """Yield the random-looking strings of each chunk of memory, those of changed chunks first."""
     unchanged = []
     for part in parts:  # A new secret is usually in memory that has changed since the last search.
         for start in range(0, len(part), _CHUNK_BYTES):

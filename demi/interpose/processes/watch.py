@@ -37,6 +37,7 @@ class _Watch(threading.Thread):
         self.stopped: set[int] = set()
 
     def run(self) -> None:
+        """Once a second, stop each thread that has used `BUSY_SECONDS` of CPU time without ever waiting."""
         # Each thread's number of waits, and its CPU time then.
         known: dict[int, tuple[int, int]] = {}
         while True:

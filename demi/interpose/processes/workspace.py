@@ -17,7 +17,7 @@ from pathlib import Path
 from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
 from demi.core.errors import EnvironmentFailure, TargetError
-from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
+from demi.interpose.processes.mounts import LAYERS, Spaces, overlaid_folders, upper_layers
 from demi.interpose.processes.program import SYSTEM_PATH
 
 PLACES = 100
@@ -114,10 +114,10 @@ class Workspace:
 
     def begins(self, node: str, pid: int) -> None:
         """Keep the mount namespace of a node's first process, and find out which overlays it has."""
-        found = layered(pid)
+        found = overlaid_folders(pid)
         self.spaces.keep(node, pid, f"{self.seen_as}/{LAYERS}" if found else "")
         self.layered = tuple(f"{folder}/" for folder in found)
-        self.listed = listed(str(self.path), found)
+        self.listed = upper_layers(str(self.path), found)
         # Without an overlay, servers of other users need the real folders opened.
         if not self.layered and not os.getuid():
             self.seen_as.parent.chmod(0o711)

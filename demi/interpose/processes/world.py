@@ -202,11 +202,13 @@ class ProcessWorld(ProcessInspection):
         return step
 
     def _start_date(self) -> int:
+        """Return the date at which runs begin: the given one, or one at which the certificates are valid."""
         if self._given_date is not None:
             return self._given_date
         return EPOCH_SECONDS if self.rules.opaque_tls else choose_date(self._certificates)
 
     def _set_start_date(self) -> None:
+        """Give every node the start date, and warn if a certificate is not yet valid at a given one."""
         date = self._start_date()
         for host in self.kernel.hosts:
             host.start_date = date
@@ -218,7 +220,7 @@ class ProcessWorld(ProcessInspection):
             )
 
     def derived_settings(self) -> Mapping[str, str]:
-        """See `SupportsDerivedSettings`."""
+        """Return the settings that this world has chosen by itself, so that traces record them."""
         date = self._start_date()
         is_chosen = self._given_date is None and date != EPOCH_SECONDS
         return (
@@ -237,7 +239,7 @@ class ProcessWorld(ProcessInspection):
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
 
     def count_system_calls(self) -> int:
-        """See `SupportsBranching`."""
+        """Return the number of intercepted calls in this run, a measure of its cost that repeats."""
         searches = CALLS_PER_SEARCH * self._secrets.searches
         return self.kernel.traps - self._calls_before_run + searches
 
@@ -306,6 +308,7 @@ class ProcessWorld(ProcessInspection):
     together = batch  # its name in released versions
 
     def enabled(self) -> Sequence[Event]:
+        """Return the enabled events, sorted, including the clock events that the timer policy allows."""
         events, paused = self.events, self.paused
         if paused:
             events = without_paused_nodes(events, paused)
@@ -321,12 +324,12 @@ class ProcessWorld(ProcessInspection):
         timers = self._first_timers() if ordered else self._early_timers(middle > 0)
         if self._aside:
             until = max(self._held_until(), self._timers_race_until)
-            return sorted([*events, *(one for one in timers if self._due[one[1]] <= until)])
+            return sorted([*events, *(timer for timer in timers if self._due[timer[1]] <= until)])
         return events[:middle] + timers + events[middle:] if timers else events
 
     def _held_until(self) -> float:
         """Return the time by which the longest-preempted thread must resume, ignoring paused nodes."""
-        since = [self._since[one] for one in self._aside if one[1] not in self.paused]
+        since = [self._since[event] for event in self._aside if event[1] not in self.paused]
         return min(since, default=inf) + HELD
 
     def _first_timers(self) -> list[Event]:
@@ -353,6 +356,7 @@ class ProcessWorld(ProcessInspection):
         return self.kernel.clock.now / 1e9
 
     def _seconds(self) -> float:
+        """Return the virtual time in seconds, which all nodes share."""
         return self.kernel.clock.now / 1e9
 
     def node_time(self, node: int) -> float:
@@ -360,21 +364,21 @@ class ProcessWorld(ProcessInspection):
         return self.now
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
-        """See `SupportsPlaces`."""
+        """Append each visit of a preemption point to a list, for the rest of the run."""
         for host in self.kernel.hosts:
             host.visits = visits
 
     def watch_functions(self) -> None:
-        """See `SupportsFunctions`."""
+        """Forget which functions were entered lately, and note those that are entered from now on."""
         for host in self.kernel.hosts:
             watch_node(host)
 
     def recent_functions(self, node: int) -> Mapping[str, bool]:
-        """See `SupportsFunctions`."""
+        """Return the functions that a node has entered since `watch_functions`, in order."""
         return dict(self.kernel.hosts[node].recent_functions)
 
     def has_stalled_thread(self, node: str) -> bool:
-        """See `SupportsFunctions`."""
+        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
         stalls = self.kernel.hosts[self.index[node]].stalled
         return any(end > self.kernel.clock.now for end, _ in stalls)
 
@@ -409,9 +413,10 @@ class ProcessWorld(ProcessInspection):
         self.links.wakes(node)
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         events = self.enabled()
-        at = bisect_left(events, event)
-        return at < len(events) and events[at] == event
+        index = bisect_left(events, event)
+        return index < len(events) and events[index] == event
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
         """Preempt request handling at each `NOTICED` system call for the rest of the run.
@@ -424,7 +429,7 @@ class ProcessWorld(ProcessInspection):
         """Schedule the next preemption of `by_turns` for an event, and count its node's interruptions."""
         node, left = event[1], self._interruptions
         goes_on = event in self._aside
-        if left[node] and not goes_on and any(one[1] == node for one in self._aside):
+        if left[node] and not goes_on and any(aside[1] == node for aside in self._aside):
             left[node] -= 1
         if goes_on or self.overlaps(event):
             if left[node]:
@@ -433,6 +438,7 @@ class ProcessWorld(ProcessInspection):
                 self.current.hurried = True
 
     def take(self, event: Event) -> Step:
+        """Execute an event that is known to be enabled, with all programs pinned to one core."""
         if self.kernel.core.entered:
             return self._take(event)
         with self.kernel.core:
@@ -447,7 +453,7 @@ class ProcessWorld(ProcessInspection):
             self._next_turn(event)
         aimed = None
         if self._aimed:
-            aimed = next((one for one in self._aimed if one.nodes[0] == host.name), None)
+            aimed = next((aimed for aimed in self._aimed if aimed.nodes[0] == host.name), None)
         if aimed is not None and self.overlaps(event):
             self._aimed.remove(aimed)
             host.stops.append(turns_of(aimed))
@@ -534,7 +540,7 @@ class ProcessWorld(ProcessInspection):
         Short sleeps that end earlier are handled first, and their effects may end the step.
         """
         host, clock, step = self.kernel.hosts[node], self.kernel.clock, self.current
-        due, naps = host.earliest() or 0, 0 if self.rules.drowsy else SHORT_SLEEPS
+        due, naps = host.earliest() or 0, 0 if self.rules.coalesce_short_sleeps else SHORT_SLEEPS
         until, began = due + SLACK, clock.now
         while True:
             passed = self.kernel.pass_time(host, until, naps) if self.net.is_done else None
@@ -574,17 +580,18 @@ class ProcessWorld(ProcessInspection):
         silence.
         """
         silence = began - self._active
-        if silence < SILENCE or due > began + silence // 4 or self.rules.drowsy:
+        if silence < SILENCE or due > began + silence // 4 or self.rules.coalesce_short_sleeps:
             return False
         if not POLLS[0] <= due - self.kernel.clock.now <= POLLS[1]:
             return False
         # A message or a preempted thread is pending.
         if self.events and self.events[0][0] <= TIMER:
             return False
-        others = [one for one in self._clocks if one != node and one not in self.paused]
-        return all(self._due[one] > (due + SLACK) / 1e9 for one in others)
+        others = [clock for clock in self._clocks if clock != node and clock not in self.paused]
+        return all(self._due[other] > (due + SLACK) / 1e9 for other in others)
 
     def observe(self) -> ProcessView:
+        """Return the view of the nodes that invariants read."""
         if self._view is None:
             self._view = ProcessView(self)
         return self._view

@@ -145,20 +145,24 @@ class BranchingWorld:
     # ---- SupportsBranching
 
     def mark_branch_point(self) -> None:
+        """Take a checkpoint of the current state, from which many runs will continue."""
         self._is_past_branch_point, here = True, self._position
         if here is not None and here.checkpoint is None and self._memory_limit:
             self._catch_up()
             self._take_checkpoint(here, is_required=True)
 
     def take_over(self) -> None:
+        """Take a checkpoint here, and let the real world run the rest without further ones."""
         self.mark_branch_point()
         self.unwrap()
 
     def count_system_calls(self) -> int:
+        """Return the number of intercepted calls in this run so far."""
         return self._ask("count_system_calls")  # type: ignore[no-any-return]
 
     @contextmanager
     def starting_cold(self) -> Iterator[None]:
+        """Within this context, let runs neither use nor take checkpoints."""
         was_cold, self._is_cold = self._is_cold, True
         try:
             yield
@@ -185,6 +189,7 @@ class BranchingWorld:
     # ---- operations
 
     def reset(self, seed: int) -> Step:
+        """Start a new run, at the root of the tree of known positions if it may use checkpoints."""
         world, start = self._world, self.shared_start
         if not self._is_behind:
             world.note_silent_ports()
@@ -210,6 +215,7 @@ class BranchingWorld:
         return boot
 
     def take(self, event: Event) -> Step:
+        """Execute an enabled event, or take its recorded result if a checkpoint lies ahead."""
         if self._inputs_until_reseed is not None:
             self._inputs_until_reseed -= event[0] >= FIRST_EXTERNAL
             if self._inputs_until_reseed < 0:
@@ -228,44 +234,57 @@ class BranchingWorld:
         return step
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
         self._is_located = True
         return self._apply(("locate_before", event), "locate_before", event)  # type: ignore[no-any-return]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """Return the threads that the watched step has preempted."""
         return self._locations_after
 
     def locate_unfinished(self) -> Sequence[Suspension]:
+        """Return the source locations of all threads that have not finished."""
         return self._ask("locate_unfinished")  # type: ignore[no-any-return]
 
     def step(self, event: Event) -> Step:
+        """Execute an event if it is enabled, or else return a step that says that it did not happen."""
         return self.take(event) if self.allowed(event) else Step(event, False)
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Make external events available, and return their events in the same order."""
         return [*self._apply(repr(externals := tuple(externals)), "offer", externals)]
 
     def withdraw(self, event: Event) -> None:
+        """Remove an external event that was offered and has not been taken."""
         self._apply(("withdraw", event), "withdraw", event)
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
+        """Preempt request handling at system calls, as often as each node's entry allows."""
         self._apply(("by_turns", *interruptions), "by_turns", tuple(interruptions))
 
     def watch_functions(self) -> None:
+        """Forget which functions were entered lately, and note those that are entered from now on."""
         self._apply("watch_functions", "watch_functions")
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
+        """Append each visit of a preemption point to a list. The rest of the run gets no checkpoints."""
         self.unwrap().record_places(visits)
 
     def follow(self, rules: Rules) -> None:
+        """Use the given machine rules from the next reset on."""
         self._world.follow(rules)
         self.capabilities = self._world.capabilities
 
     def checkpoint(self) -> object:
+        """Pass the request for a `World` checkpoint on to the real world."""
         return self._world.checkpoint()
 
     def restore(self, saved: object) -> None:
+        """Pass the request to restore a `World` checkpoint on to the real world."""
         self._world.restore(saved)
 
     def close(self) -> None:
+        """Drop all checkpoints, and close the real world."""
         self._drop_all_checkpoints()
         self._position = self._previous_run = None
         self._is_behind = False
@@ -369,6 +388,7 @@ class BranchingWorld:
             self._drop_checkpoint(self._kept[0])
 
     def _drop_checkpoint(self, position: _Position) -> None:
+        """Release the checkpoint at a position, and update the counts of the positions before it."""
         assert position.checkpoint is not None
         position.checkpoint.close()
         position.checkpoint = None
@@ -377,6 +397,7 @@ class BranchingWorld:
         self._kept.remove(position)
 
     def _drop_all_checkpoints(self) -> None:
+        """Release every checkpoint that is kept."""
         while self._kept:
             self._drop_checkpoint(self._kept[0])
 
@@ -476,42 +497,53 @@ class BranchingWorld:
 
     @property
     def has_workers(self) -> bool:
+        """Whether several workers could have accepted one connection, in any run so far."""
         return self._world.has_workers
 
     @property
     def now(self) -> float:
+        """The virtual time in seconds at the current position."""
         return self._recall("now", lambda: self._world.now)
 
     @property
     def current(self) -> Step:
+        """The step that led to the current position."""
         return self._recall("current", lambda: self._world.current)
 
     @property
     def calls(self) -> CallTree:
+        """The calls between services so far. Reading it brings the real world up to date."""
         self._catch_up()  # The tree is updated in place, so it cannot be remembered.
         return self._world.calls
 
     def node_time(self, node: int) -> float:
+        """Return the virtual time in seconds, which all nodes share."""
         return self.now
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that may happen now, from the cache if the position is known."""
         if self._position is None:
             return self._world.enabled()
         return self._recall("enabled", lambda: [*self._world.enabled()])
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         return self._world.allowed(event) if self._position is None else event in self.enabled()
 
     def packet(self, event: Event) -> WirePacket:
+        """Return the message that a delivery event carries."""
         return self._ask("packet", event)  # type: ignore[no-any-return]
 
     def external(self, event: Event) -> External:
+        """Return the input or fault that an event stands for."""
         return self._ask("external", event)  # type: ignore[no-any-return]
 
     def due(self, event: Event) -> float:
+        """Return the virtual time at which a timer event is due."""
         return self._ask("due", event)  # type: ignore[no-any-return]
 
     def label(self, event: Event) -> str:
+        """Return an event's short name: its message label, timer name or input label."""
         if event[0] == DELIVER:
             return self.packet(event).label
         return (
@@ -519,57 +551,74 @@ class BranchingWorld:
         )
 
     def fingerprint(self, event: Event) -> object:
+        """Return a delivery's label and bytes, which identify it across runs, or None for other events."""
         return (self.packet(event).label, self.packet(event).data) if event[0] == DELIVER else None
 
     def payload(self, event: Event) -> Any:
+        """Return the JSON form of a message or of an input's arguments, or None for a timer."""
         if event[0] == DELIVER:
             return self._world.payload_of(self.packet(event))
         return self.external(event).args if event[0] >= FIRST_EXTERNAL else None
 
     def _messages_in_flight(self) -> list[Event]:
+        """Return the delivery events of all messages in flight at the current position."""
         return self._recall("flight", lambda: [*self._world.links.flight])
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the delivery events of the messages in flight from `src` to `dst`."""
         return [event for event in self._messages_in_flight() if event[1:3] == (dst, src)]
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return the sorted (receiver, sender) pairs of the channels with a message in flight."""
         return sorted({event[1:3] for event in self._messages_in_flight()})
 
     def overlaps(self, event: Event) -> bool:
+        """Return whether an event delivers a request to a server, which another request could overtake."""
         return self._ask("overlaps", event)  # type: ignore[no-any-return]
 
     def workers(self, event: Event) -> int:
+        """Return how many workers could accept the connection that an event opens."""
         return self._ask("workers", event)  # type: ignore[no-any-return]
 
     def recent_functions(self, node: int) -> Mapping[str, bool]:
+        """Return the functions that a node has entered since `watch_functions`."""
         return self._ask("recent_functions", node)  # type: ignore[no-any-return]
 
     def has_stalled_thread(self, node: str) -> bool:
+        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
         return self._ask("has_stalled_thread", node)  # type: ignore[no-any-return]
 
     def assertion_status(self) -> AssertionStatus:
+        """Return what the programs have reported with the Antithesis SDK."""
         return self._ask("assertion_status")  # type: ignore[no-any-return]
 
     def digest(self) -> bytes:
+        """Return a hash of the whole world's state at the current position."""
         return self._ask("digest")  # type: ignore[no-any-return]
 
     def node_digest(self, node: int) -> str:
+        """Return a short hash of one node's state at the current position."""
         return self._ask("node_digest", node)  # type: ignore[no-any-return]
 
     def diagnostics(self) -> RunDiagnostics:
+        """Return the facts that help to explain why the run so far tested little or nothing."""
         return self._ask("diagnostics")  # type: ignore[no-any-return]
 
     def derived_settings(self) -> Mapping[str, str]:
+        """Return the settings that the real world has chosen by itself."""
         return self._world.derived_settings()
 
     def qualify(self, violation: Violation) -> Violation:
+        """Return the violation, annotated with the target's assumptions that this run has broken."""
         self._catch_up()
         return self._world.qualify(violation)
 
     def batch(self) -> AbstractContextManager[object]:
+        """Return the real world's context for executing many steps in a row."""
         return self._world.batch()
 
     def observe(self) -> View:
+        """Return the view of the nodes that invariants read."""
         return self._view
 
     def get_observation(self) -> _Observation:
@@ -619,25 +668,32 @@ class _BranchingView(View):
         self._checks_every_step = False
 
     def note_step(self, node: int) -> None:
+        """Record which nodes a step at `node` has changed, so that invariants check those."""
         self.touched = (node,) if self._checks_every_step else self._world.get_observation().touched
 
     def state(self, node: int) -> Any:
+        """Return a node's observed state at the current position, or None while it is down."""
         return self._world.get_observation().states[node]
 
     def finished_nodes(self) -> Collection[int]:
+        """Return the indices of the nodes whose program has exited normally."""
         return self._world.get_observation().finished
 
     @property
     def calls(self) -> CallTree:
+        """The calls between services so far."""
         return self._world.calls.now()
 
     def assertion_status(self) -> AssertionStatus:
+        """Return what the programs have reported with the Antithesis SDK."""
         return self._world.assertion_status()
 
     def quiescent(self) -> bool:
+        """Return whether no message can arrive and no timer can fire."""
         return is_quiescent(self._world.enabled())
 
     def ask_every_step(self) -> None:
+        """From now on, check invariants even after steps that change no observed state."""
         self._checks_every_step = True
 
 

@@ -179,7 +179,9 @@ def _require_restorable(node: ProcessNode, processes: Sequence[FrozenProcess]) -
 def _rename_futexes(node: ProcessNode, owners: Mapping[int, int]) -> None:
     """Change the owner ids in a node's futex queues to those of the restored processes."""
     queues = {key: queue for key, queue in node.futexes.items() if queue}
-    node.futexes = {(owners.get(owner, owner), at): queue for (owner, at), queue in queues.items()}
+    node.futexes = {
+        (owners.get(owner, owner), address): queue for (owner, address), queue in queues.items()
+    }
 
 
 def _adopt_files(node: ProcessNode, replaced: Mapping[FileKey, FileKey], device: int) -> None:

@@ -85,6 +85,7 @@ def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[Ope
 
 
 def _parse_lock(family: str, access: str, start: str, end: str) -> _Lock:
+    """Convert the fields of a lock line in `fdinfo` to a `_Lock`. Raise CheckpointError for a lease."""
     if family not in ("POSIX", "FLOCK", "OFDLCK"):
         raise CheckpointError("a lease on a file")
     length = 0 if end == "EOF" else int(end) - int(start) + 1

@@ -42,7 +42,10 @@ def read_blocks(path: str) -> Blocks:
     """Return the content of a regular file."""
     with open(path, "rb", buffering=0) as file:
         descriptor = file.fileno()
-        blocks = ((at, os.pread(descriptor, _BLOCK_BYTES, at)) for at in _data_offsets(descriptor))
+        blocks = (
+            (offset, os.pread(descriptor, _BLOCK_BYTES, offset))
+            for offset in _data_offsets(descriptor)
+        )
         return {offset: block for offset, block in blocks if not _ZEROS.startswith(block)}
 
 
@@ -198,6 +201,7 @@ def _stamp_of(status: os.stat_result) -> tuple[int, int]:
 
 
 def _key_of(path: str) -> FileKey:
+    """Return the lasting identity of the file at a path, without following a symbolic link."""
     descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         return file_key(descriptor)
@@ -221,6 +225,7 @@ def _create(path: str, saved: _SavedFile) -> None:
 
 
 def _restore_metadata(path: str, saved: _SavedFile) -> None:
+    """Give a file its saved owner, permissions and times, and remember its new change stamp."""
     wanted, status = saved.status, os.lstat(path)
     if (status.st_uid, status.st_gid) != (wanted.st_uid, wanted.st_gid):
         os.lchown(path, wanted.st_uid, wanted.st_gid)

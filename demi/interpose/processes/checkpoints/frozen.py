@@ -192,6 +192,7 @@ class FrozenProcess:
         self.fork = Injector(machine, self._threads[0].registers, open_memory(machine.tid))
 
     def release_locks(self) -> None:
+        """Release the file locks that the frozen fork has inherited."""
         release_locks(self.fork, self.files)
 
     def restore(self) -> RestoredProcess:

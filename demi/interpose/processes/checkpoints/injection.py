@@ -122,6 +122,7 @@ class Injector:
         self.call("mmap", SCRATCH_ADDRESS, SCRATCH_BYTES, rights, flags, -1, 0)
 
     def unmap_scratch(self) -> None:
+        """Remove the scratch memory from the process."""
         self.call("munmap", SCRATCH_ADDRESS, SCRATCH_BYTES)
 
     def put(self, data: bytes) -> int:
@@ -139,5 +140,6 @@ class Injector:
 
 
 def _require_alive(status: int) -> None:
+    """Raise ProcessLookupError unless a wait status shows a process that is stopped, not dead."""
     if not os.WIFSTOPPED(status):
         raise ProcessLookupError("the process was killed")

@@ -100,6 +100,7 @@ class SharedMemory:
                 yield start + run.start() * mmap.PAGESIZE, len(run[0]) * mmap.PAGESIZE
 
     def _is_anonymous(self) -> bool:
+        """Whether the mapping is shared memory without a real file behind it."""
         return self._mapping.path.startswith(("/dev/zero", "/memfd:", "[anon_shmem"))
 
     def restore(self) -> None:

@@ -44,46 +44,46 @@ def node_of(thread: Thread) -> ProcessNode:
     return thread.owner  # type: ignore[return-value]  # `Owner` only avoids an import cycle.
 
 
-def read_time(thread: Thread, at: int) -> int:
+def read_time(thread: Thread, address: int) -> int:
     """Read a `struct timespec` from a thread's memory as nanoseconds."""
-    seconds, rest = _TIMESPEC.unpack(thread.process.read(at, 16))
+    seconds, rest = _TIMESPEC.unpack(thread.process.read(address, 16))
     return int(seconds * _SECOND + rest)
 
 
-def write_time(thread: Thread, at: int, value: int) -> None:
+def write_time(thread: Thread, address: int, value: int) -> None:
     """Write nanoseconds to a thread's memory as a `struct timespec`."""
-    thread.process.write(at, _TIMESPEC.pack(*divmod(value, _SECOND)))
+    thread.process.write(address, _TIMESPEC.pack(*divmod(value, _SECOND)))
 
 
-def clock_gettime(thread: Thread, clock: int, at: int, *_: int) -> int:
+def clock_gettime(thread: Thread, clock: int, address: int, *_: int) -> int:
     """Answer `clock_gettime` with the node's virtual time."""
     node = node_of(thread)
-    write_time(thread, at, node.time.look() + node.offset(number(clock)))
+    write_time(thread, address, node.time.look() + node.offset(number(clock)))
     return 0
 
 
-def gettimeofday(thread: Thread, at: int, *_: int) -> int:
+def gettimeofday(thread: Thread, address: int, *_: int) -> int:
     """Answer `gettimeofday` with the node's virtual time."""
     node = node_of(thread)
     seconds, rest = divmod(node.time.look() + node.offset(0), _SECOND)
-    if at:
-        thread.process.write(at, _TIMESPEC.pack(seconds, rest // 1000))
+    if address:
+        thread.process.write(address, _TIMESPEC.pack(seconds, rest // 1000))
     return 0
 
 
-def time(thread: Thread, at: int, *_: int) -> int:
+def time(thread: Thread, address: int, *_: int) -> int:
     """Answer `time` with the node's virtual time."""
     node = node_of(thread)
     seconds = (node.time.look() + node.offset(0)) // _SECOND
-    if at:
-        thread.process.put(at, seconds, 8)
+    if address:
+        thread.process.put(address, seconds, 8)
     return seconds
 
 
-def clock_getres(thread: Thread, clock: int, at: int, *_: int) -> int:
+def clock_getres(thread: Thread, clock: int, address: int, *_: int) -> int:
     """Answer `clock_getres` with a resolution of one nanosecond."""
-    if at:
-        write_time(thread, at, 1)
+    if address:
+        write_time(thread, address, 1)
     return 0
 
 
@@ -92,18 +92,18 @@ def set_time(thread: Thread, *_: int) -> int:
     return -errno.EPERM
 
 
-def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
+def nanosleep(thread: Thread, address: int, *_: int) -> int | None:
     """Answer `nanosleep` by waiting in virtual time."""
     if thread.expired:
         return 0
-    duration = read_time(thread, at)
+    duration = read_time(thread, address)
     note_sleep(node_of(thread), thread, duration)
     return _sleep(thread, duration)
 
 
-def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) -> int | None:
+def clock_nanosleep(thread: Thread, clock: int, flags: int, address: int, *_: int) -> int | None:
     """Answer `clock_nanosleep` by waiting in virtual time."""
-    duration = read_time(thread, at)
+    duration = read_time(thread, address)
     if flags & _TIMER_ABSTIME:
         node = node_of(thread)
         duration -= node.time.now + node.offset(number(clock))
@@ -133,7 +133,7 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
     if thread.deadline is not None:
         thread.yielded = node.time.now
         return _sleep(thread, SHORT)
-    if not (thread.expired or node.network.rules.drowsy):
+    if not (thread.expired or node.network.rules.coalesce_short_sleeps):
         thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _YIELD_GAP_NS else 0
         thread.yielded = node.time.now
         if thread.yields > _MAX_YIELDS:
@@ -146,20 +146,20 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
     return 0
 
 
-def getrusage(thread: Thread, who: int, at: int, *_: int) -> int:
+def getrusage(thread: Thread, who: int, address: int, *_: int) -> int:
     """Answer `getrusage` with the virtual time as CPU time, and constants for the rest."""
     seconds, rest = divmod(node_of(thread).time.now, _SECOND)
-    thread.process.write(at, bytes(144))
-    thread.process.write(at, _TIMESPEC.pack(seconds, rest // 1000))
-    thread.process.put(at + 32, 32 * 1024, 8)  # `ru_maxrss`, in kilobytes
+    thread.process.write(address, bytes(144))
+    thread.process.write(address, _TIMESPEC.pack(seconds, rest // 1000))
+    thread.process.put(address + 32, 32 * 1024, 8)  # `ru_maxrss`, in kilobytes
     return 0
 
 
-def times(thread: Thread, at: int, *_: int) -> int:
+def times(thread: Thread, address: int, *_: int) -> int:
     """Answer `times` with the virtual time in clock ticks."""
     now = node_of(thread).time.now * _TICKS // _SECOND
-    if at:
-        thread.process.write(at, struct.pack("<4q", now, 0, 0, 0))
+    if address:
+        thread.process.write(address, struct.pack("<4q", now, 0, 0, 0))
     return now
 
 
@@ -188,7 +188,9 @@ def _find_process(thread: Thread, wanted: int) -> Any:
     """Return the process with a virtual id (0 means the caller), or None if there is none."""
     if number(wanted) in (0, thread.process.number):
         return thread.process
-    return next((one for one in node_of(thread).processes if one.number == number(wanted)), None)
+    return next(
+        (process for process in node_of(thread).processes if process.number == number(wanted)), None
+    )
 
 
 def getpgid(thread: Thread, who: int, *_: int) -> int:
@@ -211,7 +213,7 @@ def getsid(thread: Thread, who: int, *_: int) -> int:
 def setsid(thread: Thread, *_: int) -> int:
     """Answer `setsid` by starting a new virtual session."""
     process = thread.process
-    if any(one.group == process.number for one in node_of(thread).processes):
+    if any(member.group == process.number for member in node_of(thread).processes):
         return -errno.EPERM
     process.session = process.group = process.number
     return process.number
@@ -225,7 +227,7 @@ def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
     if number(group) < 0:
         return -errno.EINVAL
     wanted = number(group) or found.number
-    there = [one.session for one in node_of(thread).processes if one.group == wanted]
+    there = [process.session for process in node_of(thread).processes if process.group == wanted]
     if found.session == found.number or found.session != own.session:
         return -errno.EPERM
     if wanted != found.number and own.session not in there:
@@ -234,43 +236,46 @@ def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
     return 0
 
 
-def set_tid_address(thread: Thread, at: int, *_: int) -> int:
+def set_tid_address(thread: Thread, address: int, *_: int) -> int:
     """Answer `set_tid_address` with the virtual thread id, and remember the address."""
-    thread.clears = at
+    thread.clears = address
     thread.machine.perform()
     return thread.number
 
 
-def sethostname(thread: Thread, at: int, size: int, *_: int) -> int:
+def sethostname(thread: Thread, address: int, size: int, *_: int) -> int:
     """Answer `sethostname` for this node only; it requires root."""
     if os.stat(f"/proc/{thread.process.pid}").st_uid:
         return -errno.EPERM
     if not 0 <= number(size) <= 64:
         return -errno.EINVAL
-    node_of(thread).called = thread.process.read(at, number(size)).decode("utf-8", "replace")
+    node_of(thread).called = thread.process.read(address, number(size)).decode("utf-8", "replace")
     return 0
 
 
-def uname(thread: Thread, at: int, *_: int) -> int:
+def uname(thread: Thread, address: int, *_: int) -> int:
     """Answer `uname` with the node's name and a fixed kernel version."""
     fields = ("Linux", node_of(thread).called, "6.1.0", "#1 SMP", "x86_64", "(none)")
-    thread.process.write(at, b"".join(field.encode()[:64].ljust(65, b"\0") for field in fields))
+    thread.process.write(
+        address, b"".join(field.encode()[:64].ljust(65, b"\0") for field in fields)
+    )
     return 0
 
 
-def sysinfo(thread: Thread, at: int, *_: int) -> int:
+def sysinfo(thread: Thread, address: int, *_: int) -> int:
+    """Answer `sysinfo` with the virtual uptime, and fixed figures for memory and load."""
     is_starting = thread.process.startup is not None
     uptime = 0 if is_starting else node_of(thread).time.now // 10**9
     state = struct.pack(
         "<10QHxxxxxxQQI", uptime, 0, 0, 0, _MEMORY, _MEMORY // 2, 0, 0, 0, 0, 10, 0, 0, 1
     )
-    thread.process.write(at, state.ljust(112, b"\0"))
+    thread.process.write(address, state.ljust(112, b"\0"))
     return 0
 
 
 def _has_thread(thread: Thread, wanted: int) -> bool:
     """Return whether the node has a process or thread with this virtual id; 0 means the caller."""
-    known = {one.number for p in node_of(thread).processes for one in p.threads.values()}
+    known = {thread.number for p in node_of(thread).processes for thread in p.threads.values()}
     return number(wanted) in {0, *known}
 
 
@@ -286,8 +291,10 @@ def of_thread(position: int) -> Answer:
             if "set" in name:
                 return -errno.EPERM
         elif wanted:
-            known = [one.threads.items() for one in node_of(thread).processes]
-            found = [tid for threads in known for tid, one in threads if one.number == wanted]
+            known = [process.threads.items() for process in node_of(thread).processes]
+            found = [
+                tid for threads in known for tid, candidate in threads if candidate.number == wanted
+            ]
             if not found:
                 return -errno.ESRCH
             given[position] = found[0]
@@ -308,28 +315,28 @@ def priority(of_process: int) -> Answer:
     return ask
 
 
-def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
+def sched_getaffinity(thread: Thread, who: int, size: int, address: int, *_: int) -> int:
     """Answer `sched_getaffinity` with a single core."""
     if not _has_thread(thread, who):
         return -errno.ESRCH
     if size < 8:
         return -errno.EINVAL
-    thread.process.put(at, 1, 8)
+    thread.process.put(address, 1, 8)
     return 8
 
 
-def sched_setaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
+def sched_setaffinity(thread: Thread, who: int, size: int, address: int, *_: int) -> int:
     """Answer `sched_setaffinity`; the mask must include the only core."""
     if not _has_thread(thread, who):
         return -errno.ESRCH
-    return 0 if size and thread.process.read(at, 1)[0] & 1 else -errno.EINVAL
+    return 0 if size and thread.process.read(address, 1)[0] & 1 else -errno.EINVAL
 
 
 def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
     """Answer `getcpu` with core 0 and NUMA node 0."""
-    for at in (core, place):
-        if at:
-            thread.process.put(at, 0)
+    for address in (core, place):
+        if address:
+            thread.process.put(address, 0)
     return 0
 
 
@@ -338,20 +345,21 @@ def rseq(thread: Thread, *_: int) -> int:
     return PASS if node_of(thread).network.rules.host_shows_through else -errno.ENOSYS
 
 
-def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
+def getrandom(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:
+    """Answer `getrandom` with bytes from the node's seeded stream, or from the start-up's own."""
     process, startup = thread.process, thread.process.startup
     if size and startup is not None:
-        process.write(at, startup.getrandom(process, size, flags))
+        process.write(address, startup.getrandom(process, size, flags))
     elif size:
-        process.write(at, node_of(thread).random.randbytes(size))
+        process.write(address, node_of(thread).random.randbytes(size))
     return size
 
 
-def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
+def getrlimit(thread: Thread, what: int, address: int, *_: int) -> int:
     """Answer `getrlimit` with a fixed limit on open files; the kernel answers for other resources."""
     if what != _RLIMIT_NOFILE:
         return PASS
-    thread.process.write(at, struct.pack("<QQ", MOST_FILES, MOST_FILES))
+    thread.process.write(address, struct.pack("<QQ", MOST_FILES, MOST_FILES))
     return 0
 
 

@@ -91,7 +91,7 @@ def _duplicate(thread: Thread, fd: int, least: int, flags: int) -> int:
 
 
 def dup(thread: Thread, fd: int, *_: int) -> int:
-    """Answer `dup`."""
+    """Emulate the `dup` system call for a traced thread."""
     return _duplicate(thread, fd, 0, 0)
 
 
@@ -114,7 +114,7 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
 
 
 def dup2(thread: Thread, fd: int, to: int, *_: int) -> int:
-    """Answer `dup2`."""
+    """Emulate the `dup2` system call for a traced thread."""
     return dup3(thread, fd, to)
 
 
@@ -167,7 +167,7 @@ def lseek(thread: Thread, fd: int, *_: int) -> int:
     return 0 if isinstance(opened.thing, RandomDevice) else -errno.ESPIPE
 
 
-def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None:
+def ioctl(thread: Thread, fd: int, command: int, address: int, *_: int) -> int | None:
     """Answer `ioctl` for simulated descriptors: FIONREAD, FIONBIO, and network interface queries."""
     process, fd, command = thread.process, number(fd), command & 0xFFFFFFFF
     opened = process.files.get(fd)
@@ -175,50 +175,50 @@ def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None
         return PASS
     if command == _FIONREAD:
         thing = opened.thing
-        process.put(at, getattr(thing, "size", None) or len(getattr(thing, "buffer", b"")))
+        process.put(address, getattr(thing, "size", None) or len(getattr(thing, "buffer", b"")))
         return 0
     if command == _FIONBIO:
-        flag = NON_BLOCKING if process.word(at) else 0
+        flag = NON_BLOCKING if process.word(address) else 0
         opened.flags = opened.flags & ~NON_BLOCKING | flag
         return 0
     if command == _FIOASYNC:  # No SIGIO is sent; servers that set this also poll.
-        opened.flags = opened.flags & ~_ASYNC | (_ASYNC if process.word(at) else 0)
+        opened.flags = opened.flags & ~_ASYNC | (_ASYNC if process.word(address) else 0)
         return 0
     if command in (_FIOCLEX, _FIONCLEX):
         return fcntl(thread, fd, _SETFD, int(command == _FIOCLEX))
-    told = interfaces.control(process, command, at) if isinstance(opened, Socket) else None
+    told = interfaces.control(process, command, address) if isinstance(opened, Socket) else None
     return -errno.ENOTTY if told is None else told
 
 
-def stat(thread: Thread, path: int, at: int, *_: int) -> int:
+def stat(thread: Thread, path: int, address: int, *_: int) -> int:
     """Answer `stat` and `lstat` without values that depend on the host."""
-    return answer_status(thread, at, STAT, path_register=RDI)
+    return answer_status(thread, address, STAT, path_register=RDI)
 
 
-def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, at: int, *_: int) -> int:
+def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, address: int, *_: int) -> int:
     """Answer `statx` for real files without values that depend on the host."""
     if number(fd) in thread.process.files:
         return -errno.ENOSYS  # Programs fall back to `fstat`.
-    return answer_status(thread, at, STATX, fd, RSI)
+    return answer_status(thread, address, STATX, fd, RSI)
 
 
-def statfs(thread: Thread, what: int, at: int, *_: int) -> int:
+def statfs(thread: Thread, what: int, address: int, *_: int) -> int:
     """Answer `statfs` with a fixed disk size, half of it free unless the disk is simulated as full."""
     result = thread.machine.perform()
     if not result:
         free = 0 if node_of(thread).disk_fails == errno.ENOSPC else _BLOCKS // 2
         figures = (0xEF53, 4096, _BLOCKS, free, free, _BLOCKS, _BLOCKS // 2, 0, 255, 4096, 0)
-        thread.process.write(at, struct.pack("<11q", *figures).ljust(120, b"\0"))
+        thread.process.write(address, struct.pack("<11q", *figures).ljust(120, b"\0"))
     return result
 
 
-def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
+def fstat(thread: Thread, fd: int, address: int, *_: int) -> int:
     """Answer `fstat` for simulated descriptors and real files."""
     opened = thread.process.files.get(number(fd))
     if thread.process.is_closed(number(fd)):
         return -errno.EBADF
     if opened is None:
-        return answer_status(thread, at, STAT, fd)
+        return answer_status(thread, address, STAT, fd)
     mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE
     if isinstance(opened.thing, PipeEnd | ProcessOutput):
         mode = _FIFO_MODE  # So is a node's output, since programs log less to /dev/null.
@@ -226,15 +226,15 @@ def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
     mode = _RANDOM_DEVICE_MODE if device else mode
     inode = node_of(thread).inode(opened.thing)
     state = struct.pack("<QQQIIIIQqqq", 8, inode, 1, mode, 0, 0, 0, device, 0, 4096, 0)
-    thread.process.write(at, state.ljust(144, b"\0"))
+    thread.process.write(address, state.ljust(144, b"\0"))
     return 0
 
 
-def newfstatat(thread: Thread, fd: int, path: int, at: int, flags: int, *_: int) -> int:
+def newfstatat(thread: Thread, fd: int, path: int, address: int, flags: int, *_: int) -> int:
     """Answer `newfstatat`, as `fstat` or as `stat` depending on its flags."""
     if flags & _AT_EMPTY_PATH:
-        return fstat(thread, fd, at)
-    return answer_status(thread, at, STAT, fd, RSI)
+        return fstat(thread, fd, address)
+    return answer_status(thread, address, STAT, fd, RSI)
 
 
 def eventfd2(thread: Thread, value: int, flags: int = 0, *_: int) -> int:
@@ -275,14 +275,14 @@ def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_:
     return 0
 
 
-def timerfd_gettime(thread: Thread, fd: int, at: int, *_: int) -> int:
+def timerfd_gettime(thread: Thread, fd: int, address: int, *_: int) -> int:
     """Answer `timerfd_gettime` with a simulated timer's interval and remaining time."""
     opened = thread.process.files.get(number(fd))
     if opened is None or not isinstance(opened.thing, ProcessTimer):
         return -errno.EINVAL
     timer, now = opened.thing, node_of(thread).time.now
-    write_time(thread, at, timer.every)
-    write_time(thread, at + 16, 0 if timer.at is None else max(1, timer.at - now))
+    write_time(thread, address, timer.every)
+    write_time(thread, address + 16, 0 if timer.at is None else max(1, timer.at - now))
     return 0
 
 

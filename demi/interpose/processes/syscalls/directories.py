@@ -75,6 +75,7 @@ def _list_descriptors(thread: Thread, address: int) -> int:
 
 
 def _arguments(thread: Thread) -> list[int]:
+    """Return the first three arguments of a thread's trapped system call."""
     return [thread.machine.regs[register] for register in (RDI, RSI, RDX)]
 
 

@@ -67,7 +67,7 @@ def open_file(thread: Thread, path: int, flags: int, *_: int) -> int | None:
 
 
 def creat(thread: Thread, path: int, *_: int) -> int | None:
-    """Answer `creat`."""
+    """Emulate the `creat` system call for a traced thread."""
     return _open(thread, _AT_FDCWD, path, _WRITES, RDI)
 
 
@@ -94,7 +94,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     if stream in process.files:
         opened = process.files[stream]
         opened.links += 1
-        return give(thread, opened, flags * (not node.network.rules.high))
+        return give(thread, opened, flags * (not node.network.rules.descriptors_from_512))
     if (of_machine := _open_machine_file(thread, asked, flags, register)) is not None:
         return of_machine
     if flags & _WRITES:
@@ -122,8 +122,8 @@ def _open_instead(thread: Thread, register: int, other: str) -> int:
     """Make a thread's call with another path in place of the one that a register points to."""
     machine = thread.machine
     kept = machine.regs[register]
-    with thread.holding(other.encode() + b"\0") as at:
-        machine.regs[register] = at
+    with thread.holding(other.encode() + b"\0") as address:
+        machine.regs[register] = address
         result = machine.perform()
     machine.regs[register] = kept
     return result
@@ -275,7 +275,9 @@ def sync(thread: Thread, *_: int) -> int:
     return 0
 
 
-def mmap(thread: Thread, at: int, size: int, rights: int, flags: int, fd: int, offset: int) -> int:
+def mmap(
+    thread: Thread, address: int, size: int, rights: int, flags: int, fd: int, offset: int
+) -> int:
     """Execute an executable `mmap`, then patch the random-number instructions in the mapped code."""
     if flags & _NO_FILE:
         return PASS
@@ -286,15 +288,15 @@ def mmap(thread: Thread, at: int, size: int, rights: int, flags: int, fd: int, o
     return result
 
 
-def msync(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
+def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:
     """Answer `msync`; with MS_SYNC, save the mapped file's state for a later power loss."""
     if not flags & _NOW:
         return 0
     if node_of(thread).disk_fails == errno.EIO:
         return -errno.EIO
-    for one in mapped(thread.process.pid):
-        if one.first <= at < one.last:
-            node_of(thread).synced.sync(one.inode)
+    for mapping in mapped(thread.process.pid):
+        if mapping.first <= address < mapping.last:
+            node_of(thread).synced.sync(mapping.inode)
     return 0
 
 

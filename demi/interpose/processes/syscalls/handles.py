@@ -33,9 +33,11 @@ class ProcessHandle(Pollable):
         self.changed()
 
     def changed(self) -> None:
+        """Recompute the poll bits: readable once the process has ended."""
         self.bits = 0 if self.process.ended is None else IN
 
     def close(self) -> None:
+        """Remove this descriptor from those that refer to the process."""
         self.process.handles.remove(self)
 
 
@@ -48,7 +50,7 @@ def give_handle(thread: Thread, process: Process, flags: int = 0, least: int = 0
 def _all(thread: Thread) -> list[Process]:
     """Return all processes of the thread's node, including zombies."""
     running = node_of(thread).processes
-    return [*running, *(child for one in running for child in one.children)]
+    return [*running, *(child for parent in running for child in parent.children)]
 
 
 def pidfd_open(thread: Thread, wanted: int, flags: int, *_: int) -> int:
@@ -56,7 +58,7 @@ def pidfd_open(thread: Thread, wanted: int, flags: int, *_: int) -> int:
     wanted = number(wanted)
     if flags & ~NON_BLOCKING or wanted <= 0:
         return -errno.EINVAL
-    found = next((one for one in _all(thread) if one.number == wanted), None)
+    found = next((candidate for candidate in _all(thread) if candidate.number == wanted), None)
     return -errno.ESRCH if found is None else give_handle(thread, found, flags)
 
 
@@ -68,14 +70,16 @@ def process_behind(thread: Thread, fd: int) -> Process | None:
     with suppress(OSError):
         folder = _FOLDER.match(os.readlink(f"/proc/{thread.process.pid}/fd/{number(fd)}"))
         if folder:
-            return next((one for one in _all(thread) if one.pid == int(folder[1])), None)
+            return next(
+                (candidate for candidate in _all(thread) if candidate.pid == int(folder[1])), None
+            )
     return None
 
 
 def pidfd_send_signal(
     thread: Thread, fd: int, sent: int, info: int, flags: int, *_: int
 ) -> int | None:
-    """Answer `pidfd_send_signal`."""
+    """Emulate the `pidfd_send_signal` system call for a traced thread."""
     process, sent = process_behind(thread, fd), number(sent)
     if process is None:
         return -errno.EBADF

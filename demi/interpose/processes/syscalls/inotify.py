@@ -68,16 +68,17 @@ class FileWatch(Pollable):
             data = bytearray(os.read(self.descriptor, size))
         except OSError as error:
             return -(error.errno or errno.EINVAL)
-        self.told, at = self.size, 0
-        while at < len(data):
-            watch, what, cookie, name = _NOTICE.unpack_from(data, at)
+        self.told, offset = self.size, 0
+        while offset < len(data):
+            watch, what, cookie, name = _NOTICE.unpack_from(data, offset)
             if cookie:  # The kernel's cookies count renames on the whole host.
                 cookie = self._cookies.setdefault(cookie, len(self._cookies) + 1)
-                _NOTICE.pack_into(data, at, watch, what, cookie, name)
-            at += _NOTICE.size + name
+                _NOTICE.pack_into(data, offset, watch, what, cookie, name)
+            offset += _NOTICE.size + name
         return bytes(data)
 
     def close(self) -> None:
+        """Remove this inotify instance from its node."""
         node: ProcessNode = self.host  # type: ignore[assignment]
         node.watches.remove(self)
 
@@ -93,7 +94,7 @@ def look(node: ProcessNode) -> bool:
 
 
 def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
-    """Answer `inotify_init1`."""
+    """Emulate the `inotify_init1` system call for a traced thread."""
     try:
         watch = FileWatch(node_of(thread))
     except OSError as error:
@@ -103,7 +104,7 @@ def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
 
 
 def inotify_init(thread: Thread, *_: int) -> int:
-    """Answer `inotify_init`."""
+    """Emulate the `inotify_init` system call for a traced thread."""
     return inotify_init1(thread, 0)
 
 
@@ -134,7 +135,7 @@ def inotify_add_watch(thread: Thread, fd: int, path: int, events: int, *_: int) 
 
 
 def inotify_rm_watch(thread: Thread, fd: int, number_of: int, *_: int) -> int:
-    """Answer `inotify_rm_watch`."""
+    """Emulate the `inotify_rm_watch` system call for a traced thread."""
     watch = _watch(thread, fd)
     if isinstance(watch, int):
         return watch

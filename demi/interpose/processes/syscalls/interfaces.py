@@ -48,6 +48,7 @@ class Interface(NamedTuple):
 
     @property
     def is_loopback(self) -> bool:
+        """Whether this is the loopback interface."""
         return self.network.ip.is_loopback
 
 
@@ -76,31 +77,31 @@ def _word(value: int) -> bytes:
 def _links(host: NodeHost) -> list[bytes]:
     """Return the netlink messages that describe a node's interfaces (RTM_GETLINK)."""
     return [
-        struct.pack("<BxHiII", 0, one.kind, one.number, one.flags, 0)
+        struct.pack("<BxHiII", 0, interface.kind, interface.number, interface.flags, 0)
         + _attributes(
-            (3, one.name.encode() + b"\0"),
+            (3, interface.name.encode() + b"\0"),
             (13, _word(1000)),
-            (16, b"\0" if one.is_loopback else b"\6"),
-            (4, _word(one.mtu)),
-            (1, one.hardware),
-            (2, bytes(6) if one.is_loopback else b"\xff" * 6),
+            (16, b"\0" if interface.is_loopback else b"\6"),
+            (4, _word(interface.mtu)),
+            (1, interface.hardware),
+            (2, bytes(6) if interface.is_loopback else b"\xff" * 6),
             (7, bytes(96)),  # IFLA_STATS, all zero
         )
-        for one in interfaces(host)
+        for interface in interfaces(host)
     ]
 
 
 def _addresses(host: NodeHost) -> list[bytes]:
     """Return the netlink messages that describe a node's addresses (RTM_GETADDR)."""
     found = []
-    for one in interfaces(host):
-        scope = _MACHINE if one.is_loopback else _ANYWHERE
-        parts = [(1, one.address), (2, one.address)]
-        if not one.is_loopback:
-            parts.append((4, one.network.network.broadcast_address.packed))
-        parts += [(3, one.name.encode() + b"\0"), (8, _word(_PERMANENT))]
+    for interface in interfaces(host):
+        scope = _MACHINE if interface.is_loopback else _ANYWHERE
+        parts = [(1, interface.address), (2, interface.address)]
+        if not interface.is_loopback:
+            parts.append((4, interface.network.network.broadcast_address.packed))
+        parts += [(3, interface.name.encode() + b"\0"), (8, _word(_PERMANENT))]
         head = struct.pack(
-            "<4BI", _INET, one.network.network.prefixlen, _PERMANENT, scope, one.number
+            "<4BI", _INET, interface.network.network.prefixlen, _PERMANENT, scope, interface.number
         )
         found.append(head + _attributes(*parts))
     return found
@@ -108,9 +109,9 @@ def _addresses(host: NodeHost) -> list[bytes]:
 
 def _routes(host: NodeHost) -> list[bytes]:
     """Return the netlink messages for a node's default route and its local network (RTM_GETROUTE)."""
-    one = interfaces(host)[1]
-    near = one.network.network
-    device = (4, _word(one.number))
+    interface = interfaces(host)[1]
+    near = interface.network.network
+    device = (4, _word(interface.number))
     route = "<8BI"
     return [
         struct.pack(route, _INET, 0, 0, 0, _MAIN_TABLE, _BY_KERNEL, _ANYWHERE, _UNICAST, 0)
@@ -119,7 +120,10 @@ def _routes(host: NodeHost) -> list[bytes]:
             route, _INET, near.prefixlen, 0, 0, _MAIN_TABLE, _BY_KERNEL, _NEIGHBOURS, _UNICAST, 0
         )
         + _attributes(
-            (15, _word(_MAIN_TABLE)), (1, near.network_address.packed), (7, one.address), device
+            (15, _word(_MAIN_TABLE)),
+            (1, near.network_address.packed),
+            (7, interface.address),
+            device,
         ),
     ]
 
@@ -142,17 +146,18 @@ class Netlink(Pollable):
         self.inbox: deque[tuple[bytes, tuple[str, int]]] = deque()
 
     def changed(self) -> None:
+        """Recompute the poll bits: always writable, and readable if a reply is queued."""
         self.bits = IN | OUT if self.inbox else OUT
 
     def ask(self, process: Process, data: bytes) -> int:
         """Queue the replies to the netlink requests in `data`, and return the number of bytes taken."""
         if not self.local[1]:
             self.local = ("", process.number)
-        at = 0
-        while at + _MESSAGE.size <= len(data):
-            size, kind, flags, sequence, _ = _MESSAGE.unpack_from(data, at)
-            self._answer(kind, flags, sequence, data[at : at + max(size, _MESSAGE.size)])
-            at += max(size + 3 & ~3, _MESSAGE.size)
+        offset = 0
+        while offset + _MESSAGE.size <= len(data):
+            size, kind, flags, sequence, _ = _MESSAGE.unpack_from(data, offset)
+            self._answer(kind, flags, sequence, data[offset : offset + max(size, _MESSAGE.size)])
+            offset += max(size + 3 & ~3, _MESSAGE.size)
         self.changed()
         return len(data)
 
@@ -165,15 +170,18 @@ class Netlink(Pollable):
         elif flags & _ALL == _ALL:
             family = question[_MESSAGE.size] if len(question) > _MESSAGE.size else 0
             found = tell(self.host) if family in (0, _INET) or kind == _GET_LINK else []
-            answers = [*((kind + _NEW, _PART, one) for one in found), (_DONE, _PART, bytes(4))]
+            answers = [
+                *((kind + _NEW, _PART, payload) for payload in found),
+                (_DONE, _PART, bytes(4)),
+            ]
         else:  # A request for a single entry.
             index = struct.unpack_from("<i", question, 20)[0] if kind == _GET_LINK else 2
             answers = [(kind + _NEW, 0, tell(self.host)[0 if index == 1 else -1])]
         text = b"".join(
-            _MESSAGE.pack(16 + len(one), what, flag, sequence, self.local[1])
-            + one
-            + bytes(-len(one) % 4)
-            for what, flag, one in answers
+            _MESSAGE.pack(16 + len(payload), what, flag, sequence, self.local[1])
+            + payload
+            + bytes(-len(payload) % 4)
+            for what, flag, payload in answers
         )
         self.inbox.append((text, ("", 0)))
 
@@ -187,42 +195,47 @@ def _socket_address(address: bytes) -> bytes:
 
 
 _ASKED: Mapping[int, Callable[[Interface], bytes]] = {
-    0x8913: lambda one: struct.pack("<H", one.flags & 0xFFFF),
-    0x8915: lambda one: _socket_address(one.address),
-    0x8919: lambda one: _socket_address(one.network.network.broadcast_address.packed),
-    0x891B: lambda one: _socket_address(one.network.netmask.packed),
-    0x8921: lambda one: _word(one.mtu),
-    0x8927: lambda one: struct.pack("<H", one.kind) + one.hardware,
-    0x8933: lambda one: _word(one.number),
-    0x8942: lambda one: _word(1000),
+    0x8913: lambda interface: struct.pack("<H", interface.flags & 0xFFFF),
+    0x8915: lambda interface: _socket_address(interface.address),
+    0x8919: lambda interface: _socket_address(interface.network.network.broadcast_address.packed),
+    0x891B: lambda interface: _socket_address(interface.network.netmask.packed),
+    0x8921: lambda interface: _word(interface.mtu),
+    0x8927: lambda interface: struct.pack("<H", interface.kind) + interface.hardware,
+    0x8933: lambda interface: _word(interface.number),
+    0x8942: lambda interface: _word(1000),
 }
 """For each `ioctl` command, a function that encodes the requested property of an interface."""
 
 
-def control(process: Process, command: int, at: int) -> int | None:
+def control(process: Process, command: int, address: int) -> int | None:
     """Answer an `ioctl` about network interfaces, or return None for any other command."""
     known: Any = interfaces(process.host)
     if command == _LIST:
-        room, to = struct.unpack("<i4xQ", process.read(at, 16))
+        room, to = struct.unpack("<i4xQ", process.read(address, 16))
         entries = [
-            one.name.encode().ljust(16, b"\0") + _socket_address(one.address).ljust(24, b"\0")
-            for one in known
+            known_interface.name.encode().ljust(16, b"\0")
+            + _socket_address(known_interface.address).ljust(24, b"\0")
+            for known_interface in known
         ]
         found = b"".join(entries[: room // 40] if to else entries)
         if to:
             process.write(to, found)
-        process.put(at, len(found))
+        process.put(address, len(found))
         return 0
     if command == _NAME:
-        known = [one for one in known if one.number == process.word(at + 16)]
+        known = [
+            known_interface
+            for known_interface in known
+            if known_interface.number == process.word(address + 16)
+        ]
         if known:
-            process.write(at, known[0].name.encode().ljust(16, b"\0"))
+            process.write(address, known[0].name.encode().ljust(16, b"\0"))
         return 0 if known else -errno.ENODEV
     if command not in _ASKED:
         return None
-    name = process.read(at, 16).partition(b"\0")[0].decode("utf-8", "replace")
-    one = next((one for one in known if one.name == name), None)
-    if one is None:
+    name = process.read(address, 16).partition(b"\0")[0].decode("utf-8", "replace")
+    interface = next((candidate for candidate in known if candidate.name == name), None)
+    if interface is None:
         return -errno.ENODEV
-    process.write(at + 16, _ASKED[command](one))
+    process.write(address + 16, _ASKED[command](interface))
     return 0

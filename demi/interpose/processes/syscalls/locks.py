@@ -25,19 +25,19 @@ def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:
     return _lock(thread, "flock", fd, operation | _NO_WAIT)
 
 
-def lock_part(thread: Thread, fd: int, command: int, at: int) -> int | None:
+def lock_part(thread: Thread, fd: int, command: int, address: int) -> int | None:
     """Answer a blocking `fcntl` request for a record lock."""
-    return _lock(thread, "fcntl", fd, WAITING[command], at)
+    return _lock(thread, "fcntl", fd, WAITING[command], address)
 
 
-def who_has(thread: Thread, fd: int, command: int, at: int) -> int:
+def who_has(thread: Thread, fd: int, command: int, address: int) -> int:
     """Answer `fcntl(F_GETLK)`, reporting the lock's owner by its virtual process id."""
-    result = thread.machine.make("fcntl", fd, command, at)
+    result = thread.machine.make("fcntl", fd, command, address)
     if not result:
-        owner = thread.process.word(at + _OWNER_AT)
+        owner = thread.process.word(address + _OWNER_AT)
         for process in node_of(thread).processes:
             if process.pid == owner:
-                thread.process.put(at + _OWNER_AT, process.number)
+                thread.process.put(address + _OWNER_AT, process.number)
     return result
 
 

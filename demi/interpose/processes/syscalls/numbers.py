@@ -26,7 +26,7 @@ _MAX_LOW_DESCRIPTORS = (
 
 def of_files(thread: Thread, fd: int) -> bool:
     """Return whether a descriptor number is in the range that the kernel also uses for real files."""
-    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).network.rules.high)
+    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).network.rules.descriptors_from_512)
 
 
 def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int = 0) -> int:
@@ -38,7 +38,7 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
     if (
         least < FIRST_FD
         and len(process.files) < _MAX_LOW_DESCRIPTORS
-        and not node_of(thread).network.rules.high
+        and not node_of(thread).network.rules.descriptors_from_512
     ):
         fd = thread.machine.make("eventfd2", 0, flags)
         if 0 <= fd < least:
@@ -76,14 +76,14 @@ def _move_descriptor(thread: Thread, call: str, fd: int, *arguments: int) -> int
 def _trap(thread: Thread, fd: int) -> int:
     """Install a seccomp filter that traps calls on this descriptor; return a negative errno on failure."""
     machine, process = thread.machine, thread.process
-    size = 1 if node_of(thread).network.rules.high else _BLOCK
+    size = 1 if node_of(thread).network.rules.descriptors_from_512 else _BLOCK
     first = fd - fd % size
     if fd <= _STDERR or fd in process.low:
         return 0
     program = filter_of(first, first + size - 1)
-    with thread.holding(bytes(16) + program) as at:
-        process.write(at, struct.pack("<QQ", len(program) // 8, at + 16))
-        result = machine.make("seccomp", _FILTER, len(process.threads) > 1, at)
+    with thread.holding(bytes(16) + program) as address:
+        process.write(address, struct.pack("<QQ", len(program) // 8, address + 16))
+        result = machine.make("seccomp", _FILTER, len(process.threads) > 1, address)
     if not result:
         process.low.update(range(max(first, _STDERR + 1), first + size))
     return result

@@ -42,9 +42,9 @@ class PassedFile:
         """Open the file in the receiving thread's process; return the descriptor or a negative errno."""
         machine = thread.machine
         flags = fcntl.fcntl(self.descriptor, fcntl.F_GETFL) & ~(os.O_CREAT | os.O_NOFOLLOW)
-        with thread.holding(f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode()) as at:
+        with thread.holding(f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode()) as address:
             found = machine.make(
-                "openat", _HERE, at, flags | (os.O_CLOEXEC if close_by_exec else 0), 0
+                "openat", _HERE, address, flags | (os.O_CLOEXEC if close_by_exec else 0), 0
             )
         if found >= 0:
             with suppress(OSError):  # a terminal has no position
@@ -68,9 +68,9 @@ class Parcel:
 
     def keep(self) -> list[OpenFileDescription | PassedFile]:
         """Take another reference to each passed descriptor and return them."""
-        for one in self.sent:
-            if isinstance(one, OpenFileDescription):
-                one.links += 1
+        for passed in self.sent:
+            if isinstance(passed, OpenFileDescription):
+                passed.links += 1
         return [*self.sent]
 
     def drop(self) -> None:
@@ -78,9 +78,9 @@ class Parcel:
         drop(self.process, self.sent)
 
 
-def sent_with(process: Process, at: int, size: int) -> list[OpenFileDescription | PassedFile]:
+def sent_with(process: Process, address: int, size: int) -> list[OpenFileDescription | PassedFile]:
     """Return the open files named in a call's control messages; raise OSError for a closed descriptor."""
-    data, found = process.read(at, size), []
+    data, found = process.read(address, size), []
     while len(data) >= _HEADER.size:
         length, *what = _HEADER.unpack_from(data)
         if tuple(what) == _RIGHTS:
@@ -93,31 +93,33 @@ def sent_with(process: Process, at: int, size: int) -> list[OpenFileDescription 
 
 def drop(process: Process, sent: Iterable[OpenFileDescription | PassedFile]) -> None:
     """Release passed descriptors that nobody will receive."""
-    for one in sent:
-        if isinstance(one, OpenFileDescription):
-            process.release(one)
+    for passed in sent:
+        if isinstance(passed, OpenFileDescription):
+            process.release(passed)
 
 
-def receive(thread: Thread, at: int, room: int, flags: int, credentials: bytes) -> tuple[int, int]:
+def receive(
+    thread: Thread, address: int, room: int, flags: int, credentials: bytes
+) -> tuple[int, int]:
     """Write the received descriptors and credentials as control messages; return (their size, flags)."""
     came, thread.came = thread.came, []
     process, numbers, used, cut = thread.process, [], 0, 0
-    room = room if at else 0
+    room = room if address else 0
     if credentials:
         message = _HEADER.pack(_HEADER.size + len(credentials), *_CREDENTIALS) + credentials
         if room < _HEADER.size:
             cut, room = _CUT, 0
         else:
-            process.write(at, message[:room])
+            process.write(address, message[:room])
             cut = _CUT if room < len(message) else 0
             used = min(room, len(message) + 7 & ~7)
     close = bool(flags & _CLOSE_BY_EXEC)
     fit = max(0, room - used - _HEADER.size) // 4
-    for one in came[:fit]:
-        if isinstance(one, OpenFileDescription):
-            numbers.append(give(thread, one, CLOSE_BY_EXEC if close else 0))
+    for passed in came[:fit]:
+        if isinstance(passed, OpenFileDescription):
+            numbers.append(give(thread, passed, CLOSE_BY_EXEC if close else 0))
         else:
-            found = one.open_by(thread, close)
+            found = passed.open_by(thread, close)
             if found < 0:
                 node_of(thread).lacks["a file sent by another user"] = None
             else:
@@ -128,5 +130,5 @@ def receive(thread: Thread, at: int, room: int, flags: int, credentials: bytes) 
         return used, cut
     size = _HEADER.size + 4 * len(numbers)
     message = _HEADER.pack(size, *_RIGHTS) + struct.pack(f"<{len(numbers)}i", *numbers)
-    process.write(at + used, message)
+    process.write(address + used, message)
     return min(room, used + (size + 7 & ~7)), cut

@@ -30,13 +30,14 @@ class NodePipe(PipeEnd):
         super().__init__(pipe, reads=reads, writes=writes)
 
     def changed(self, about: int = 0) -> None:
+        """Wake everything that waits for this end. `about` names the poll bits that have changed."""
         for waiter in [*self.watch]:
             waiter.woken(about)
 
 
 def new_pipe(node: ProcessNode) -> Pipe:
     """Create an empty pipe with the capacity that the node's machine version gives it."""
-    return Pipe(ENDLESS) if node.network.rules.silent else Pipe()
+    return Pipe(ENDLESS) if node.network.rules.drops_without_reset else Pipe()
 
 
 class ProcessInput:
@@ -59,7 +60,7 @@ class ProcessInput:
         self._writer.close()
 
 
-def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
+def pipe2(thread: Thread, address: int, flags: int = 0, *_: int) -> int:
     """Answer `pipe2` with a simulated pipe."""
     node, process = node_of(thread), thread.process
     if flags & _PACKETS:
@@ -70,13 +71,13 @@ def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
         end = NodePipe(node, pipe, reads=not index, writes=bool(index))
         opened = OpenFileDescription(end, index | flags & NON_BLOCKING)
         fd = give(thread, opened, flags)
-        process.put(at + 4 * index, fd)
+        process.put(address + 4 * index, fd)
     return 0
 
 
-def pipe(thread: Thread, at: int, *_: int) -> int:
+def pipe(thread: Thread, address: int, *_: int) -> int:
     """Answer `pipe` with a simulated pipe."""
-    return pipe2(thread, at)
+    return pipe2(thread, address)
 
 
 def keep_fifo(node: ProcessNode, name: str) -> None:

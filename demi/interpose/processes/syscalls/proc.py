@@ -39,7 +39,13 @@ def list_processes(node: ProcessNode) -> str:
     """Create and return a folder that stands in for `/proc` and lists only the node's processes."""
     place = node.room("proc")
     shutil.rmtree(place, ignore_errors=True)
-    for name in (*[str(one.number) for one in node.processes], "self", "meminfo", "stat", "uptime"):
+    for name in (
+        *[str(process.number) for process in node.processes],
+        "self",
+        "meminfo",
+        "stat",
+        "uptime",
+    ):
         Path(place, name).mkdir(parents=True)
     return place
 
@@ -53,7 +59,9 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
     if found[1] != "self":
         number = int(found[1])
         known = [
-            one for one in node.processes if number in [t.number for t in one.threads.values()]
+            process
+            for process in node.processes
+            if number in [t.number for t in process.threads.values()]
         ]
         if not known:
             return path if number == _FIRST else NOWHERE

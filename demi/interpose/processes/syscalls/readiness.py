@@ -75,6 +75,7 @@ class Epoll(Pollable):
         self.bits = 0
 
     def changed(self) -> None:
+        """Recompute the poll bits: readable if any registration may be ready."""
         self.bits = IN if self.changes else 0
 
     def drop(self, descriptor: int) -> bool:
@@ -108,6 +109,7 @@ class Epoll(Pollable):
         return found
 
     def close(self) -> None:
+        """Unregister all descriptors."""
         for descriptor in [*self.interests]:
             self.drop(descriptor)
 
@@ -138,7 +140,7 @@ def epoll_create(thread: Thread, flags: int, *_: int) -> int:
     return give(thread, opened, flags)
 
 
-def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: int) -> int:
+def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, address: int, *_: int) -> int:
     """Answer `epoll_ctl` by adding, changing or removing a registration."""
     process = thread.process
     opened, watched = process.files.get(number(epoll)), process.files.get(number(fd))
@@ -157,7 +159,7 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
         known = None
     if operation == _DEL:
         return 0 if poll.drop(number(fd)) else -errno.ENOENT
-    events, data = _EVENT.unpack(process.read(at, 12))
+    events, data = _EVENT.unpack(process.read(address, 12))
     events |= ALWAYS
     if operation == _ADD:
         if known is not None:
@@ -177,35 +179,37 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
 
 
 def epoll_pwait(
-    thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
+    thread: Thread, epoll: int, address: int, most: int, timeout: int, mask_at: int, *_: int
 ) -> int | None:
-    """Answer `epoll_pwait`."""
+    """Emulate the `epoll_pwait` system call for a traced thread."""
     thread.mask_at = mask_at
     timeout &= 0xFFFFFFFF
-    return _epoll(thread, epoll, at, most, None if timeout >> 31 else timeout * _MILLI)
+    return _epoll(thread, epoll, address, most, None if timeout >> 31 else timeout * _MILLI)
 
 
-def epoll_wait(thread: Thread, epoll: int, at: int, most: int, timeout: int, *_: int) -> int | None:
-    """Answer `epoll_wait`."""
-    return epoll_pwait(thread, epoll, at, most, timeout, 0)
+def epoll_wait(
+    thread: Thread, epoll: int, address: int, most: int, timeout: int, *_: int
+) -> int | None:
+    """Emulate the `epoll_wait` system call for a traced thread."""
+    return epoll_pwait(thread, epoll, address, most, timeout, 0)
 
 
 def epoll_pwait2(
-    thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
+    thread: Thread, epoll: int, address: int, most: int, timeout: int, mask_at: int, *_: int
 ) -> int | None:
-    """Answer `epoll_pwait2`."""
+    """Emulate the `epoll_pwait2` system call for a traced thread."""
     thread.mask_at = mask_at
-    return _epoll(thread, epoll, at, most, read_time(thread, timeout) if timeout else None)
+    return _epoll(thread, epoll, address, most, read_time(thread, timeout) if timeout else None)
 
 
-def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None) -> int | None:
+def _epoll(thread: Thread, epoll: int, address: int, most: int, duration: int | None) -> int | None:
     """Write an epoll instance's ready events and return their number, or wait up to `duration`."""
     opened = thread.process.files.get(epoll & 0xFFFFFFFF)
     thing = opened.thing if opened is not None else None
     if not isinstance(thing, Epoll):
         return -errno.EBADF
     if thing.changes and (found := thing.take(number(most))):
-        thread.process.write(at, b"".join(found))
+        thread.process.write(address, b"".join(found))
         return len(found)
     if duration == 0 or thread.expired:
         return 0
@@ -213,27 +217,29 @@ def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None)
     return _begin_wait(thread, duration, "epoll")
 
 
-def poll(thread: Thread, at: int, count: int, timeout: int, *_: int) -> int | None:
-    """Answer `poll`."""
-    return _poll(thread, at, count, None if number(timeout) < 0 else timeout * _MILLI)
+def poll(thread: Thread, address: int, count: int, timeout: int, *_: int) -> int | None:
+    """Emulate the `poll` system call for a traced thread."""
+    return _poll(thread, address, count, None if number(timeout) < 0 else timeout * _MILLI)
 
 
-def ppoll(thread: Thread, at: int, count: int, timeout: int, mask_at: int, *_: int) -> int | None:
-    """Answer `ppoll`."""
+def ppoll(
+    thread: Thread, address: int, count: int, timeout: int, mask_at: int, *_: int
+) -> int | None:
+    """Emulate the `ppoll` system call for a traced thread."""
     thread.mask_at = mask_at
-    return _poll(thread, at, count, read_time(thread, timeout) if timeout else None)
+    return _poll(thread, address, count, read_time(thread, timeout) if timeout else None)
 
 
-def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | None:
+def _poll(thread: Thread, address: int, count: int, duration: int | None) -> int | None:
     """Fill in an array of `pollfd` and return the number of ready ones, or wait up to `duration`."""
-    asked = [*_POLL.iter_unpack(thread.process.read(at, 8 * count))]
+    asked = [*_POLL.iter_unpack(thread.process.read(address, 8 * count))]
     answers, ready = [], 0
     for fd, events, _ in asked:
         bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
         ready += bits != 0
         answers.append(_POLL.pack(fd, events, bits))
     if ready or _has_timed_out(thread, duration):
-        thread.process.write(at, b"".join(answers))
+        thread.process.write(address, b"".join(answers))
         return ready
     thread.wait_for(things(thread, [fd for fd, _, _ in asked]))
     return _begin_wait(thread, duration, "poll")
@@ -254,30 +260,35 @@ def things(thread: Thread, descriptors: list[int]) -> list[Any]:
 
 
 def select(
-    thread: Thread, count: int, reads: int, writes: int, others: int, at: int, *_: int
+    thread: Thread, count: int, reads: int, writes: int, others: int, address: int, *_: int
 ) -> Any:
-    """Answer `select`."""
+    """Emulate the `select` system call for a traced thread."""
     duration = None
-    if at:
-        seconds, micro = struct.unpack("<qq", thread.process.read(at, 16))
+    if address:
+        seconds, micro = struct.unpack("<qq", thread.process.read(address, 16))
         duration = seconds * _SECOND + micro * 1000
     return _select(thread, count, (reads, writes, others), duration)
 
 
 def pselect(
-    thread: Thread, count: int, reads: int, writes: int, others: int, at: int, signals: int
+    thread: Thread, count: int, reads: int, writes: int, others: int, address: int, signals: int
 ) -> Any:
     """Answer `pselect6`; `signals` points to the address and size of a signal mask."""
     if signals:
         thread.mask_at = int.from_bytes(thread.process.read(signals, 8), "little")
-    return _select(thread, count, (reads, writes, others), read_time(thread, at) if at else None)
+    return _select(
+        thread, count, (reads, writes, others), read_time(thread, address) if address else None
+    )
 
 
 def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | None) -> int | None:
     """Update the three descriptor sets and return the number of ready ones, or wait up to `duration`."""
     process, size = thread.process, (number(count) + 63) // 64 * 8
-    asked = [int.from_bytes(process.read(at, size), "little") if at else 0 for at in sets]
-    named = [fd for fd in range(number(count)) if any(one >> fd & 1 for one in asked)]
+    asked = [
+        int.from_bytes(process.read(set_address, size), "little") if set_address else 0
+        for set_address in sets
+    ]
+    named = [fd for fd in range(number(count)) if any(bits >> fd & 1 for bits in asked)]
     found, ready = [0, 0, 0], 0
     for fd in named:
         bits = ready_for(thread, fd)
@@ -288,9 +299,9 @@ def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | N
                 found[which] |= 1 << fd
                 ready += 1
     if ready or _has_timed_out(thread, duration):
-        for at, one in zip(sets, found, strict=True):
-            if at:
-                process.write(at, one.to_bytes(size, "little"))
+        for address, ready_set in zip(sets, found, strict=True):
+            if address:
+                process.write(address, ready_set.to_bytes(size, "little"))
         return ready
     thread.wait_for(things(thread, named))
     return _begin_wait(thread, duration, "select")
@@ -359,8 +370,8 @@ def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
     return 0
 
 
-def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
-    """Answer `getitimer`."""
+def getitimer(thread: Thread, which: int, address: int, *_: int) -> int:
+    """Emulate the `getitimer` system call for a traced thread."""
     bell = thread.process.interval_timers.get(which)
     if which not in (0, 1, 2):
         return -errno.EINVAL
@@ -369,7 +380,7 @@ def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
         left = max(1000, bell.at - node_of(thread).time.now)
     every = bell.every if bell is not None else 0
     parts = [part for value in (every, left) for part in divmod(value // 1000, 10**6)]
-    thread.process.write(at, struct.pack("<4q", *parts))
+    thread.process.write(address, struct.pack("<4q", *parts))
     return 0
 
 

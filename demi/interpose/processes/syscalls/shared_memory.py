@@ -29,7 +29,9 @@ _SECOND = 10**9
 def shmget(thread: Thread, key: int, size: int, flags: int, *_: int) -> int:
     """Answer `shmget` by finding or creating a file-backed segment."""
     node, key = node_of(thread), number(key)
-    found = next((one for one in node.segments.values() if key and one.key == key), None)
+    found = next(
+        (segment for segment in node.segments.values() if key and segment.key == key), None
+    )
     if found is not None:
         if flags & _CREATE and flags & _NEW:
             return -errno.EEXIST
@@ -57,7 +59,7 @@ def _date(node: ProcessNode) -> int:
     return (node.time.now + node.offset(0)) // _SECOND
 
 
-def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
+def shmat(thread: Thread, which: int, address: int, flags: int, *_: int) -> int:
     """Answer `shmat` by mapping the segment's file into the process."""
     node, machine, process = node_of(thread), thread.machine, thread.process
     segment = node.segments.get(number(which))
@@ -69,10 +71,10 @@ def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
     if descriptor < 0:
         return descriptor
     how = mmap.MAP_SHARED
-    if at:  # A fixed address replaces other mappings only with SHM_REMAP.
+    if address:  # A fixed address replaces other mappings only with SHM_REMAP.
         how |= 0x10 if flags & _REPLACES else 0x100000
     rights = mmap.PROT_READ if reads else mmap.PROT_READ | mmap.PROT_WRITE
-    result = machine.make("mmap", at, segment.size, rights, how, descriptor, 0)
+    result = machine.make("mmap", address, segment.size, rights, how, descriptor, 0)
     machine.make("close", descriptor)
     segment.attached, segment.last = _date(node), process.number
     return result
@@ -81,33 +83,35 @@ def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
 def _users(node: ProcessNode, segment: Segment) -> int:
     """Return how many mappings of a segment exist in a node's processes."""
     return sum(
-        one.inode == segment.inode for process in node.processes for one in mapped(process.pid)
+        mapping.inode == segment.inode
+        for process in node.processes
+        for mapping in mapped(process.pid)
     )
 
 
 def _forget_unused(node: ProcessNode) -> None:
     """Delete the removed segments that no process has mapped any more."""
-    for segment in [one for one in node.segments.values() if one.removed]:
+    for segment in [segment for segment in node.segments.values() if segment.removed]:
         if not _users(node, segment):
             del node.segments[segment.number]
             os.remove(segment.path)
 
 
-def shmdt(thread: Thread, at: int, *_: int) -> int:
+def shmdt(thread: Thread, address: int, *_: int) -> int:
     """Answer `shmdt` by unmapping the segment at an address."""
     node = node_of(thread)
-    segments = {one.inode: one for one in node.segments.values()}
-    for one in mapped(thread.process.pid):
-        if one.first == at and one.inode in segments:
-            result = thread.machine.make("munmap", at, one.last - one.first)
-            segment = segments[one.inode]
+    segments = {segment.inode: segment for segment in node.segments.values()}
+    for mapping in mapped(thread.process.pid):
+        if mapping.first == address and mapping.inode in segments:
+            result = thread.machine.make("munmap", address, mapping.last - mapping.first)
+            segment = segments[mapping.inode]
             segment.detached, segment.last = _date(node), thread.process.number
             _forget_unused(node)
             return result
     return -errno.EINVAL
 
 
-def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
+def shmctl(thread: Thread, which: int, command: int, address: int, *_: int) -> int:
     """Answer `shmctl` for IPC_RMID, IPC_SET and IPC_STAT."""
     node, process = node_of(thread), thread.process
     _forget_unused(node)
@@ -120,7 +124,7 @@ def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
         _forget_unused(node)
         return 0
     if command == _SET:  # This sets the owner and the permissions.
-        segment.mode = process.word(at + 20) & 0o777
+        segment.mode = process.word(address + 20) & 0o777
         segment.changed = _date(node)
         return 0
     if command != _STATE:
@@ -140,7 +144,7 @@ def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
         segment.last,
         _users(node, segment),
     )
-    process.write(at, state.ljust(112, b"\0"))
+    process.write(address, state.ljust(112, b"\0"))
     return 0
 
 

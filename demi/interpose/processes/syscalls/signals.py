@@ -36,10 +36,10 @@ def _named(thread: Thread, wanted: int) -> list[Process]:
     """Return the processes that the `pid` argument of `kill` refers to."""
     processes, own = node_of(thread).processes, thread.process
     if wanted > 0:
-        return [one for one in processes if one.number == wanted]
+        return [process for process in processes if process.number == wanted]
     if wanted == -1:  # This means every process except init and the caller.
-        return [one for one in processes if one is not own]
-    return [one for one in processes if one.group == (-wanted or own.group)]
+        return [process for process in processes if process is not own]
+    return [process for process in processes if process.group == (-wanted or own.group)]
 
 
 def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
@@ -49,11 +49,11 @@ def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
         return -errno.EINVAL
     targets = _named(thread, wanted)
     if not targets:
-        zombies = [c for one in node_of(thread).processes for c in one.children]
-        return 0 if wanted in [one.number for one in zombies] else -errno.ESRCH
+        zombies = [c for process in node_of(thread).processes for c in process.children]
+        return 0 if wanted in [zombie.number for zombie in zombies] else -errno.ESRCH
     own = thread.process
     # The caller comes last, since the signal may kill it.
-    for process in sorted(targets, key=lambda one: one is own):
+    for process in sorted(targets, key=lambda target: target is own):
         if sent and process.ended is None:
             send_to(thread, process, sent, _BY_USER)
     return 0 if own.ended is None else None
@@ -75,16 +75,16 @@ def tgkill(thread: Thread, group: int, wanted: int, sent: int, *_: int) -> int |
     if not 0 <= sent <= MOST:
         return -errno.EINVAL
     for process in node_of(thread).processes:
-        for one in process.threads.values():
-            if one.number == number(wanted) and number(group) in (0, process.number):
+        for candidate in process.threads.values():
+            if candidate.number == number(wanted) and number(group) in (0, process.number):
                 if sent:
-                    send_to(thread, process, sent, _BY_THREAD, one)
+                    send_to(thread, process, sent, _BY_THREAD, candidate)
                 return 0 if thread.process.ended is None else None
     return -errno.ESRCH
 
 
 def tkill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
-    """Answer `tkill`."""
+    """Emulate the `tkill` system call for a traced thread."""
     return tgkill(thread, 0, wanted, sent)
 
 
@@ -103,10 +103,10 @@ def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
 def _take(thread: Thread, wanted: int) -> bytes:
     """Dequeue a pending signal from the set `wanted` and return its `siginfo`; empty if there is none."""
     # The buffer holds the signal set, a zero timeout and room for the siginfo.
-    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:
-        if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
+    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as address:
+        if thread.machine.make("rt_sigtimedwait", address, address + 32, address + 8, 8) <= 0:
             return b""
-        return as_known(thread.process, thread.process.read(at + 32, INFO))
+        return as_known(thread.process, thread.process.read(address + 32, INFO))
 
 
 def rt_sigtimedwait(
@@ -146,7 +146,7 @@ def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, 
 
 
 def signalfd(thread: Thread, fd: int, mask_at: int, size: int, *_: int) -> int:
-    """Answer `signalfd`."""
+    """Emulate the `signalfd` system call for a traced thread."""
     return signalfd4(thread, fd, mask_at, size)
 
 

@@ -32,13 +32,13 @@ _KNOWN = 1024  # the size of the caches of converted addresses
 _SHORT = dict((_EVERYWHERE, _HERE))
 
 
-def read_address(process: Process, at: int, size: int) -> tuple[int, Any]:
+def read_address(process: Process, address: int, size: int) -> tuple[int, Any]:
     """Read a `sockaddr` from a process as (family, (host, port)); a Unix socket's port is its path."""
-    return _unpacked(process.read(at, number(size)))
+    return _unpack_address(process.read(address, number(size)))
 
 
 @lru_cache(_KNOWN)
-def _unpacked(data: bytes) -> tuple[int, Any]:
+def _unpack_address(data: bytes) -> tuple[int, Any]:
     """Decode a `sockaddr` into (family, (host, port))."""
     family = int.from_bytes(data[:2], "little")
     if family == UNIX:
@@ -57,7 +57,7 @@ def _unpacked(data: bytes) -> tuple[int, Any]:
     return family, ("", 0)
 
 
-def packed(family: int, name: Any) -> bytes:
+def pack_address(family: int, name: Any) -> bytes:
     """Encode a (host, port) address of a family as a `sockaddr`."""
     host, port = name
     if family == UNIX:
@@ -86,11 +86,11 @@ def _around_port(family: int, host: str) -> tuple[bytes, bytes]:
     return struct.pack("<H", INET), ipaddress.IPv4Address(host).packed + bytes(8)
 
 
-def write_address(process: Process, at: int, size_at: int, family: int, name: Any) -> None:
+def write_address(process: Process, address: int, size_at: int, family: int, name: Any) -> None:
     """Write an address and its size to a call's output arguments, if given; None writes an empty one."""
-    if at and size_at:
-        data = packed(family, name) if name is not None else b""
-        process.write(at, data[: process.word(size_at)])
+    if address and size_at:
+        data = pack_address(family, name) if name is not None else b""
+        process.write(address, data[: process.word(size_at)])
         process.put(size_at, len(data))
 
 
@@ -178,7 +178,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     return give(thread, opened, kind)
 
 
-def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *_: int) -> int:
+def socketpair(thread: Thread, family: int, kind: int, protocol: int, address: int, *_: int) -> int:
     """Answer `socketpair` with two connected simulated Unix sockets."""
     process, node, plain = thread.process, node_of(thread), kind & _KIND
     if family != UNIX:
@@ -191,19 +191,19 @@ def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *
     for index, end in enumerate(ends):
         opened = Socket(end, kind, family, plain)
         fd = give(thread, opened, kind)
-        process.put(at + 4 * index, fd)
+        process.put(address + 4 * index, fd)
     return 0
 
 
-def bind(thread: Thread, fd: int, at: int, size: int, *_: int) -> int:
-    """Answer `bind`."""
+def bind(thread: Thread, fd: int, address: int, size: int, *_: int) -> int:
+    """Emulate the `bind` system call for a traced thread."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
     if isinstance(opened.thing, Netlink):
         opened.thing.local = ("", thread.process.number)
         return 0
-    family, (host, wanted) = read_address(thread.process, at, size)
+    family, (host, wanted) = read_address(thread.process, address, size)
     if isinstance(opened.thing, NodeUnix):
         return unix.bind(thread, opened.thing, wanted) if family == UNIX else -errno.EINVAL
     opened.writes(family)
@@ -218,7 +218,7 @@ def _seen_by_others(thread: Thread) -> None:
 
 
 def listen(thread: Thread, fd: int, *_: int) -> int:
-    """Answer `listen`."""
+    """Emulate the `listen` system call for a traced thread."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -231,7 +231,9 @@ def listen(thread: Thread, fd: int, *_: int) -> int:
     return opened.thing.listen()
 
 
-def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: int) -> int | None:
+def accept(
+    thread: Thread, fd: int, address: int, size_at: int, flags: int = 0, *_: int
+) -> int | None:
     """Answer `accept4` with a waiting connection, or make the thread wait for one."""
     opened = found(thread, fd)
     if opened is None or not isinstance(opened.thing, NodeUnix | TcpSocket):
@@ -247,22 +249,22 @@ def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: i
     if isinstance(made, int):
         return made
     name = ("", made.remote) if isinstance(listener, NodeUnix) else made.remote
-    write_address(thread.process, at, size_at, opened.form, name)
+    write_address(thread.process, address, size_at, opened.form, name)
     socket = Socket(made, flags, opened.family, opened.kind)
     return give(thread, socket, flags)
 
 
-def accept_plain(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int | None:
-    """Answer `accept`."""
-    return accept(thread, fd, at, size_at)
+def accept_plain(thread: Thread, fd: int, address: int, size_at: int, *_: int) -> int | None:
+    """Emulate the `accept` system call for a traced thread."""
+    return accept(thread, fd, address, size_at)
 
 
-def connect(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+def connect(thread: Thread, fd: int, pointer: int, size: int, *_: int) -> int | None:
     """Answer `connect` for TCP, UDP and Unix sockets."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    family, address = read_address(thread.process, at, size)
+    family, address = read_address(thread.process, pointer, size)
     end: Any = opened.thing
     if isinstance(end, NodeUnix):
         return unix.connect(thread, end, address[1]) if family == UNIX else -errno.EINVAL
@@ -288,19 +290,19 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
     return None
 
 
-def getsockname(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
-    """Answer `getsockname`."""
+def getsockname(thread: Thread, fd: int, address: int, size_at: int, *_: int) -> int:
+    """Emulate the `getsockname` system call for a traced thread."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
     thing = opened.thing
     name = ("", thing.local) if isinstance(thing, NodeUnix) else thing.local
-    write_address(thread.process, at, size_at, opened.form, name)
+    write_address(thread.process, address, size_at, opened.form, name)
     return 0
 
 
-def getpeername(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
-    """Answer `getpeername`."""
+def getpeername(thread: Thread, fd: int, address: int, size_at: int, *_: int) -> int:
+    """Emulate the `getpeername` system call for a traced thread."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -308,12 +310,12 @@ def getpeername(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
     if isinstance(thing, Netlink) or not thing.connected:
         return -errno.ENOTCONN
     name = ("", thing.remote) if isinstance(thing, NodeUnix) else thing.remote
-    write_address(thread.process, at, size_at, opened.form, name)
+    write_address(thread.process, address, size_at, opened.form, name)
     return 0
 
 
 def shutdown(thread: Thread, fd: int, how: int, *_: int) -> int:
-    """Answer `shutdown`."""
+    """Emulate the `shutdown` system call for a traced thread."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -343,13 +345,13 @@ def _check_option(opened: Socket, level: int, option: int, value: bytes) -> int:
 
 
 def setsockopt(
-    thread: Thread, fd: int, level: int, option: int, at: int, size: int, *_: int
+    thread: Thread, fd: int, level: int, option: int, address: int, size: int, *_: int
 ) -> int:
     """Answer `setsockopt`: store the option, apply it if it has an effect, or refuse it."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    value = thread.process.read(at, number(size))
+    value = thread.process.read(address, number(size))
     if code := refuse_option(thread, level, option, any(value)):
         return code
     if node_of(thread).network.rules.host_shows_through:
@@ -379,7 +381,7 @@ def setsockopt(
 
 
 def getsockopt(
-    thread: Thread, fd: int, level: int, option: int, at: int, size_at: int, *_: int
+    thread: Thread, fd: int, level: int, option: int, address: int, size_at: int, *_: int
 ) -> int:
     """Answer `getsockopt` from the stored options and the socket's state."""
     opened = found(thread, fd)
@@ -405,7 +407,7 @@ def getsockopt(
         elif option in known:
             value = known[option].to_bytes(4, "little")
     value = value[: thread.process.word(size_at)]
-    thread.process.write(at, value)
+    thread.process.write(address, value)
     thread.process.put(size_at, len(value))
     return 0
 

@@ -39,7 +39,7 @@ _EACH, _ONE, _GROUP, _BY_HANDLE = 0, 1, 2, 3  # P_ALL, P_PID, P_PGID and P_PIDFD
 def clone(
     thread: Thread, flags: int, stack: int, parent_at: int, child_at: int, *_: int
 ) -> int | None:
-    """Answer `clone`."""
+    """Emulate the `clone` system call for a traced thread."""
     regs = thread.machine.regs
     regs[RDI] = flags & ~_CLONE_PIDFD
     made = _create_task(thread, flags, parent_at, child_at, parent_at)
@@ -47,13 +47,13 @@ def clone(
     return made
 
 
-def clone3(thread: Thread, at: int, size: int, *_: int) -> int | None:
-    """Answer `clone3`."""
+def clone3(thread: Thread, address: int, size: int, *_: int) -> int | None:
+    """Emulate the `clone3` system call for a traced thread."""
     process = thread.process
-    flags, handle, child_at, parent_at = struct.unpack("<4Q", process.read(at, 32))
-    process.put(at, flags & ~_CLONE_PIDFD, 8)
+    flags, handle, child_at, parent_at = struct.unpack("<4Q", process.read(address, 32))
+    process.put(address, flags & ~_CLONE_PIDFD, 8)
     made = _create_task(thread, flags, parent_at, child_at, handle)
-    process.put(at, flags, 8)
+    process.put(address, flags, 8)
     return made
 
 
@@ -156,7 +156,9 @@ def wait4(
     return child.number
 
 
-def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: int) -> int | None:
+def waitid(
+    thread: Thread, kind: int, wanted: int, address: int, options: int, *_: int
+) -> int | None:
     """Answer `waitid` with a child that has ended, or wait for one."""
     if kind > _BY_HANDLE:
         return -errno.EINVAL
@@ -169,13 +171,13 @@ def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: in
         kind, wanted = _ONE, process.number
     child = _find_exited_child(thread, kind, number(wanted), keep=bool(options & _KEEP))
     if child is None:
-        if at and options & _NO_HANG:
-            thread.process.write(at, bytes(INFO))
+        if address and options & _NO_HANG:
+            thread.process.write(address, bytes(INFO))
         return _wait_for_child(thread, options)
-    if at:
+    if address:
         code, value = how_ended(child.ended or 0)
         parts = (signal.SIGCHLD, 0, code, 0, child.number, 0, value)
-        thread.process.write(at, b"".join(int(part).to_bytes(4, "little") for part in parts))
+        thread.process.write(address, b"".join(int(part).to_bytes(4, "little") for part in parts))
     return 0
 
 
@@ -197,7 +199,7 @@ def _find_exited_child(
 def _wait_for_child(thread: Thread, options: int) -> int | None:
     """Handle a wait without an ended child: fail with ECHILD, return 0 for WNOHANG, or block."""
     node, process = node_of(thread), thread.process
-    if not any(one.parent is process for one in node.processes):
+    if not any(child.parent is process for child in node.processes):
         process.childless = not process.children
         return -errno.ECHILD
     if options & _NO_HANG:
@@ -225,7 +227,7 @@ def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
 
 
 def futex(
-    thread: Thread, at: int, operation: int, value: int, timeout: int, other: int, third: int
+    thread: Thread, address: int, operation: int, value: int, timeout: int, other: int, third: int
 ) -> int | None:
     """Answer `futex`: wait, wake, requeue and wake-op."""
     what, value = operation & 127, value & _ALL
@@ -234,13 +236,13 @@ def futex(
         if thread.expired:
             thread.cancel(0)
             return -errno.ETIMEDOUT
-        return _wait(thread, operation, at, value, timeout, third & _ALL if what else _ALL)
+        return _wait(thread, operation, address, value, timeout, third & _ALL if what else _ALL)
     shared = not operation & _PRIVATE
-    key = futex_key(process, at, shared)
+    key = futex_key(process, address, shared)
     if what in (_WAKE, _WAKE_BITSET):
         return wake_futex(node, key, number(value), third & _ALL if what != _WAKE else _ALL)
     if what in (_REQUEUE, _CMP_REQUEUE):
-        if what == _CMP_REQUEUE and process.word(at) != third & _ALL:
+        if what == _CMP_REQUEUE and process.word(address) != third & _ALL:
             return -errno.EAGAIN
         woken = wake_futex(node, key, number(value))
         queue = node.futexes.get(key, [])
@@ -248,8 +250,8 @@ def futex(
         del queue[: len(moved)]
         to = node.futexes.setdefault(futex_key(process, other, shared), [])
         to += moved
-        for one in moved:
-            one.futex = to
+        for waiter in moved:
+            waiter.futex = to
         return woken + len(moved)
     if what == _WAKE_OP:
         beside = futex_key(process, other, shared)
@@ -258,13 +260,13 @@ def futex(
 
 
 def _wait(
-    thread: Thread, operation: int, at: int, value: int, timeout: int, bits: int
+    thread: Thread, operation: int, address: int, value: int, timeout: int, bits: int
 ) -> int | None:
     """Queue a thread on a futex if the word still has the expected value; return None while it waits."""
     if thread.futex is not None:  # The call is being retried, but the thread is still queued.
         return None
     node, process = node_of(thread), thread.process
-    if process.word(at) != value:
+    if process.word(address) != value:
         return -errno.EAGAIN
     until = read_time(thread, timeout) if timeout else 0
     if timeout and not _is_idle_wait(thread, operation, until):
@@ -275,7 +277,7 @@ def _wait(
         if until <= node.time.now:
             return -errno.ETIMEDOUT
         node.sleep(thread, until)
-    key = futex_key(process, at, not operation & _PRIVATE)
+    key = futex_key(process, address, not operation & _PRIVATE)
     thread.futex = node.futexes.setdefault(key, [])
     thread.futex.append(thread)
     thread.bits, thread.name = bits, "futex"

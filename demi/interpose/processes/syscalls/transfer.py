@@ -27,7 +27,7 @@ from demi.interpose.processes.syscalls.signals import read_signal
 from demi.interpose.processes.syscalls.sockets import (
     Socket,
     no_socket,
-    packed,
+    pack_address,
     read_address,
     write_address,
 )
@@ -53,21 +53,21 @@ _WRITTEN = TcpSocket, PipeEnd, NodeUnix
 _READ = *_WRITTEN, FileWatch
 
 
-def _vector(process: Process, at: int, count: int) -> Buffers:
+def _vector(process: Process, address: int, count: int) -> Buffers:
     """Read an array of `struct iovec` from a process as (address, size) pairs."""
-    return [*struct.iter_unpack("<QQ", process.read(at, 16 * count))]
+    return [*struct.iter_unpack("<QQ", process.read(address, 16 * count))]
 
 
 def _fill(process: Process, buffers: Buffers, data: bytes, skipped: int = 0) -> int:
     """Copy data into a process's buffers after their first `skipped` bytes; return the number copied."""
     done = 0
-    for at, size in buffers:
+    for address, size in buffers:
         if done >= len(data):
             break
         if skipped >= size:
             skipped -= size
             continue
-        process.write(at + skipped, data[done : done + size - skipped])
+        process.write(address + skipped, data[done : done + size - skipped])
         done, skipped = done + size - skipped, 0
     return min(done, len(data))
 
@@ -261,24 +261,24 @@ def _send_to(
     return thread.moved or done
 
 
-def _opened(thread: Thread, fd: int) -> OpenFileDescription | None:
+def _open_file_of(thread: Thread, fd: int) -> OpenFileDescription | None:
     """Return the open file behind a simulated descriptor, or None for a real one."""
     return thread.process.files.get(fd & 0xFFFFFFFF)
 
 
-def read(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
-    """Answer `read`."""
-    return _read(thread, fd, [(at, size)])
+def read(thread: Thread, fd: int, address: int, size: int, *_: int) -> int | None:
+    """Emulate the `read` system call for a traced thread."""
+    return _read(thread, fd, [(address, size)])
 
 
-def readv(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
-    """Answer `readv`."""
-    return _read(thread, fd, _vector(thread.process, at, count))
+def readv(thread: Thread, fd: int, address: int, count: int, *_: int) -> int | None:
+    """Emulate the `readv` system call for a traced thread."""
+    return _read(thread, fd, _vector(thread.process, address, count))
 
 
 def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     """Read from a simulated descriptor into buffers, or pass a real one to the kernel."""
-    opened = _opened(thread, fd)
+    opened = _open_file_of(thread, fd)
     if opened is None:
         return -errno.EBADF if thread.process.is_closed(number(fd)) else PASS
     if opened.flags & _ACCESS == os.O_WRONLY:
@@ -286,34 +286,36 @@ def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     return receive(thread, opened, buffers, 0)[0]
 
 
-def write(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
-    """Answer `write`."""
-    return _write(thread, fd, [(at, size)])
+def write(thread: Thread, fd: int, address: int, size: int, *_: int) -> int | None:
+    """Emulate the `write` system call for a traced thread."""
+    return _write(thread, fd, [(address, size)])
 
 
-def writev(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
-    """Answer `writev`."""
-    return _write(thread, fd, _vector(thread.process, at, count))
+def writev(thread: Thread, fd: int, address: int, count: int, *_: int) -> int | None:
+    """Emulate the `writev` system call for a traced thread."""
+    return _write(thread, fd, _vector(thread.process, address, count))
 
 
 def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     """Write buffers to a simulated descriptor, or pass a real one to the kernel."""
-    opened, process = _opened(thread, fd), thread.process
+    opened, process = _open_file_of(thread, fd), thread.process
     if opened is None:
         return PASS
     if opened.flags & _ACCESS == os.O_RDONLY:
         return -errno.EBADF
-    return send(thread, opened, b"".join([process.read(at, size) for at, size in buffers]), 0)
+    return send(
+        thread, opened, b"".join([process.read(address, size) for address, size in buffers]), 0
+    )
 
 
 def recvfrom(
-    thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
+    thread: Thread, fd: int, address: int, size: int, flags: int, name: int, name_size: int
 ) -> int | None:
-    """Answer `recvfrom`."""
-    opened = _opened(thread, fd)
+    """Emulate the `recvfrom` system call for a traced thread."""
+    opened = _open_file_of(thread, fd)
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
-    result, sender = receive(thread, opened, [(at, size)], flags)
+    result, sender = receive(thread, opened, [(address, size)], flags)
     if name and result is not None and result >= 0:
         write_address(thread.process, name, name_size, opened.form, _named(sender))
     return result
@@ -327,22 +329,24 @@ def _named(sender: Any) -> Any:
 
 
 def sendto(
-    thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
+    thread: Thread, fd: int, address: int, size: int, flags: int, name: int, name_size: int
 ) -> int | None:
-    """Answer `sendto`."""
-    opened, process = _opened(thread, fd), thread.process
+    """Emulate the `sendto` system call for a traced thread."""
+    opened, process = _open_file_of(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
     to = read_address(process, name, name_size)[1] if name else None
-    return send(thread, opened, process.read(at, size), flags, to)
+    return send(thread, opened, process.read(address, size), flags, to)
 
 
-def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -> int | None:
     """Answer `recvmsg`, including passed descriptors and credentials."""
-    opened, process = _opened(thread, fd), thread.process
+    opened, process = _open_file_of(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
-    name, _, vector, count, control, room, _ = _HEADER.unpack(process.read(at, _HEADER.size))
+    name, _, vector, count, control, room, _ = _HEADER.unpack(
+        process.read(header_address, _HEADER.size)
+    )
     buffers = _vector(process, vector, count)
     cut = 0
     if isinstance(opened.thing, UdpSocket) and opened.thing.buffer:
@@ -352,10 +356,10 @@ def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None
         return result
     size, named = 0, _named(sender)
     if name and named is not None:
-        address = packed(opened.form, named)
-        process.write(name, address[: process.word(at + 8)])
+        address = pack_address(opened.form, named)
+        process.write(name, address[: process.word(header_address + 8)])
         size = len(address)
-    process.put(at + 8, size)
+    process.put(header_address + 8, size)
     who, used = b"", 0
     if isinstance(sender, Received) and isinstance(opened.thing, NodeUnix):
         if opened.thing.tells:
@@ -364,17 +368,19 @@ def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None
     if thread.came or who:
         used, lost = passing.receive(thread, control, room, flags, who)
         cut |= lost
-    process.put(at + 40, used, 8)
-    process.put(at + 48, cut)
+    process.put(header_address + 40, used, 8)
+    process.put(header_address + 48, cut)
     return result
 
 
-def sendmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+def sendmsg(thread: Thread, fd: int, address: int, flags: int, *_: int) -> int | None:
     """Answer `sendmsg`, including passed descriptors."""
-    opened, process = _opened(thread, fd), thread.process
+    opened, process = _open_file_of(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
-    name, size, vector, count, control, room, _ = _HEADER.unpack(process.read(at, _HEADER.size))
+    name, size, vector, count, control, room, _ = _HEADER.unpack(
+        process.read(address, _HEADER.size)
+    )
     to = read_address(process, name, size)[1] if name else None
     data = b"".join([process.read(where, size) for where, size in _vector(process, vector, count)])
     if not isinstance(opened.thing, NodeUnix):
@@ -386,52 +392,54 @@ def sendmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None
     return _send_to(thread, opened, data, flags, to, sent)
 
 
-def recvmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
-    """Answer `recvmmsg`."""
-    return _many(thread, recvmsg, fd, at, count, flags)
+def recvmmsg(thread: Thread, fd: int, address: int, count: int, flags: int, *_: int) -> int | None:
+    """Emulate the `recvmmsg` system call for a traced thread."""
+    return _for_each_message(thread, recvmsg, fd, address, count, flags)
 
 
-def sendmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
-    """Answer `sendmmsg`."""
-    return _many(thread, sendmsg, fd, at, count, flags)
+def sendmmsg(thread: Thread, fd: int, address: int, count: int, flags: int, *_: int) -> int | None:
+    """Emulate the `sendmmsg` system call for a traced thread."""
+    return _for_each_message(thread, sendmsg, fd, address, count, flags)
 
 
-def _many(thread: Thread, one: Any, fd: int, at: int, count: int, flags: int) -> int | None:
-    """Apply the handler `one` to each message of an array, until one fails or would block."""
+def _for_each_message(
+    thread: Thread, handler: Any, fd: int, address: int, count: int, flags: int
+) -> int | None:
+    """Apply the handler `handler` to each message of an array, until one fails or would block."""
     for done in range(number(count)):
-        result = one(thread, fd, at + done * _MESSAGE, flags | (_DONT_WAIT if done else 0))
+        result = handler(thread, fd, address + done * _MESSAGE, flags | (_DONT_WAIT if done else 0))
         if result is None or result < 0:
             return done or result
-        thread.process.put(at + done * _MESSAGE + 56, result)
+        thread.process.put(address + done * _MESSAGE + 56, result)
         thread.moved = 0
     return number(count)
 
 
 def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: int) -> int | None:
     """Answer `sendfile` from a real file to a simulated descriptor; other mixes fail with EINVAL."""
-    to, process, machine = _opened(thread, out), thread.process, thread.machine
-    if to is None and _opened(thread, source) is None:
+    to, process, machine = _open_file_of(thread, out), thread.process, thread.machine
+    if to is None and _open_file_of(thread, source) is None:
         return PASS
-    if to is None or _opened(thread, source) is not None:
+    if to is None or _open_file_of(thread, source) is not None:
         return -errno.EINVAL
     if offset:
-        at = int.from_bytes(process.read(offset, 8), "little", signed=True)
+        position = int.from_bytes(process.read(offset, 8), "little", signed=True)
     else:
-        at = machine.make("lseek", source, 0, os.SEEK_CUR)
-    if at < 0:
-        return -errno.EINVAL if offset else at
+        position = machine.make("lseek", source, 0, os.SEEK_CUR)
+    if position < 0:
+        return -errno.EINVAL if offset else position
     file = os.open(f"/proc/{process.pid}/fd/{number(source)}", os.O_RDONLY)
     try:
-        data = os.pread(file, min(size, _MANY), at)
+        data = os.pread(file, min(size, _MANY), position)
     finally:
         os.close(file)
     result = send(thread, to, data, 0) if data else 0
     if result is None or result <= 0:
         return result
     if offset:
-        process.put(offset, at + result, 8)
+        process.put(offset, position + result, 8)
     else:
-        machine.make("lseek", source, at + result, os.SEEK_SET)
+        machine.make("lseek", source, position + result, os.SEEK_SET)
     return result
 
 
@@ -439,7 +447,7 @@ def splice(
     thread: Thread, source: int, source_at: int, out: int, out_at: int, size: int, flags: int
 ) -> int | None:
     """Answer `splice` where at least one descriptor is simulated; data is consumed only once written."""
-    reads, writes = _opened(thread, source), _opened(thread, out)
+    reads, writes = _open_file_of(thread, source), _open_file_of(thread, out)
     if reads is None and writes is None:
         return PASS
     if reads is None:
@@ -470,20 +478,20 @@ def _to_file(thread: Thread, data: bytes, out: int, offset: int) -> int:
     """Write data to a process's real file, at the offset stored at `offset` or else at its position."""
     process, machine = thread.process, thread.machine
     if offset:
-        at = int.from_bytes(process.read(offset, 8), "little", signed=True)
+        position = int.from_bytes(process.read(offset, 8), "little", signed=True)
     else:
-        at = machine.make("lseek", out, 0, os.SEEK_CUR)
-    if at < 0:
-        return -errno.EINVAL if offset else at
+        position = machine.make("lseek", out, 0, os.SEEK_CUR)
+    if position < 0:
+        return -errno.EINVAL if offset else position
     file = os.open(f"/proc/{process.pid}/fd/{number(out)}", os.O_WRONLY)
     try:
-        done = os.pwrite(file, data, at)
+        done = os.pwrite(file, data, position)
     finally:
         os.close(file)
     if offset:
-        process.put(offset, at + done, 8)
+        process.put(offset, position + done, 8)
     else:
-        machine.make("lseek", out, at + done, os.SEEK_SET)
+        machine.make("lseek", out, position + done, os.SEEK_SET)
     return done
 
 

@@ -44,17 +44,20 @@ class NodeUnix(UnixSocket):
         super().__init__(node.unix, kind)
         self.host, self.owner, self.tells = node, owner, False
         self.watch: list[Thread] = []
-        if node.network.rules.silent:
+        if node.network.rules.drops_without_reset:
             self.most = _ENDLESS
 
     def changed(self, about: int = 0) -> None:
+        """Wake everything that waits for this socket. `about` names the poll bits that have changed."""
         for waiter in [*self.watch]:
             waiter.woken(about)
 
     def unread(self, with_it: Parcel) -> None:
+        """Release the descriptors that came with a message which is discarded unread."""
         with_it.drop()
 
     def like(self) -> NodeUnix:
+        """Create another Unix socket of the same kind, owner and settings."""
         made = NodeUnix(self.host, self.kind, self.owner)
         made.most, made.tells = self.most, self.tells
         return made
@@ -153,8 +156,8 @@ def make(thread: Thread, path: str) -> SocketFile | int:
     """Create the socket file for a `bind`, and return its key or a negative errno."""
     process = thread.process
     physical = _physical(process, path, Access.CREATE, follow=False)
-    with thread.holding(os.fsencode(physical) + b"\0") as at:
-        result = thread.machine.make("mknodat", _HERE, at, stat.S_IFSOCK | 0o777, 0)
+    with thread.holding(os.fsencode(physical) + b"\0") as address:
+        result = thread.machine.make("mknodat", _HERE, address, stat.S_IFSOCK | 0o777, 0)
     if result < 0:
         return -errno.EADDRINUSE if result == -errno.EEXIST else result
     file = find(process, path)
