@@ -109,6 +109,19 @@ def test_random_runs_with_checkpoints_everywhere(
         assert world.restores > len(runs)
 
 
+def test_a_later_offer_changes_no_list_of_enabled_events() -> None:
+    def enabled_before_offer(world: BranchingWorld) -> list[object]:
+        world.reset(0)
+        enabled = world.enabled()
+        world.offer([FAULTS["crash"]])
+        return [*enabled]
+
+    with closing(world_of("-c", "input()")) as world:
+        assert enabled_before_offer(world) == []
+        with starting_cold(world):
+            assert enabled_before_offer(world) == []
+
+
 def test_seeds_share_the_start_and_differ_after_it() -> None:
     script = "import os\nwhile True: print(os.urandom(8)); input()"
     with closing(world_of("-c", script)) as world:

@@ -522,8 +522,7 @@ class BranchingWorld:
 
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now, from the cache if the position is known."""
-        if self._position is None:
-            return self._world.enabled()
+        # Always a copy: the world's own list would change with a later `offer`, and a remembered one not.
         return self._recall("enabled", lambda: [*self._world.enabled()])
 
     def allowed(self, event: Event) -> bool:
