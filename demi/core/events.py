@@ -30,7 +30,7 @@ class _KindMeta(EnumMeta):
         known = (
             "create faults with functions, such as demi.crash(node) or demi.delay(client, server)"
         )
-        raise AttributeError(f"{cls.__name__} has no member {name}; its members are {known}")
+        raise AttributeError(f"{cls.__name__} has no member {name}; {known}")
 
 
 class Kind(IntEnum, metaclass=_KindMeta):

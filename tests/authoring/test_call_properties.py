@@ -151,7 +151,7 @@ def test_what_is_conserved_is_the_same_at_rest() -> None:
 def test_wrong_questions_are_answered_in_words() -> None:
     with pytest.raises(TargetError, match="write server, method and path"):
         tree()("shop stock")
-    with pytest.raises(TargetError, match="name calls"):
+    with pytest.raises(TargetError, match="list of calls"):
         demi.compensated("stock POST /reserve", by="stock POST /release")
     with pytest.raises(TargetError, match="most=0"):
         demi.tried_at_most(0)

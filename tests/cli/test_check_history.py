@@ -33,7 +33,8 @@ def test_what_does_not_ends_with_1_and_the_smallest_failing_prefix(demi: Demi) -
     assert done.code == 1
     assert done.out.splitlines()[1:] == [
         "VIOLATED  1: read() -> nothing; no order explains it: before it the value is 1",
-        "prefix    the smallest failing one ends at line 6: 3 of 4 operations",
+        "prefix    the smallest failing part of the history ends at line 6: 3 of 4",
+        "          operations",
         "               1-4       0: write(1) -> 1",
         "               2-3       1: read() -> 1",
         "               5-6       1: read() -> nothing",

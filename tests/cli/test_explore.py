@@ -176,7 +176,7 @@ def test_targets_that_cannot_be_explored_are_refused_by_name(tmp_path: Path) -> 
     assert "not deterministic" in fickle.stderr
     lying = demi(tmp_path, "explore", WAYWARD + "LYING")
     assert lying.returncode == 2
-    assert "function is wrong: n2 and n3 at n1 do not commute" in lying.stderr
+    assert "function is wrong: n2 and n3 at n1 do not" in lying.stderr
     assert "Traceback" not in fickle.stderr + lying.stderr
 
 

@@ -29,7 +29,7 @@ MISTAKES = {
         "a shows no field 'count'",
         "t.py:10",
     ),
-    "no node": (JUDGED + 'return "x" if view["c"].n else None', "no node 'c'", "t.py:10"),
+    "no node": (JUDGED + 'return "x" if view["c"].n else None', "no node called 'c'", "t.py:10"),
     "prefix": (
         PREFIX.replace("EVENT", 'demi.cut("a", "c")'),
         "ext:cut(a,c) refers to the unknown node 'c'",
@@ -72,7 +72,7 @@ MISTAKES = {
     "list": (
         HEAD + 'targets = [demi.actors("one", {"a": N}), demi.actors("two", {"a": N})]',
         "targets in t.py holds several targets",
-        "one = targets[...]",
+        "first = targets[...]",
     ),
     "several": (
         HEAD + 'one = demi.actors("one", {"a": N})\ntwo = demi.actors("two", {"a": N})',

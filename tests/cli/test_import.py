@@ -47,7 +47,7 @@ def test_a_recording_is_judged_by_the_properties_of_a_target(demi: Demi) -> None
         in demi.here("view", "traces/spans.jsonl", "--calls").out
     )
     refused = demi.here("import", ROOT / "examples" / "spans.json", "--check", "raft")
-    assert refused.code == 2 and "raft has no properties of calls" in refused.text
+    assert refused.code == 2 and "raft defines no property about calls" in refused.text
 
 
 RULED = """

@@ -73,4 +73,4 @@ def test_a_folder_is_no_file(demi: Demi, recorded: Path) -> None:
     (demi.folder / "small.jsonl").mkdir()
     done = demi("minimize", recorded, "--target", "toy.py", "-o", "small.jsonl")
     assert done.code == 2
-    assert "this is a directory" in done.text and "-o" in done.text
+    assert "this path is a directory" in done.text and "-o" in done.text

@@ -74,7 +74,7 @@ def test_divergence_names_other_versions_first(demi: Demi, recorded: Path) -> No
     done = demi("replay", bad, *TOY)
     assert done.code == 4
     said = " ".join(done.text.split())
-    assert "cause recorded with python 3.1.4 (here 3." in said
+    assert "cause the trace was recorded with python 3.1.4 (here 3." in said
     assert "aiohttp 3.9.0 (here none); use --lenient to see whether" in said
 
 

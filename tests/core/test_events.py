@@ -167,6 +167,7 @@ def test_names_of_nodes() -> None:
 def test_a_fault_that_is_no_kind_says_how_it_is_written() -> None:
     for name in ("DELAY", "SKEW"):
         with pytest.raises(
-            AttributeError, match=rf"Kind has no {name}: create faults with functions, such as demi"
+            AttributeError,
+            match=rf"Kind has no member {name}; create faults with functions, such as demi",
         ):
             getattr(Kind, name)

@@ -310,7 +310,7 @@ GIVE = ("give (accounts.c:14)", "main (accounts.c:24)")
         pytest.param("all[0].balanc", "There is no member named balanc", marks=pytest.mark.slow),
         pytest.param("all[0].name[5000000]", "Cannot access memory", marks=pytest.mark.slow),
         ("*all@9", "It is larger than 32 bytes"),
-        ("given\nshell echo no", "no variable"),
+        ("given\nshell echo no", "not the name of a variable"),
     ],
 )
 def test_who_wrote_to_a_variable(subject: Subject, variable: str, expected: object) -> None:

@@ -259,7 +259,7 @@ def test_a_bound_that_leaves_nothing_is_stated() -> None:
         ((table(A={})), (External(Kind.CRASH, A),), None), "source", bounds=Bounds(crashes=0)
     )
     assert result.limit == "crashes"
-    assert any("nothing is enabled" in note for note in result.notes)
+    assert any("no event can happen" in note for note in result.notes)
 
 
 def test_an_endless_target_is_cut_and_says_so() -> None:
@@ -279,7 +279,7 @@ def test_a_lying_hook_is_caught() -> None:
     )
     for algorithm in ("source", "optimal"):
         target, program = subject(made)
-        with pytest.raises(ContractError, match="commutes is wrong"):
+        with pytest.raises(ContractError, match="`commutes` function is wrong"):
             explore(target, program, algorithm=algorithm)
 
 

@@ -85,7 +85,7 @@ def test_what_a_time_limit_left_over_is_done_later() -> None:
     assert (last.executions, last.complete) == (720, True)
     with pytest.raises(UsageError, match="damaged"):
         some({**again, "tasks": [[1, 2]]}, 0.0)
-    with pytest.raises(UsageError, match="several processes"):
+    with pytest.raises(UsageError, match="several worker processes"):
         explore(target, program, resume=again)
     alone = explore(target, program, algorithm="source", max_executions=3).resume
     with pytest.raises(UsageError, match="saved by a single process"):

@@ -133,8 +133,8 @@ def test_a_number_that_only_one_node_has_is_compared_with_zero() -> None:
 @pytest.mark.parametrize(
     ("name", "value", "remedy"),
     [
-        ("batch", 0, "a number from 1 to 9"),
-        ("batch", 10, "a number from 1 to 9"),
+        ("batch", 0, "give a number from 1 to 9"),
+        ("batch", 10, "give a number from 1 to 9"),
         ("mode", "fats", "did you mean 'fast'? known: fast, safe"),
     ],
 )

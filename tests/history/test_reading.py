@@ -168,7 +168,7 @@ def test_a_value_may_name_the_key_and_does_when_reads_begin_so(keyed: bool | Non
             "ends 'write', but it began 'read' on line 1",
         ),
         ("x - :invoke", "line 1", "an operation needs a process, a type and a name"),
-        ("[" * (DEPTH_MAX + 1), "line 1", "nested deeper than"),
+        ("[" * (DEPTH_MAX + 1), "line 1", "nested more than"),
     ],
 )
 def test_what_is_malformed_is_named(text: str, where: str, what: str) -> None:

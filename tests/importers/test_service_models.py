@@ -180,7 +180,7 @@ def test_types_that_name_each_other_make_no_endless_example() -> None:
 @pytest.mark.parametrize(
     ("name", "text", "where", "what"),
     [
-        ("a.json", '{"openapi": "3.1.0",\n "paths": {,}}', "a.json:2", "this is no JSON"),
+        ("a.json", '{"openapi": "3.1.0",\n "paths": {,}}', "a.json:2", "not valid JSON"),
         ("a.yaml", "openapi: 3.1.0\npaths: {\n", "a.yaml:3", "invalid YAML"),
         ("a.yaml", "- 1", "a.yaml", "it is no table"),
         ("a.json", '{"openapi": "3.1.0"}', "a.json", "it has no 'paths'"),

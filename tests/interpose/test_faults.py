@@ -191,7 +191,7 @@ def test_a_second_cut_of_the_same_link_is_not_enabled() -> None:
 @pytest.mark.parametrize(
     ("external", "message"),
     [
-        (fault(Kind.CRASH, "zed"), "no node 'zed'"),
+        (fault(Kind.CRASH, "zed"), "no node called 'zed'"),
         (fault(Kind.CUT, "a"), "needs 2"),
         (fault(Kind.CRASH), "needs 1"),
         (inject("a", "sya"), "no input 'sya'"),

@@ -80,7 +80,7 @@ def test_messages_for_people() -> None:
 
 
 def test_what_is_not_http_says_so() -> None:
-    with pytest.raises(FramingError, match=r"not HTTP/1\.1"):
+    with pytest.raises(FramingError, match=r"an HTTP/1\.1 message"):
         http1.Direction(http1.Exchange(), False).feed(b"HELO there\r\n\r\n")
 
 

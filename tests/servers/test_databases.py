@@ -131,7 +131,7 @@ def test_addresses_as_applications_have_them(text: str, address: Any) -> None:
 
 
 def test_an_unknown_server_is_answered_by_the_nearest() -> None:
-    with pytest.raises(demi.TargetError, match=r"no server 'postgre'.*did you mean 'postgres'"):
+    with pytest.raises(demi.TargetError, match=r"server called 'postgre'.*did you mean 'postgres'"):
         database_kind("postgre")
 
 

@@ -274,10 +274,10 @@ def test_two_worlds_do_not_meet(drive: Driver) -> None:
     ("external", "words"),
     [
         (External(Kind.INJECT, ("n1",), "query"), "no input 'query'"),
-        (External(Kind.DROP, ("n1", "n2")), "no drop"),
+        (External(Kind.DROP, ("n1", "n2")), "the fault drop"),
         (External(Kind.START, ("n1",)), "use a restart"),
         (External(Kind.CUT, ("n1", "n1")), "must be different nodes"),
-        (External(Kind.CRASH, ("n9",)), "no node 'n9'"),
+        (External(Kind.CRASH, ("n9",)), "no node called 'n9'"),
     ],
 )
 def test_what_it_cannot_do_is_refused(drive: Driver, external: External, words: str) -> None:

@@ -75,7 +75,7 @@ def test_the_file_that_the_others_spoil_is_good() -> None:
         (lines(HEADER, ENTRY | {"en": True}), 2, "'en' must be int"),
         (lines(HEADER, ENTRY | {"delta": []}), 2, "'delta' must be dict"),
         (lines(HEADER, ENTRY | {"fail": {"error": 1}}), 2, "'fail' must hold strings"),
-        (lines(HEADER | {"nodes": ["n1", "\x1b[2J"]}), 1, "not a node name"),
+        (lines(HEADER | {"nodes": ["n1", "\x1b[2J"]}), 1, "not a valid node name"),
         (lines(HEADER | {"nodes": ["n1", "n1"]}), 1, "a node twice"),
         (lines(HEADER | {"nodes": [f"n{i}" for i in range(NODES_MAX + 1)]}), 1, "more than"),
         (lines(HEADER | {"boot": {"state": {"n1": 3}}}), 1, "'boot' must hold"),
@@ -84,7 +84,7 @@ def test_the_file_that_the_others_spoil_is_good() -> None:
         (lines({k: v for k, v in HEADER.items() if k != "nodes"}), 1, "no 'nodes'"),
         (lines(HEADER, ENTRY, FOOTER, ENTRY), 4, "after its verdict"),
         (lines(HEADER, FOOTER), 2, "counts 1 events, but the file has 0"),
-        (lines(HEADER, ENTRY, FOOTER | {"verdict": "\x1b[1mfine"}), 3, "no such verdict"),
+        (lines(HEADER, ENTRY, FOOTER | {"verdict": "\x1b[1mfine"}), 3, "unknown verdict"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {}} | {"verdict": 1}), 3, "must be str"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {"step": 0}}), 3, "a violation needs"),
         (

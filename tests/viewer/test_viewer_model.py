@@ -127,7 +127,7 @@ def test_a_filter_keeps_what_passes_and_a_jump_shows_the_rest_again() -> None:
     model.set_filter("nothing says this")
     settle(model)
     assert len(model.rows) == 22 and "no step matches" in model.note
-    with pytest.raises(UsageError, match="no kind 'tiner'"):
+    with pytest.raises(UsageError, match="event called 'tiner'"):
         model.set_filter("kind:tiner")
 
 

@@ -181,7 +181,7 @@ def test_traces_that_have_nothing_in_common_are_refused(tmp_path: Path) -> None:
         replace(chatter(3), header=replace(chatter(3).header, nodes=("x", "y", "z"))),
         tmp_path / "o",
     )
-    with pytest.raises(UsageError, match="no node is in both"):
+    with pytest.raises(UsageError, match="no node in common"):
         make_comparison_model(open_trace(MCS), open_trace(tmp_path / "o"), False)
 
 

@@ -316,13 +316,13 @@ def bound_deeper(roots: Iterable[str]) -> None:
         more = f", and {len(found) - 1} more" if len(found) > 1 else ""
         raise EscapeError(
             (
-                f"{where} was imported before demi could patch it, and refers to a real clock or"
-                f" random generator{more}"
+                f"{where} refers to a real clock or random generator{more}, because the reference"
+                " was taken before demi could patch it"
             ),
             where=module.removeprefix("demi_target_"),
             remedy=(
-                "import it inside the function that uses it, or give the program's name as a"
-                " string ('module:main') so that demi imports it"
+                "look it up where it is used, or give the program's name as a string"
+                " ('module:main') so that demi imports it"
             ),
         )
 

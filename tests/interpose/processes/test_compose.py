@@ -78,7 +78,7 @@ def test_services_run_with_the_files_of_their_folder(programs: Path, file: Path)
         ("${PORT}", "${PROT}", 5, "the variable PROT has no value.*in .env"),
         ('["./counter", "serve", "${PORT}"]', "-v", 5, "the program of server is in the image"),
         ("shows", "show", 19, "unknown field 'show'.*did you mean 'shows'"),
-        ("[c1, c2]", "[c1, c3]", 21, "no node 'c3'.*known: c1, c2, server"),
+        ("[c1, c2]", "[c1, c3]", 21, "no node called 'c3'.*known: c1, c2, server"),
         ("[LEVEL=3]", "[LEVEL=3", 7, "invalid YAML"),
     ],
 )

@@ -186,7 +186,13 @@ def test_services_are_those_of_compose(project: Path) -> None:
 @pytest.mark.parametrize(
     ("file", "old", "new", "where", "said"),
     [
-        ("compose.yaml", "env_file: one", "env_file: no", "compose.yaml:6", "no.env is not there"),
+        (
+            "compose.yaml",
+            "env_file: one",
+            "env_file: no",
+            "compose.yaml:6",
+            "no.env does not exist",
+        ),
         (
             "compose.override.yaml",
             "command: two",
@@ -201,7 +207,7 @@ def test_services_are_those_of_compose(project: Path) -> None:
             "service: s}",
             "service: r}",
             "sub/other.yaml:2",
-            "the service r is not there",
+            "the service r does not exist",
         ),
         ("one.env", "F=one", "F one", "one.env:1", "no variable: 'F one'"),
     ],

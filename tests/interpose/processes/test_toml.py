@@ -63,7 +63,7 @@ def test_a_file_is_a_target(programs: Path, tmp_path: Path) -> None:
     [
         ("shows = { value", "show = { value", 8, "unknown field 'show'.*did you mean 'shows'"),
         ("[inputs.add]", "[input.add]", 15, "unknown field 'input'.*did you mean 'inputs'"),
-        ('"c1", "c2"', '"c1", "c3"', 15, "no node 'c3'.*known: c1, c2, server"),
+        ('"c1", "c2"', '"c1", "c3"', 15, "no node called 'c3'.*known: c1, c2, server"),
         ('run = "{word}"', "", 15, "an input needs the field `run`"),
         ("{word}", "{wrod}", 17, "unknown name {wrod}.*did you mean 'word'"),
         ("serve 700", "serve {prot}", 7, "unknown name {prot}.*known: c1, c2, server, word"),
@@ -71,7 +71,12 @@ def test_a_file_is_a_target(programs: Path, tmp_path: Path) -> None:
         ("steps = 200", 'steps = "many"', 1, "steps"),
         ('command = "./counter serve 700"', "command = 700", 7, "command: Expected str"),
         (r"value (\d+)", "value (", 6, "pattern of value is not a valid regular expression"),
-        ("[inputs.add]", "[faults]\ncrsh = 1\n[inputs.add]", 16, "no fault 'crsh'.*mean 'crash'"),
+        (
+            "[inputs.add]",
+            "[faults]\ncrsh = 1\n[inputs.add]",
+            16,
+            "the fault 'crsh' is not.*mean 'crash'",
+        ),
         ("lines = [700]", 'faults.cut = ["c1"]', 3, "the fault 'cut' needs two nodes"),
         ("< 3", "<", 19, "holds is no expression"),
         ("items = [4, 4]", "items = [4, 4", 3, "not valid TOML"),

@@ -644,10 +644,10 @@ def test_a_thread_that_is_left_while_it_imports_leaves_no_module_in_place(tmp_pa
 def test_what_the_outside_cannot_do_is_refused(world: ThreadsWorld) -> None:
     world.reset(1)
     for external, error in (
-        (External(Kind.START, ("n1",)), "no start"),
+        (External(Kind.START, ("n1",)), "the fault start"),
         (External(Kind.INJECT, ("n1",), "nothing"), "no input 'nothing'"),
         (External(Kind.CUT, ("n1", "n1")), "must be different nodes"),
-        (External(Kind.CRASH, ("n9",)), "no node 'n9'"),
+        (External(Kind.CRASH, ("n9",)), "no node called 'n9'"),
     ):
         with pytest.raises(TargetError, match=error):
             world.offer([external])
