@@ -42,7 +42,7 @@ MISTAKES = {
     ),
     "fault": (
         DRAWN.replace("EVENT", 'demi.refuse("a", "b")'),
-        "actors have no fault 'refuse'",
+        "the fault 'refuse' is not available for actors",
         "t.py:12",
     ),
     "lambda": (
@@ -65,7 +65,11 @@ MISTAKES = {
         "did you mean 'cut'?",
         "t.py:8",
     ),
-    "clock": (DRAWN.replace("EVENT", 'demi.skew("a")'), "actors have no fault 'skew'", "t.py:12"),
+    "clock": (
+        DRAWN.replace("EVENT", 'demi.skew("a")'),
+        "the fault 'skew' is not available for actors",
+        "t.py:12",
+    ),
     "import": ("import nothing_here", "No module named 'nothing_here'", "t.py:1"),
     "raises": ("import demi\nVALUE = {}['x']", "cannot import the target: KeyError: 'x'", "t.py:2"),
     "empty": ("import demi", "there is no target in t.py", "demi.actors, services"),

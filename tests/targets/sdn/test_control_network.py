@@ -161,7 +161,7 @@ def test_a_host_has_the_address_of_its_place() -> None:
         (link("part", "s1", "s2"), "part is for a controller and a switch or two controllers"),
         (link("part", "c1"), "part is for a controller and a switch or two controllers"),
         (link("lapse", "c1", "c2"), "lapse is for a switch or a controller and a switch"),
-        (link("part", "c1", "s9"), "no node 's9'"),
+        (link("part", "c1", "s9"), "no node called 's9'"),
     ],
 )
 def test_what_is_no_link_of_the_control_network(external: External, said: str) -> None:
