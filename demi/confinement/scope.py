@@ -230,7 +230,7 @@ def run_application(
     *,
     restart_on_dial: bool = True,
 ) -> Result:
-    """Load an application in a confined child, which then goes on with the operation.
+    """Load an application in a confined child, which then continues the operation.
 
     If `load` returns a Restart, or the application dials a database at any later time, the child is
     ended. The unconfined parent, which is still here and has imported nothing, returns what `restart`
@@ -415,7 +415,7 @@ def _run_callback(key: int, args: Sequence[object], kwargs: dict[str, object]) -
 
 
 def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
-    """Let a confined child finish each call, if it comes to need one.
+    """Let a confined child finish each call that turns out to need confinement.
 
     The result or the exception is pickled. Whatever else the child changes in memory is lost.
     """

@@ -15,9 +15,9 @@ from demi.fuzzer.diagnostics import (
     BAD_STATUS,
     EXCHANGE,
     FUNCTION,
+    NO_RESPONSE_PREFIX,
     RECENT,
     TIMER,
-    UNKNOWN,
     RunStats,
 )
 from demi.fuzzer.plan import FuzzPlan
@@ -150,9 +150,10 @@ def _untested_operations(stats: RunStats) -> list[str]:
         response.partition(" ")[2] for response in stats.response_counts if status_of(response)
     }
     texts += [
-        f"{response.removeprefix(UNKNOWN)} never succeeded: {times} x an error or no response"
+        f"{response.removeprefix(NO_RESPONSE_PREFIX)} never succeeded: {times} x an error or no response"
         for response, times in sorted(stats.response_counts.items())
-        if response.startswith(UNKNOWN) and response.removeprefix(UNKNOWN) not in answered
+        if response.startswith(NO_RESPONSE_PREFIX)
+        and response.removeprefix(NO_RESPONSE_PREFIX) not in answered
     ]
     texts += [
         f"{operation} never succeeded: {times} x refused: {refusal.why}"

@@ -63,6 +63,7 @@ class HuntReporter:
         return self
 
     def __exit__(self, *error: object) -> None:
+        """Close the minimization report and the progress display."""
         self._minimizing.close()
         self._display.close()
 

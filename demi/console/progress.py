@@ -56,6 +56,7 @@ class ProgressLine:
         self._due = self._started + FIRST_SECONDS
 
     def __enter__(self) -> ProgressLine:
+        """Start the live progress line if standard error is a terminal."""
         if not self._quiet and sys.stderr.isatty():
             from rich.console import Console
             from rich.live import Live
@@ -69,6 +70,7 @@ class ProgressLine:
         return self
 
     def __exit__(self, *error: object) -> None:
+        """Stop the live progress line and remove the status file."""
         if self._live is not None:
             self._live.stop()
         if self._status_file is not None:
@@ -171,6 +173,7 @@ class Screen(ProgressLine):
         self._terminal_modes: list[Any] = []
 
     def __enter__(self) -> Screen:
+        """Save the terminal's modes and start the process that draws the full screen."""
         read_end, self._pipe = os.pipe()
         os.set_blocking(self._pipe, False)  # a screen that hangs must not stop the search
         self._terminal_modes = termios.tcgetattr(sys.stdin.fileno())
@@ -185,6 +188,7 @@ class Screen(ProgressLine):
         return self
 
     def __exit__(self, *error: object) -> None:
+        """Leave the full screen, then stop the progress line."""
         self._leave()
         super().__exit__(*error)
 

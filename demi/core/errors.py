@@ -113,6 +113,7 @@ class DemiError(Exception):
         return f"{place}{self.what}{advice}"
 
     def __reduce__(self) -> tuple[object, ...]:  # workers send errors to their parent
+        """Pickle the error with its location and remedy."""
         return (_rebuild, (type(self), self.what, self.where, self.remedy))
 
 

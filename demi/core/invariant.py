@@ -253,6 +253,7 @@ class NodeView:
         return self._name
 
     def __bool__(self) -> bool:
+        """Return whether the node has a state to observe."""
         return self._state is not None
 
     def __getattr__(self, field: str) -> Any:
@@ -357,6 +358,7 @@ class _Overridable(Generic[_Value]):
         self._getter, self.__doc__ = getter, getter.__doc__
 
     def __get__(self, view: object, owner: type | None = None) -> _Value:
+        """Compute the value for a view, or return the descriptor when it is read from the class."""
         return cast(_Value, self) if view is None else self._getter(view)
 
 
@@ -539,6 +541,7 @@ class ReadView(ViewWrapper):
         return _ReadNode(found._name, found._state, self.read)
 
     def __iter__(self) -> Iterator[NodeView]:
+        """Yield the nodes, wrapped so that reads of their state are recorded."""
         for node in self._view:
             yield _ReadNode(node._name, node._state, self.read)
 

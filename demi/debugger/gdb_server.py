@@ -160,7 +160,7 @@ class GdbServer:
             return _OK if _parse_thread_id(rest) in self._threads else _ERROR
         if word == "g":
             if self._chosen is not self._stopped.thread and not self._chosen.gone:
-                self._chosen.machine.look()
+                self._chosen.machine.refresh()
             wrote = self._stopped.has_written and self._chosen is self._stopped.thread
             return registers_of(self._chosen, back=int(wrote)).hex()
         if word == "G":

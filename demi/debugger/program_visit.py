@@ -397,7 +397,7 @@ class ProgramVisit:
             self.program.choose()
         thread = self.program.threads[0]
         if not thread.gone:
-            thread.machine.look()
+            thread.machine.refresh()
         self._here = ProgramMoment(self.step)
         address = thread.machine.regs[RIP]
         self._stop(StopEvent(thread, number, why), text)

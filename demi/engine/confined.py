@@ -69,7 +69,7 @@ def remember_origin(loaded: LoadedTarget, folder: Path | None = None) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _LazyTargetFunction:
-    """A picklable stand-in for a target's function, which reloads the target when it is called."""
+    """A picklable proxy for a target's function, which reloads the target when it is called."""
 
     origin: _Origin
     field: str
@@ -80,6 +80,7 @@ class _LazyTargetFunction:
         return self._original()(*args, **kwargs)
 
     def __getattr__(self, name: str) -> Any:
+        """Reload the original function and return its attribute."""
         if name.startswith("__"):
             raise AttributeError(name)
         return getattr(self._original(), name)
@@ -93,7 +94,7 @@ class _LazyTargetFunction:
 
 
 def _portable(value: object, stand_in: _LazyTargetFunction) -> object:
-    """Return `value` if it is picklable data, and otherwise the stand-in that reloads it."""
+    """Return `value` if it is picklable data, and otherwise a proxy that reloads it."""
     try:
         pickle.dumps(value)
     except (pickle.PicklingError, AttributeError, TypeError):

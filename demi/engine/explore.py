@@ -163,7 +163,7 @@ def parse_bounds(arguments: Sequence[str]) -> tuple[Bounds, Deepening | None]:
 
 @dataclass(frozen=True, slots=True)
 class Procedure:
-    """How to explore."""
+    """The options that decide how an exhaustive exploration searches."""
 
     algorithm: str = "auto"
     workers: int = 1

@@ -115,6 +115,7 @@ class Hunt:
     advisories: tuple[Found, ...] = ()
 
     def __bool__(self) -> bool:
+        """Return whether a violation was found."""
         return bool(self.violations)
 
 
@@ -143,6 +144,7 @@ class Exploration:
     result: Result
 
     def __bool__(self) -> bool:
+        """Return whether a violation was found."""
         return bool(self.violations)
 
 

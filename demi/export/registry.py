@@ -37,6 +37,7 @@ class Format:
     write: Callable[[Source], str]
 
     def __post_init__(self) -> None:
+        """Wrap `write` so that its output passes through `visible_lines`."""
         written = self.write
         object.__setattr__(self, "write", lambda source: visible_lines(written(source)))
 

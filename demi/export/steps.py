@@ -46,6 +46,7 @@ class Source:
     original: Trace | None = None
 
     def __post_init__(self) -> None:
+        """Mask the secrets in both traces."""
         # Every export, report and page is made from a Source, so none can forget to mask.
         object.__setattr__(self, "trace", mask_trace(self.trace))
         object.__setattr__(

@@ -644,9 +644,9 @@ def _operation_results(view: View) -> dict[str, int]:
 
 
 # Response counts are stored under keys with this prefix, so it must not be reworded.
-UNKNOWN = "an error or no answer to "
+NO_RESPONSE_PREFIX = "an error or no answer to "
 
-_ENDS = {OK: "200 ", FAIL: "a refusal of ", INFO: UNKNOWN}
+_ENDS = {OK: "200 ", FAIL: "a refusal of ", INFO: NO_RESPONSE_PREFIX}
 
 
 def _describe_external(external: External) -> What:

@@ -52,7 +52,7 @@ SETTLED_SECONDS = 5.0  # a killed hunt has lost no more
 LATE_SECONDS = 5.0  # behind the time limit; then a run that does not end is given up
 TOLD_SECONDS = 2.0  # before that, in which it tells how far it came
 KEY = "ProcessDied"  # its violations are `crash/ProcessDied`
-Said = TypeVar("Said")
+Yielded = TypeVar("Yielded")
 Answer = TypeVar("Answer")
 
 
@@ -68,7 +68,9 @@ class RunSpan(NamedTuple):
     longest: float = math.inf
 
 
-def drain_events(stream: Generator[Said, None, Answer], tell: Callable[[Said], object]) -> Answer:
+def drain_events(
+    stream: Generator[Yielded, None, Answer], tell: Callable[[Yielded], object]
+) -> Answer:
     """Pass each item of a generator to `tell`, and return the generator's result.
 
     A KeyboardInterrupt in `tell` is raised inside the generator.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable
+from http import HTTPStatus
 from typing import Any
 
 from demi.history.serial import (
@@ -55,7 +56,8 @@ class RunMatcher:
 
     def add_pair(self, seen: HttpResult, serial: HttpResult) -> bool:
         """Return whether one more pair of responses also matches. Too costly a search counts as a match."""
-        if _is_deleted(seen) and (_is_deleted(serial) or serial.status == UNKNOWN):
+        # A user who has deleted their own account gets 401 for the second DELETE.
+        if _is_deleted(seen) and (_is_deleted(serial) or serial.status == HTTPStatus.UNAUTHORIZED):
             return True
         if seen.status != serial.status:
             return False
@@ -192,9 +194,6 @@ class RunMatcher:
             x == y or (min(len(x), len(y)) > SHORT_WORD and self._bind("", x, y))
             for x, y in zip(pieces, other, strict=True)
         )
-
-
-UNKNOWN = 401  # what who has deleted himself is answered
 
 
 def _is_deleted(answer: HttpResult) -> bool:

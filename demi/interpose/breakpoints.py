@@ -25,6 +25,7 @@ class Breakpoints:
         self._visits_left: dict[str, int] = {}
 
     def __bool__(self) -> bool:
+        """Return whether any breakpoint is set."""
         return bool(self._visits_left)
 
     def add(self, interrupt: External) -> None:

@@ -74,7 +74,7 @@ class Notices:
         """Add a minor point. All that are new under one heading are taken as a single text."""
         self._listed.setdefault(heading, {}).setdefault(item, False)
 
-    def look(self, start: str = "") -> None:
+    def check_native_threads(self, start: str = "") -> None:
         """Check during a run whether compiled code has started threads, which may end before the run does.
 
         `start` names a node that has just started, and is empty after an input. To save time, the check

@@ -81,7 +81,7 @@ class RaceFinder:
                 yield _Window(start, end, reader, writer)
 
     def _calls(self, window: _Window) -> list[int]:
-        """Return the HTTP requests that the reader sends while it is being overtaken."""
+        """Return the HTTP requests that the reader sends while it is preempted."""
         return [
             step
             for step in range(window.start, window.end)

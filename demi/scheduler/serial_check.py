@@ -340,7 +340,7 @@ class _InputRuns:
         return ServiceRun(self._known[key], (), ())
 
     def _run(self, asked: Sequence[ServiceRequest], how: int) -> tuple[HttpResult, ...]:
-        """Reset the second world, run the inputs one after the other, and return their results."""
+        """Reset the second world, run the inputs sequentially, and return their results."""
         if self._world is None or self._owner != os.getpid():
             self._world, self._owner = self._make(), os.getpid()
         world, seed = self._world, max(how, PLAIN)

@@ -64,9 +64,11 @@ class RemoteError(Exception):
 class TaskEngine(Protocol[Task, Answer]):
     """Executes the tasks of a search. Leaving its context stops all work that is still running."""
 
-    def __enter__(self) -> Self: ...
+    def __enter__(self) -> Self:
+        """Return the engine for use in a `with` block."""
 
-    def __exit__(self, *error: object) -> None: ...
+    def __exit__(self, *error: object) -> None:
+        """Stop the workers."""
 
     @property
     def slots(self) -> int:

@@ -71,6 +71,7 @@ class Store:
         return self
 
     def __exit__(self, *error: object) -> None:
+        """Close the database connection."""
         with _store_errors(self.folder):
             self.connection.close()
 

@@ -23,6 +23,7 @@ class _Row:
     values: tuple[Any, ...]
 
     def __getitem__(self, key: int | str) -> object:
+        """Return a column by its name or position."""
         return self.values[self.names.index(key) if isinstance(key, str) else key]
 
     def __iter__(self) -> Iterator[object]:

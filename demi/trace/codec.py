@@ -257,6 +257,7 @@ class _disk_errors:
         error: BaseException | None,
         tb: TracebackType | None,
     ) -> None:
+        """Turn an OSError into demi's error about this path."""
         if isinstance(error, OSError):
             raise _disk_error(self._path, error) from error
 

@@ -46,10 +46,12 @@ class Durable(Opaque, MutableMapping[str, Any]):
         self.kept: dict[str, Any] = {}
 
     def __getitem__(self, key: str) -> Any:
+        """Return a stored value; a mutable one is deserialized into a fresh copy."""
         kept = self.kept[key]
         return kept.open() if type(kept) is Serialized else kept
 
     def __setitem__(self, key: str, value: object) -> None:
+        """Store a value, serializing it unless it is immutable."""
         frozen = self._freezer.immutable(value)
         self.kept[key] = value if frozen else serialize(value, f"durable[{key!r}]")
 

@@ -122,7 +122,7 @@ class ThreadTimers(Timers):
         self.slow_until = until
 
     def take(self, event: Event) -> LoopTimer:
-        """Remove and return the timer of an event, noting whether it has overtaken a slow thread."""
+        """Remove and return the timer of an event, noting whether it fires ahead of a slow thread."""
         timer = super().take(event)
         if self.slow_until >= timer.due > timer.host.clock.now:
             threads = [ready for ready in self.runnable if ready[1] not in self.paused]

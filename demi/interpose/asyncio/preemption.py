@@ -60,9 +60,11 @@ class _Leaving:
         self._manager = manager
 
     def __enter__(self) -> object:
+        """Enter the wrapped context manager."""
         return self._manager.__enter__()
 
     def __exit__(self, kind: Any, *error: object) -> Any:
+        """Leave the wrapped context manager; without an exception, this counts as the end of a call."""
         result = self._manager.__exit__(kind, *error)
         return call_ended(result) if kind is None else result
 

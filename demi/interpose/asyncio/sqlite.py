@@ -204,6 +204,7 @@ class SqliteCursor(sqlite3.Cursor):
 
     @_without_frames
     def __next__(self) -> Any:
+        """Return the next row, from the buffered rows if the statement has any."""
         if self._returned_rows is None:
             return super().__next__()
         if not self._returned_rows:

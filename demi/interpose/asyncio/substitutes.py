@@ -275,7 +275,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     )
     add(socket, "socketpair", _refused("socket.socketpair() in an asyncio host", sockets.INSTEAD))
     watching = "a selector in an asyncio host"
-    add(select, "select", lambda host, *args: sockets.look(*args))
+    add(select, "select", lambda host, *args: sockets.select_without_waiting(*args))
     if hasattr(select, "poll"):
         add(select, "poll", lambda host: sockets.SocketPoll())
     add(selectors, "_fileobj_to_fd", _refused(watching, sockets.INSTEAD))

@@ -181,9 +181,9 @@ class Framed:
         Together with the results of `part` and `rest`, these cover every byte that was fed.
         """
         single = self.whole(data)
-        return [single] if single is not None else self.goes_on(data)
+        return [single] if single is not None else self.feed_continuation(data)
 
-    def goes_on(self, data: bytes) -> list[Frame]:
+    def feed_continuation(self, data: bytes) -> list[Frame]:
         """Add bytes that are known not to be exactly one message, and return those that they complete."""
         try:
             frames = self._decoder.feed(data)
@@ -266,11 +266,11 @@ class RecognizedStream(Framed):
         else:
             self._use(decoder)
 
-    def goes_on(self, data: bytes) -> list[Frame]:
+    def feed_continuation(self, data: bytes) -> list[Frame]:
         """Add bytes and return the completed messages, detecting the protocol first if these begin it."""
         connection = self._connection
         if connection is None or not data:
-            return Framed.goes_on(self, data)
+            return Framed.feed_continuation(self, data)
         self._connection = None
         self._use(connection.decoder(data, self.answers))
         return self.feed(data)

@@ -159,7 +159,7 @@ class StreamSocket(TcpSocket):
         if single is not None:
             self._send(single)
             return
-        for frame in framing.goes_on(data):
+        for frame in framing.feed_continuation(data):
             self._send(frame)
         if framing.pending:
             self.wires.unfinished[self] = None

@@ -134,7 +134,7 @@ class TlsDirection:
         return _packet("tls handshake" if is_handshake else "tls data", record, VERBATIM)
 
     def _find_keys(self, record: bytes, earlier_records: int, *, has_passed: bool) -> None:
-        """Look for the keys of a record, which may already be on its way as it is."""
+        """Look for the keys of a record, which may already have been forwarded undecrypted."""
         session, suite = self._session, self._session.suite
         if suite is None or self._searches >= MAX_SEARCHES:
             return

@@ -104,7 +104,7 @@ class ProcessClock:
             attrgetter("_now.value"), lambda self, value: self.words.__setitem__(0, value)
         )
 
-    def look(self) -> int:
+    def read_and_advance(self) -> int:
         """Read the clock as a program would, which advances it slightly."""
         self.words[0] += CLOCK_READ_COST_NS
         return self.words[0]

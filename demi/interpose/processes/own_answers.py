@@ -131,7 +131,7 @@ class SyscallBuffer:
         self._unread: OpenFileDescription | None = None
         self.given, self.source = 0, NONE_YET
 
-    def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
+    def prepare_resume(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
         """Fill the page for a thread that resumes after a call returned `result`; it may make
         `left` calls.
         """

@@ -83,6 +83,7 @@ class Server:
     """A pattern for the functions that may be stalled. A search then also lists those that never ran."""
 
     def __post_init__(self) -> None:
+        """Merge `environ` into `environment`, and validate the patterns."""
         if self.environ is not None:
             object.__setattr__(self, "environment", {**self.environment, **self.environ})
             object.__setattr__(self, "environ", None)

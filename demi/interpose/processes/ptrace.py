@@ -505,7 +505,7 @@ class Registers:
         """Write `regs` to the stopped thread."""
         self._run(self._from[0], 1)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Read `regs` from the stopped thread."""
         self._run(self._from[3], 1)
 

@@ -83,7 +83,7 @@ _FOUND, _NODE_FOUND = struct.Struct("<9q"), struct.Struct("<8q")
 
 
 class Rounds(NamedTuple):
-    """How far the machine-code loop got.
+    """The progress that the machine-code loop made before it returned to Python.
 
     Attributes:
         many: The number of completed rounds.

@@ -91,7 +91,7 @@ def send(
     taker = _choose_thread(process, number, only)
     thread = taker or only
     process.signal(number, sender, 0 if thread is None else thread.machine.tid)
-    return arrived(node, process, number, taker)
+    return notify_pending(node, process, number, taker)
 
 
 def _choose_thread(process: Process, number: int, only: Thread | None = None) -> Thread | None:
@@ -102,8 +102,8 @@ def _choose_thread(process: Process, number: int, only: Thread | None = None) ->
     return None
 
 
-def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | None) -> bool:
-    """Wake whoever waits for a newly pending signal; return whether it kills the process at once."""
+def notify_pending(node: ProcessNode, process: Process, number: int, taker: Thread | None) -> bool:
+    """Wake the threads that wait for a newly pending signal; return whether it kills the process at once."""
     for opened in process.files.values():
         if isinstance(opened.thing, Signals) and opened.thing.mask & bit(number):
             node.tell(opened.thing)
@@ -132,7 +132,7 @@ def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | No
 def child_ended(node: ProcessNode, parent: Process, child: Process) -> None:
     """Record a child's exit for its parent, and wake the thread that will handle SIGCHLD."""
     parent.exited_children[child.pid] = child.number, child.ended or 0
-    arrived(node, parent, signal.SIGCHLD, _choose_thread(parent, signal.SIGCHLD))
+    notify_pending(node, parent, signal.SIGCHLD, _choose_thread(parent, signal.SIGCHLD))
 
 
 def notify_of_restored_child(parent: Process, child: Process) -> bool:

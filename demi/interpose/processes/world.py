@@ -428,10 +428,10 @@ class ProcessWorld(ProcessInspection):
     def _next_turn(self, event: Event) -> None:
         """Schedule the next preemption of `by_turns` for an event, and count its node's interruptions."""
         node, left = event[1], self._interruptions
-        goes_on = event in self._aside
-        if left[node] and not goes_on and any(aside[1] == node for aside in self._aside):
+        is_continuation = event in self._aside
+        if left[node] and not is_continuation and any(aside[1] == node for aside in self._aside):
             left[node] -= 1
-        if goes_on or self.overlaps(event):
+        if is_continuation or self.overlaps(event):
             if left[node]:
                 self.kernel.hosts[node].stops.append(1)
             else:

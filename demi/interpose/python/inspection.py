@@ -184,6 +184,7 @@ class NodeNames:
         self._node, self._places = node, places
 
     def __getattr__(self, name: str) -> Any:
+        """Return the first variable or attribute of this name in the node's namespaces."""
         for place in self._places:
             if isinstance(place, Mapping):
                 if name in place:
@@ -193,6 +194,7 @@ class NodeNames:
         raise AttributeError(f"{self._node} has no {name!r}")
 
     def __dir__(self) -> list[str]:
+        """Return the names in all of the node's namespaces."""
         found: set[str] = set()
         for place in self._places:
             found.update(place if isinstance(place, Mapping) else dir(place))

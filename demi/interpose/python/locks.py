@@ -185,6 +185,7 @@ class Local:
     __slots__ = ("__dict__", "__weakref__", "_storage")
 
     def __new__(cls, /, *args: object, **kwargs: object) -> Self:
+        """Create the per-thread storage, and keep the arguments to initialize other threads."""
         if (args or kwargs) and cls.__init__ is object.__init__:
             raise TypeError("Initialization arguments are not supported")
         self = object.__new__(cls)
@@ -194,10 +195,12 @@ class Local:
         return self
 
     def __getattribute__(self, name: str) -> Any:
+        """Return an attribute of the running thread."""
         _install_attributes(self)
         return object.__getattribute__(self, name)
 
     def __setattr__(self, name: str, value: object) -> None:
+        """Set an attribute for the running thread."""
         _install_attributes(self)
         if name == "__dict__":
             raise AttributeError(
@@ -206,6 +209,7 @@ class Local:
         object.__setattr__(self, name, value)
 
     def __delattr__(self, name: str) -> None:
+        """Delete an attribute of the running thread."""
         _install_attributes(self)
         object.__delattr__(self, name)
 

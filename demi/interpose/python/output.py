@@ -96,6 +96,7 @@ class _RoutedStream:
         return self._target().write(text)
 
     def __getattr__(self, name: str) -> Any:
+        """Return an attribute of the stream that output currently goes to."""
         if name.startswith("__"):  # what kind of object this is must not depend on who asks
             raise AttributeError(name)
         return getattr(self._target(), name)

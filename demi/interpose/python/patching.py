@@ -66,6 +66,7 @@ class StubModule(types.ModuleType):
         vars(self).update(offers)
 
     def __getattr__(self, name: str) -> Any:
+        """Refuse the use of a real name that the stub lacks; raise AttributeError for unknown ones."""
         if name.startswith("__") or (name not in self._reals and not self._open):
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
         real = self._reals.get(name)

@@ -204,11 +204,13 @@ class SilentFinalizers:
     """
 
     def __enter__(self) -> None:
+        """Silence warnings and unraisable exceptions."""
         self._before = _warnings.filters, sys.unraisablehook
         _warnings.filters, sys.unraisablehook = [_IGNORE], _ignore_unraisable
         _warnings._filters_mutated()
 
     def __exit__(self, *error: object) -> None:
+        """Restore the warning filters and the hook for unraisable exceptions."""
         _warnings.filters, sys.unraisablehook = self._before
         _warnings._filters_mutated()
 
@@ -240,6 +242,7 @@ class ImportLimit:
         self._kept: tuple[float, float] | None = None  # the timer that was there
 
     def __enter__(self) -> None:
+        """In the main thread, start the alarm that limits how long the import may take."""
         left, interval = signal.getitimer(signal.ITIMER_REAL)
         if threading.current_thread() is threading.main_thread() and (interval or not left):
             self._kept = signal.setitimer(signal.ITIMER_REAL, 0)  # no alarm may interrupt the swap
@@ -247,6 +250,7 @@ class ImportLimit:
             signal.setitimer(signal.ITIMER_REAL, IMPORT_SECONDS, _RETRY_SECONDS)
 
     def __exit__(self, *_: object) -> None:
+        """Stop the alarm, and restore the previous handler and timer."""
         if self._kept is not None:
             signal.setitimer(signal.ITIMER_REAL, 0)
             signal.signal(signal.SIGALRM, self._before)

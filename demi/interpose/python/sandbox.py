@@ -229,6 +229,7 @@ def _spawner(real: Callable[..., int]) -> Callable[..., int]:
     """Wrap `fork_exec`, by which `multiprocessing` spawns a process without any audit event."""
 
     def fork_exec(command: Sequence[str | bytes], *args: Any) -> int:
+        """Refuse to spawn a process inside a guarded run, and otherwise call the real function."""
         is_audited = sys._getframe(1).f_globals.get("__name__") == "subprocess"
         if _guards and not is_audited and not _in_unguarded_thread():
             _guards[-1].refuse("subprocess", f"fork_exec {os.fsdecode(command[0])}")

@@ -157,6 +157,7 @@ class PlainTlsObject:
         self._socket = _newest_plain_socket(end.server_side)
 
     def __getattr__(self, name: str) -> Any:
+        """Return an attribute of the simulated TLS endpoint."""
         return getattr(self._end, name)
 
     def do_handshake(self) -> None:
@@ -204,6 +205,7 @@ class _TlsSocketMethods:
     end: Any
 
     def __getattr__(self, name: str) -> Any:
+        """Return an attribute of the socket's simulated TLS endpoint."""
         if name == "end" or not hasattr(TlsEnd, name):
             raise AttributeError(name)
         return getattr(self.end.wires.tls.ends[self.end], name)

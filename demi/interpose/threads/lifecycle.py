@@ -62,7 +62,7 @@ class ThreadsView(View):
         """Return a node's observed state, computing it on first use, or None while it is down."""
         found = self._seen[node]
         if found is self:
-            found = self._seen[node] = self._world.look(node)
+            found = self._seen[node] = self._world.observe_node(node)
         return found
 
     @property
@@ -135,7 +135,7 @@ class ThreadLifecycle(ConnectedWorld):
         """Return the view for invariants."""
         raise NotImplementedError
 
-    def look(self, node: int) -> Any:
+    def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None while it is down."""
         host, image = self.kernel.hosts[node], self._images[node]
         if not host.up:

@@ -79,7 +79,7 @@ def _build_class(*args: Any, **kwargs: Any) -> Any:
     """Replace `__build_class__`, so that the finalizers of a node's classes are intercepted."""
     made = _REAL[2](*args, **kwargs)
     if CURRENT.inside is not None:
-        CURRENT.inside.modules.finalizers.look(made)
+        CURRENT.inside.modules.finalizers.wrap_class(made)
     return made
 
 

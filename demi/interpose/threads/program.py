@@ -117,6 +117,7 @@ class Program:
     """demi has chosen `switches`, so a violation that follows a preemption is only a possible one."""
 
     def __post_init__(self) -> None:
+        """Validate and normalize the options. Raises TargetError."""
         if self.free_threaded and not self.switches:
             raise TargetError(
                 "free_threaded=True applies only to the modules in `switches`, which is empty",

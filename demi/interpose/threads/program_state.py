@@ -283,7 +283,7 @@ class Finalizers:
         self.exist = False
         self._found: list[tuple[Callable[[Any], Any], Any]] = []
 
-    def look(self, made: Any) -> None:
+    def wrap_class(self, made: Any) -> None:
         """Wrap the `__del__` of a class that the program has just defined, if it has one."""
         own = vars(made).get("__del__") if isinstance(made, type) else None
         if type(own) is FunctionType:

@@ -68,6 +68,7 @@ class WallBudget:
         _ALARM.step = None
 
     def __enter__(self) -> None:
+        """Start the alarm and begin timing, remembering the enclosing budget."""
         start_alarm()
         self._outer = _ALARM.step
         self.begin()

@@ -274,10 +274,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         view = self._view
         if view is not None and step.involved:
             for index in (node, *step.involved):
-                view.update(index, self.look(index))
+                view.update(index, self.observe_node(index))
             view.touched = sorted({node, *step.involved})
         elif view is not None:
-            now = self.look(node)
+            now = self.observe_node(node)
             if now is view.fixed[node]:
                 view.touched = view.unchanged[node]
             else:

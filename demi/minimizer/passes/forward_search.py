@@ -123,6 +123,7 @@ class ForwardSearch:
     _bound: int = 0
 
     def __post_init__(self) -> None:
+        """Extract the inputs and choices from the plan of the run."""
         outside = [want.external for want in self.run.plan if want.external is not None]
         self._inputs = Inputs(outside, self.ordered)
         self._names = [self.graph.input(external) for external in outside]

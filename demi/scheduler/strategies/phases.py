@@ -41,6 +41,7 @@ class _Classes(dict[Event, _Class]):
         self._world = world
 
     def __missing__(self, event: Event) -> _Class:
+        """Compute and cache the (class, node, group) of an event."""
         group = _MESSAGE if is_continuation(event) else min(event[0], _EXTERNAL)
         found = self[event] = event_class(self._world, event), event[1], group
         return found
@@ -55,6 +56,7 @@ class _PhaseWeights(dict[_Class, float]):
         self._slow_set, self._by_group, self._by_name = slow_set, by_group, by_name
 
     def __missing__(self, key: _Class) -> float:
+        """Compute and cache the weight of a (class, node, group) in this phase."""
         name, node, group = key
         # Half of the sets make a class slow at single nodes, the others at all nodes alike.
         salt = self._slow_set + (node * 7919 if self._slow_set % 2 else 0)

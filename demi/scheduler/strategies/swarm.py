@@ -45,6 +45,7 @@ class _Drawn(dict[Event, float]):
         self.by_class: dict[str, float] = {}
 
     def __missing__(self, event: Event) -> float:
+        """Return and cache an event's weight, which is sampled once for its class."""
         name = event_class(self._world, event)
         found = self.by_class.get(name)
         if found is None:

@@ -190,6 +190,7 @@ class BlackBox:
             self._output = None
 
     def __del__(self) -> None:
+        """Close a controller that was dropped without `close`, bypassing the sandbox."""
         if hasattr(self, "_keeper"):  # not when the constructor raised
             with (
                 unguarded()

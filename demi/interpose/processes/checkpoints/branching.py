@@ -181,6 +181,7 @@ class BranchingWorld:
         return ProcessWorld
 
     def __getattr__(self, name: str) -> Any:
+        """Return an attribute of the real world, which is unwrapped only if it has the attribute."""
         if name.startswith("__"):
             raise AttributeError(name)
         getattr(self._world, name)  # A missing attribute is no reason to catch up.

@@ -83,7 +83,7 @@ class FileWatch(Pollable):
         node.watches.remove(self)
 
 
-def look(node: ProcessNode) -> bool:
+def wake_waiters(node: ProcessNode) -> bool:
     """Wake the waiters of inotify instances with new events; return whether any thread became ready."""
     found = False
     for watch in node.watches:

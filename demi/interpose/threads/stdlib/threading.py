@@ -262,6 +262,7 @@ class Lock(BaseLock):
     __enter__ = acquire
 
     def __exit__(self, *error: object) -> None:
+        """Release the lock, by a fast path if no thread waits and none is watched."""
         if self._waiting or not self._held or CURRENT.watching is not None:
             self.release()
         else:  # the common case, without two calls
@@ -294,6 +295,7 @@ class RLock(BaseRLock):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
+        """The built-in `RLock` type, so that `isinstance` checks of the program succeed."""
         # trio refuses to start unless the lock's class claims to be the one written in C.
         return _BUILT_IN_RLOCK if type(self) is RLock else type(self)
 
