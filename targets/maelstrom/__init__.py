@@ -143,7 +143,9 @@ def _workload_target(config: Config) -> Target:
     """Return the target of the configured workload. Raises TargetError for an unknown one."""
     name = str(config["workload"])
     if name not in WORKLOADS:
-        raise TargetError(f"no workload {name!r}", remedy=nearest(name, WORKLOADS))
+        raise TargetError(
+            f"Maelstrom has no workload called {name!r}", remedy=nearest(name, WORKLOADS)
+        )
     return WORKLOADS[name]
 
 

@@ -60,7 +60,9 @@ class Link:
 def ends(graph: str, failed: str) -> list[tuple[str, str]]:
     """Return the working links of a named graph, as pairs of switches. Raises TargetError if unknown."""
     if graph not in GRAPHS:
-        raise TargetError(f"no graph {graph!r}", remedy=nearest(graph, GRAPHS))
+        raise TargetError(
+            f"there is no built-in graph called {graph!r}", remedy=nearest(graph, GRAPHS)
+        )
     for link in failed.split():
         if link not in GRAPHS[graph].split():
             raise TargetError(f"{graph} has no link {link!r}", remedy=GRAPHS[graph])

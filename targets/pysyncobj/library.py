@@ -59,7 +59,8 @@ class _Time:
     def __getattr__(self, name: str) -> NoReturn:
         """Raise ContractError for a `time` function that is not simulated."""
         raise ContractError(
-            f"pysyncobj uses time.{name}, which is not supported", remedy="report the release"
+            f"pysyncobj uses time.{name}, which is not supported",
+            remedy="please report this, with the version of pysyncobj",
         )
 
 
@@ -74,7 +75,8 @@ class _Random:
     def __getattr__(self, name: str) -> NoReturn:
         """Raise ContractError for a `random` function that is not simulated."""
         raise ContractError(
-            f"pysyncobj uses random.{name}, which is not supported", remedy="report the release"
+            f"pysyncobj uses random.{name}, which is not supported",
+            remedy="please report this, with the version of pysyncobj",
         )
 
 

@@ -92,8 +92,8 @@ class PySyncObjWorld(Reading):
                 self._start(node)
             except Exception as error:
                 raise TargetError(
-                    f"this pysyncobj does not run: {type(error).__name__}: {error}",
-                    remedy="supported: 0.3.11 to 0.3.17",
+                    f"the installed release of pysyncobj cannot be run: {type(error).__name__}: {error}",
+                    remedy="install a release from 0.3.11 to 0.3.17",
                 ) from error
         for node, door in enumerate(self._doors):
             assert door is not None

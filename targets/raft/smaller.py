@@ -18,7 +18,9 @@ def names_of(config: Config) -> list[str]:
     names = [f"n{i}" for i in range(1, config["nodes"] + 1)]
     unknown = [name for name in gone if name not in names]
     if unknown:
-        raise TargetError(f"without {unknown[0]!r}: there are {', '.join(names)}")
+        raise TargetError(
+            f"the node {unknown[0]!r} cannot be left out, because the nodes are {', '.join(names)}"
+        )
     return [name for name in names if name not in gone]
 
 

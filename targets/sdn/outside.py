@@ -107,12 +107,14 @@ class Inputs:
         world, word = self._world, external.label or external.kind.name.lower()
         if word not in DO:
             raise TargetError(
-                f"a network has no {word}", where=external.id, remedy=nearest(word, list(DO))
+                f"an OpenFlow network does not support {word}",
+                where=external.id,
+                remedy=nearest(word, list(DO)),
             )
         for name in external.nodes:
             if name not in world.index:
                 raise TargetError(
-                    f"no node {name!r}",
+                    f"the network has no node called {name!r}",
                     where=external.id,
                     remedy="nodes: " + ", ".join(world.names),
                 )

@@ -40,7 +40,7 @@ def profile(
     """
     if service and not is_address(service):
         raise TargetError(
-            f"service: {service!r} is no IPv4 address",
+            f"service: {service!r} is not an IPv4 address",
             remedy="give an address such as 10.0.0.99; demi chooses the ports",
         )
     makers = _makers(topology, service, datagrams)
@@ -77,14 +77,14 @@ def read_inputs(text: str, known: Sequence[str], network: str) -> dict[str, floa
             remedy = _NEEDS.get(name) or nearest(name, known)
             raise TargetError(f"inputs: no input {name!r} in {network}", remedy=remedy)
         if name in inputs:
-            raise TargetError(f"inputs: {name!r} is there twice")
+            raise TargetError(f"inputs: {name!r} is listed twice")
         try:
             inputs[name] = float(weight or "1")
         except ValueError:
             inputs[name] = 0
         if not 0 < inputs[name] < MANY:
             raise TargetError(
-                f"inputs: {word!r} is not name:weight",
+                f"inputs: {word!r} does not have the form name:weight",
                 remedy="give a positive weight, as in send:6",
             )
     return inputs

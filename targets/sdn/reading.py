@@ -117,6 +117,7 @@ class Reading(Flight):
         """Return the named switch, or None while it is down. Raises TargetError for an unknown name."""
         if name not in self.wiring.switches:
             raise TargetError(
-                f"no switch {name!r}", remedy="known: " + ", ".join(self.topology.switches)
+                f"the network has no switch called {name!r}",
+                remedy="known: " + ", ".join(self.topology.switches),
             )
         return self.wiring.switches[name]

@@ -38,7 +38,10 @@ LANGUAGES = {
 def command(language: str) -> str:
     """Return the command that runs the server, compiling it first if needed. Raises TargetError."""
     if language not in LANGUAGES:
-        raise TargetError(f"no server in {language!r}", remedy="known: " + ", ".join(LANGUAGES))
+        raise TargetError(
+            f"the seats example has no server written in {language!r}",
+            remedy="known: " + ", ".join(LANGUAGES),
+        )
     name, needs, package, compile_it, run = LANGUAGES[language]
     if shutil.which(needs) is None:
         raise TargetError(f"{needs} is not installed", remedy=f"apt-get install {package}")

@@ -82,7 +82,10 @@ class SqlServer:
         """Begin a target with one server and the named sessions. See `__call__` for the arguments."""
         level = level or self.level
         if level not in LEVELS:
-            raise TargetError(f"no isolation level {level!r}", remedy=f"one of {', '.join(LEVELS)}")
+            raise TargetError(
+                f"there is no isolation level called {level!r}",
+                remedy=f"one of {', '.join(LEVELS)}",
+            )
 
         def client(level: str) -> Server:
             """Describe a client session at the given isolation level."""
@@ -146,7 +149,7 @@ class SqlServer:
                     if why := getattr(node, "refused", None):
                         raise TargetError(
                             f"the server rejects the query never={never!r}: {why}",
-                            remedy="mend the query",
+                            remedy="correct the query",
                         )
                 return next((node.never for node in view if getattr(node, "never", None)), None)
 

@@ -43,7 +43,10 @@ def server(sync: bool) -> Server:
     """
     missing = [jar for jar in _JARS if not Path(jar).is_file()]
     if missing:
-        raise TargetError(f"no file {missing[0]}", remedy="apt-get install libzookeeper-java")
+        raise TargetError(
+            f"ZooKeeper is not installed: {missing[0]} is missing",
+            remedy="apt-get install libzookeeper-java",
+        )
     return Server(
         f"{_JAVA} -cp {':'.join(_JARS)} {_MAIN} zoo.cfg",
         files={"zoo.cfg": f"{_CONF}forceSync={'yes' if sync else 'no'}\n"},

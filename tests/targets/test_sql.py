@@ -116,7 +116,7 @@ def test_each_random_transaction_writes_what_it_has_read_and_no_value_twice() ->
 
 
 def test_an_unknown_level_and_a_wrong_schema_are_named() -> None:
-    with pytest.raises(TargetError, match="no isolation level 'snapshot'"):
+    with pytest.raises(TargetError, match="level called 'snapshot'"):
         postgres("t", schema="", transactions={}, level="snapshot")
     if missing()[0]:
         pytest.skip(missing()[0])

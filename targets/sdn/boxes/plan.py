@@ -180,7 +180,9 @@ class _Reader:
             self._groups[name] = self.hosts(f"the group {name}", members)
         for name in self._boxes:
             if name in taken or name in self._groups:
-                raise self._error(f"two things are called {name}", "give the box another name")
+                raise self._error(
+                    f"the name {name} is used twice in the network", "give the box another name"
+                )
 
     def _error(self, what: str, remedy: str = "") -> TargetError:
         """Build a TargetError that points to the plan file."""
@@ -222,10 +224,12 @@ class _Reader:
         kind = given["kind"]
         for word in given:
             if word not in _SETTINGS:
-                raise self._error(f"a box has no {word!r}", nearest(word, _SETTINGS))
+                raise self._error(
+                    f"a middlebox has no field called {word!r}", nearest(word, _SETTINGS)
+                )
         for word in KINDS[kind][1]:
             if word not in given:
-                raise self._error(f"{name} does not say its {word}", f'"{word}": ...')
+                raise self._error(f"the middlebox {name} lacks the field {word}", f'"{word}": ...')
         if type(given.get("size", 0)) is not int or given.get("size", 0) < 0:
             raise self._error(
                 f"the size of {name} must be a number of facts, not {given['size']!r}"
@@ -284,7 +288,7 @@ class _Reader:
                 return (on[0], on[0]), (topology.at[on[0]], topology.at[on[0]])
         links = [[a, b] for a, _, b, _ in topology.links]
         raise self._error(
-            f"{name} is on no link: {on!r}",
+            f"the middlebox {name} is placed on {on!r}, which is not a link",
             (
                 "'on' must name two linked switches, or a host and its switch; links include "
                 f"{links[:4]}"
@@ -298,7 +302,9 @@ class _Reader:
         found = []
         for word, rows in policy.items():
             if word not in RULES:
-                raise self._error(f"no rule {word!r}", nearest(word, list(RULES)))
+                raise self._error(
+                    f"a policy has no kind of rule called {word!r}", nearest(word, list(RULES))
+                )
             size = 3 if word == "traverse" else 2
             if not isinstance(rows, list):
                 raise self._error(f"{word} must be a list of rows, not {rows!r}")

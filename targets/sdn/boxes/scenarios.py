@@ -167,8 +167,8 @@ def scenario(text: str, defect: str) -> File:
     if named is None or named[1] not in SCENARIOS:
         known = nearest(text.partition(":")[0], list(SCENARIOS))
         raise TargetError(
-            f"no network {text!r}",
-            remedy=f"{known}; office:100 has 100 hosts; or a file that ends in .json",
+            f"there is no built-in network called {text!r}",
+            remedy=f"{known}; add a size, as in office:100, or give a file that ends in .json",
         )
     write, defects = SCENARIOS[named[1]]
     if defect and defect not in defects:

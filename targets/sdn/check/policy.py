@@ -59,7 +59,11 @@ def find_policy(text: str, topology: Topology) -> Policy:
         )
     for word in found:
         if word not in words:
-            raise TargetError(f"no rule {word!r}", where=where, remedy=nearest(word, words))
+            raise TargetError(
+                f"a policy has no kind of rule called {word!r}",
+                where=where,
+                remedy=nearest(word, words),
+            )
     isolate = _rows(where, topology, "isolate", found, 2)
     points = _rows(where, topology, "waypoint", found, 3)
     reach = _rows(where, topology, "reach", found, 2)

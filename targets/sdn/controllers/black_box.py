@@ -239,7 +239,9 @@ class BlackBox:
         rests = self._wait_until_idle(Patience(min(REST_SECONDS, self._left), self._child.pid))
         self._left -= time.monotonic() - began
         if not rests and self._left <= 0:
-            self._kill_as_stuck(f"the wall budget of {self._wall:g} s is over; it was ended")
+            self._kill_as_stuck(
+                f"the controller has used up its {self._wall:g} s of real time, and was stopped"
+            )
         elif not rests and self.alive:
             self._noted.append(Trouble("stuck", f"no rest within {REST_SECONDS:g} s"))
 
@@ -267,7 +269,9 @@ class BlackBox:
         """Return whether the controller's output is within the limit, and kill the controller if not."""
         if self._lines.written <= WRITTEN_MAX:
             return True
-        self._kill_as_stuck(f"it writes without end: {WRITTEN_MAX >> 20} MiB between two rests")
+        self._kill_as_stuck(
+            f"the controller has written {WRITTEN_MAX >> 20} MiB without becoming idle"
+        )
         return False
 
     def _kill_as_stuck(self, why: str) -> None:

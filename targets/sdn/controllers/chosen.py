@@ -43,7 +43,7 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     names = [f"c{number + 1}" for number in range(config["controllers"])]
     if not names:
         raise TargetError(
-            "a network needs at least one controller", remedy="controllers is 1 or more"
+            "a network needs at least one controller", remedy="set controllers to 1 or more"
         )
     shared = store.path if "{store}" in config["options"] + command else ""
 
@@ -127,7 +127,8 @@ def _application(app: str) -> Path:
         own = [path.stem for path in APPS.glob("*.py") if path.stem != "__init__"]
         known = sorted([*own, FAUCET])
         raise TargetError(
-            f"no application {app!r}", remedy=f"{nearest(app, known)}; or a file that ends in .py"
+            f"there is no built-in controller application called {app!r}",
+            remedy=f"{nearest(app, known)}; or give a file that ends in .py",
         )
     return path
 

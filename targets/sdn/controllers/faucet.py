@@ -30,7 +30,10 @@ def _environ(config: str | Path, log: str) -> dict[str, str]:
     """
     path = Path(config)
     if not path.is_file():
-        raise TargetError(f"no configuration {path}", remedy="give the path of a faucet YAML file")
+        raise TargetError(
+            f"the configuration file {path} does not exist",
+            remedy="give the path of a faucet YAML file",
+        )
     return {
         "FAUCET_CONFIG": str(path.resolve()),
         "FAUCET_LOG": log,

@@ -306,7 +306,7 @@ class InProcess:
             budget.end()
             image.leave()
         if host.runnable and not host.ended:
-            text = f"no rest after {PIECES_MAX} pieces of threads"
+            text = f"the controller is still busy after {PIECES_MAX} thread switches"
             busy = self._host.runnable[0]
             self._noted.append(
                 Trouble(

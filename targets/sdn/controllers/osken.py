@@ -36,7 +36,9 @@ def _resolve_app(app: str | Path) -> Path:
     """Return the absolute path of an application file. Raises TargetError if it is missing."""
     path = Path(app)
     if not path.is_file():
-        raise TargetError(f"no application {path}", remedy="give the path of a Python file")
+        raise TargetError(
+            f"the application file {path} does not exist", remedy="give the path of a Python file"
+        )
     return path.resolve()
 
 

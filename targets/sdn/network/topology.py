@@ -111,7 +111,8 @@ def find_topology(text: str) -> Topology:
         return from_data(text, read_json(Path(text)))
     known = ["line:3", "ring:4", "mesh:3", "fattree:4", "single:4", "grid:3", "cube:3"]
     raise TargetError(
-        f"no topology {text!r}", remedy=nearest(text, known) + "; or a file that ends in .json"
+        f"there is no built-in topology called {text!r}",
+        remedy=nearest(text, known) + "; or a file that ends in .json",
     )
 
 

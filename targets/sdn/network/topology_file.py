@@ -36,7 +36,7 @@ def once_each(text: str, where: str) -> object:
         found: object = json.loads(text, object_pairs_hook=_reject_duplicate_keys)
     except _NamedTwiceError as error:
         raise TargetError(
-            f"{error} is there twice", where=where, remedy="give each its own name"
+            f"{error} is listed twice", where=where, remedy="give each its own name"
         ) from None
     return found
 
@@ -85,7 +85,7 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     kept: dict[str, Any] = {key: known.get(key, kind) for key, kind in _KINDS.items()}
     switches, hosts, links = kept["switches"], kept["hosts"], kept["links"]
     if any(type(kept[key]) is not type(kind) for key, kind in _KINDS.items()):
-        raise TargetError("not a topology", where=str(path), remedy=_SHAPE)
+        raise TargetError("this file does not describe a topology", where=str(path), remedy=_SHAPE)
     if "boxes" in known:
         raise TargetError(
             "this target does not support middleboxes",
@@ -95,7 +95,9 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     for key in known:
         if key not in _KINDS:
             raise TargetError(
-                f"a topology has no {key!r}", where=str(path), remedy=nearest(key, list(_KINDS))
+                f"a topology has no field called {key!r}",
+                where=str(path),
+                remedy=nearest(key, list(_KINDS)),
             )
     _check_ids(path, switches)
     for host, switch in hosts.items():

@@ -277,9 +277,9 @@ def decode_extension(data: bytes) -> dict[str, Any]:
     try:
         content = json.loads(data[16:])
     except ValueError as problem:
-        raise Malformed("an extension that is no JSON", (1, 6)) from problem
+        raise Malformed("an extension of the message is not valid JSON", (1, 6)) from problem
     if not isinstance(content, dict):
-        raise Malformed("an extension that is no object", (1, 6))
+        raise Malformed("an extension of the message is not a JSON object", (1, 6))
     return content
 
 

@@ -94,7 +94,7 @@ def unpack(data: bytes) -> Message:
     if version != VERSION and kind != Type.HELLO:
         raise Malformed(f"OpenFlow version {version} is not 1.3", (1, 0))
     if length != len(data):
-        raise Malformed(f"the header says {length} bytes, there are {len(data)}")
+        raise Malformed(f"the header says {length} bytes, but the message has {len(data)}")
     return Message(kind, xid, data)
 
 

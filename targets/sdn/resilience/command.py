@@ -78,7 +78,11 @@ def resilience(
 
     session: CommandSession = context.obj
     if kind not in _KINDS:
-        raise UsageError(f"no kind {kind!r}", where="--kind", remedy=nearest(kind, list(_KINDS)))
+        raise UsageError(
+            f"there is no kind of failover called {kind!r}",
+            where="--kind",
+            remedy=nearest(kind, list(_KINDS)),
+        )
     if out is not None and kind != GROUPS:
         raise UsageError("only groups can be written", where="--out", remedy=f"--kind {GROUPS}")
     network = find_topology(topology)
@@ -180,7 +184,7 @@ def _report_unknown(session: CommandSession, asked: Asked) -> int:
     """Report that the solver gave up, and return the exit code."""
     lines = [
         *_heading(asked),
-        Line("result", "unknown: the solver gave up, which says nothing", "warn"),
+        Line("result", "unknown: the solver gave up, so a solution may or may not exist", "warn"),
     ]
     next_commands = _suggest_fewer_failures(asked, max(asked.most - 1, 1))
     session.writer.emit(_summary("unknown", ExitCode.NOTHING, asked, lines, next_commands))

@@ -141,7 +141,7 @@ def test_one_that_spins_on_the_clock_is_stopped(tmp_path: Path, hold: Hold) -> N
         assert "spins on the clock; wait with a timeout" in text
         assert "server.talk" in text
     else:
-        assert "wall budget of 1 s" in text
+        assert "its 1 s of real time" in text
         assert not world.controllers[0].alive
     world.close()
 

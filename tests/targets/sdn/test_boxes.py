@@ -250,9 +250,9 @@ def changed(change: dict[str, Any]) -> dict[str, Any]:
     [
         ({"boxes": {"x": {"kind": "fierwall"}}}, "did you mean 'firewall'"),
         ({"boxes": {"x": {"kind": "firewall", "on": ["edge", "core"]}}}, "on the same link"),
-        ({"boxes": {"x": {"kind": "firewall", "on": ["core", "far"]}}}, "is on no link"),
-        ({"boxes": {"h1": {"kind": "firewall", "on": ["edge", "core"]}}}, "two things are called"),
-        ({"boxes": {"x": {"kind": "nat", "on": ["edge", "spare"]}}}, "does not say its address"),
+        ({"boxes": {"x": {"kind": "firewall", "on": ["core", "far"]}}}, "which is not a link"),
+        ({"boxes": {"h1": {"kind": "firewall", "on": ["edge", "core"]}}}, "is used twice"),
+        ({"boxes": {"x": {"kind": "nat", "on": ["edge", "spare"]}}}, "lacks the field address"),
         ({"boxes": {"x": {"kind": "cache", "on": [], "size": -1}}}, "the size of x"),
         (
             {"boxes": {"x": {"kind": "balancer", "on": ["h2", "core"], "servers": ["h2", "h3"]}}},
@@ -312,7 +312,7 @@ def decision_error(tmp_path: Path, text: str) -> str:
 def test_a_name_that_is_there_twice_is_refused(tmp_path: Path) -> None:
     """A reader of JSON would keep the last one and say nothing."""
     text = '{"hosts": {"h1": "s1", "h1": "s2"}, "links": [["s1", "s2"]]}'
-    assert decision_error(tmp_path, text) == "'h1' is there twice"
+    assert decision_error(tmp_path, text) == "'h1' is listed twice"
 
 
 def test_a_network_without_a_policy_is_not_called_safe(tmp_path: Path) -> None:

@@ -269,7 +269,7 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
             "host c1 contains 'c1', which is not a valid host or switch name",
         ),
         ('{"hosts": {"h1": ["s1"]}}', "not a valid host or switch name"),
-        ('{"host": {"h1": "s1"}}', "has no 'host'"),
+        ('{"host": {"h1": "s1"}}', "no field called 'host'"),
         ('{"hosts": {"s1": "s1"}}', "both a host and a switch"),
         ('{"switches": {"s1": 0}, "hosts": {"h1": "s2"}}', "host h1 names an unknown switch 's2'"),
         ('{"switches": {"a": 3, "b": 3}}', "a and b have the same datapath id 3"),
@@ -281,7 +281,7 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
         ),
         ('{"hosts": {"h1": "s1"}, "links": [["s2", "s3"]]}', "no links lead from s1 to s2, s3"),
         ("{", "the topology is not JSON"),
-        ("[]", "not a topology"),
+        ("[]", "not describe a topology"),
     ],
 )
 def test_a_bad_topology_file_is_named(tmp_path: Path, text: str, said: str) -> None:
@@ -334,7 +334,7 @@ def test_a_policy_with_unknown_hosts_is_refused() -> None:
 
 
 def test_a_service_that_is_no_address_is_refused() -> None:
-    with pytest.raises(TargetError, match=r"service: '10.0.0.99:80' is no IPv4 address"):
+    with pytest.raises(TargetError, match=r"service: '10.0.0.99:80' is not an IPv4 address"):
         profile(find_topology("line:3"), {"flow": 1}, (6, 6), (0, 0), "10.0.0.99:80")
 
 
@@ -437,14 +437,14 @@ def test_isolation_and_waypoints() -> None:
 @pytest.mark.parametrize(
     ("external", "said"),
     [
-        (External(Kind.INJECT, ("h1",), "teleport"), "a network has no teleport"),
+        (External(Kind.INJECT, ("h1",), "teleport"), "does not support teleport"),
         (External(Kind.INJECT, ("s1",), "send", {"to": "h2"}), "send is for a host"),
         (External(Kind.INJECT, ("h1",), "send", {"to": "h9"}), "send cannot be done"),
         (External(Kind.INJECT, ("c1",), "wait", {"seconds": -1}), "wait cannot be done"),
         (External(Kind.CRASH, ("h1",)), "only switches and controllers can crash"),
         (External(Kind.CUT, ("s1", "h1")), "cut is for two switches"),
-        (External(Kind.CRASH, ("s9",)), "no node 's9'"),
-        (External(Kind.DUPLICATE, ("s1", "s2")), "a network has no duplicate"),
+        (External(Kind.CRASH, ("s9",)), "no node called 's9'"),
+        (External(Kind.DUPLICATE, ("s1", "s2")), "does not support duplicate"),
     ],
 )
 def test_an_input_that_cannot_be_is_refused(external: External, said: str) -> None:

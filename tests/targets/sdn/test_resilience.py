@@ -105,7 +105,10 @@ def test_a_solver_that_gives_up_says_nothing(monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.parametrize(
     ("name", "host", "said"),
-    [("ring:4", "h9", "has no host 'h9'"), ("fattree:8", "h1", "more ways than can be looked at")],
+    [
+        ("ring:4", "h9", "has no host 'h9'"),
+        ("fattree:8", "h1", "more ways than demi can check"),
+    ],
 )
 def test_what_cannot_be_asked(name: str, host: str, said: str) -> None:
     with pytest.raises(TargetError, match=said):

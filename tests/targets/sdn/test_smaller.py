@@ -49,7 +49,7 @@ def test_every_part_may_go_and_the_name_says_what_is_left(name: str, data: st.Da
 
 @pytest.mark.parametrize("text", ["line:3 without s9", "line:2 only h1", "lime:3 without h1"])
 def test_a_part_that_is_not_there_is_named(text: str) -> None:
-    with pytest.raises(TargetError, match=r"has no 's9'|at least one switch|no topology"):
+    with pytest.raises(TargetError, match=r"has no 's9'|at least one switch|no built-in topology"):
         find_topology(text)
 
 
