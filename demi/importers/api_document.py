@@ -85,7 +85,9 @@ def _include_files(document: dict[str, Any], path: Path) -> list[Path]:
         if target.samefile(path):
             value["$ref"] = f"#{pointer}"
             continue
-        index = next((at for at, known in enumerate(files) if known.samefile(target)), len(files))
+        index = next(
+            (index for index, known in enumerate(files) if known.samefile(target)), len(files)
+        )
         if index == len(files):
             files.append(target)
             included[str(index)] = read_document(target)

@@ -67,14 +67,16 @@ def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
             raise TraceError(
                 f"request {number} is not a valid HAR entry: {reason(error)}"
             ) from None
-    servers = sorted({urlsplit(str(one[3]["request"]["url"])).netloc for one in timed})
+    servers = sorted(
+        {urlsplit(str(timed_entry[3]["request"]["url"])).netloc for timed_entry in timed}
+    )
     if len(servers) > 1:
         what = f"requests to {len(servers)} servers: {', '.join(servers)}"
         raise TraceError(what[:300], remedy="keep only the requests to one service")
-    timed.sort(key=lambda one: one[:3])
+    timed.sort(key=lambda timed_entry: timed_entry[:3])
     begin = timed[0][0] - MILLISECOND  # as 0 means never
     said, found = _MadeUp(), []
-    for at, (sent, answered, number, entry) in enumerate(timed):
+    for index, (sent, answered, number, entry) in enumerate(timed):
         try:
             request = _request(entry["request"])
             answer, headers = _answer(entry, request)
@@ -83,11 +85,11 @@ def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
             raise TraceError(
                 f"request {number} is not a valid HAR entry: {reason(error)}"
             ) from None
-        request |= {"at": at, "made": said.of(request, sent)}
+        request |= {"at": index, "made": said.of(request, sent)}
         request["operation"] = f"{request['method']} {_template(request)}"
         said.add(request, answer, headers, answered)
         begun, ended = (
-            round((one - begin) / timedelta(microseconds=1)) for one in (sent, answered)
+            round((moment - begin) / timedelta(microseconds=1)) for moment in (sent, answered)
         )
         told = HttpResult(
             request["operation"],
@@ -126,7 +128,9 @@ def _span(entry: Mapping[str, Any], number: int) -> Span:
     asked, said = entry["request"], entry["response"]
     url, status = urlsplit(str(asked["url"])), int(said["status"])
     facts = {"http.method": str(asked["method"]).upper(), "url.path": url.path or "/"}
-    start, end = ((one - BEGIN) // timedelta(microseconds=1) * 1000 for one in (sent, answered))
+    start, end = (
+        (moment - BEGIN) // timedelta(microseconds=1) * 1000 for moment in (sent, answered)
+    )
     return Span(
         ("", str(number)),
         None,
@@ -203,7 +207,10 @@ def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
         str(sent.get("mimeType") or "").partition(";")[0].strip().lower(),
     )
     if kind in _FORMS:
-        pairs = [(one["name"], one.get("value", "")) for one in sent.get("params") or ()]
+        pairs = [
+            (parameter["name"], parameter.get("value", ""))
+            for parameter in sent.get("params") or ()
+        ]
         if not pairs and kind == "multipart/form-data" and text:
             raise TraceError(f"the form of {method} {path} is recorded without its fields")
         request["body"], request["form"] = dict(pairs or parse_qsl(text, True)), _FORMS[kind]
@@ -223,14 +230,14 @@ def _template(request: Mapping[str, Any]) -> str:
     path = request["path"].partition("?")[0]
     for *where, nth in reversed(request["made"]):
         if where == ["path"] and nth < len(words(path)):
-            begin, end = [one.span() for one in re.finditer(WORD, path)][nth]
+            begin, end = [match.span() for match in re.finditer(WORD, path)][nth]
             path = f"{path[:begin]}{{id}}{path[end:]}"
     return re.sub(r"(?<=/)\d+(?=/|$)", "{id}", path)
 
 
 def _headers(message: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the headers of a HAR request or response as (name, value) pairs."""
-    return [(str(one["name"]), str(one["value"])) for one in message.get("headers") or ()]
+    return [(str(header["name"]), str(header["value"])) for header in message.get("headers") or ()]
 
 
 def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, dict[str, str]]:
@@ -253,7 +260,7 @@ def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, 
     for given, value in _headers(said):
         name = given.lower()
         headers[name] = f"{headers[name]}\n{value}" if name in headers else value
-    return HttpSession().heard(request, int(said["status"]), headers, body), headers
+    return HttpSession().record_response(request, int(said["status"]), headers, body), headers
 
 
 class _MadeUp:
@@ -296,7 +303,7 @@ class _MadeUp:
     ) -> None:
         """Record the identifiers that a response contains."""
         told = {name: headers[name] for name in ("set-cookie", "location") if name in headers}
-        asked = [one for one in words(request["operation"])[1:] if one != "id"]
+        asked = [word for word in words(request["operation"])[1:] if word != "id"]
         for path, value in leaves({"headers": told, "body": answer}):
             if isinstance(value, bool):
                 continue
@@ -331,10 +338,10 @@ def _stem(word: str) -> str:
 def leaves(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
     """Yield (path, value) for each non-null scalar in a JSON value."""
     if isinstance(value, Mapping):
-        for name, one in value.items():
-            yield from leaves(one, (*path, name))
+        for name, child in value.items():
+            yield from leaves(child, (*path, name))
     elif isinstance(value, list):
-        for at, one in enumerate(value):
-            yield from leaves(one, (*path, at))
+        for index, child in enumerate(value):
+            yield from leaves(child, (*path, index))
     elif value is not None:
         yield path, value

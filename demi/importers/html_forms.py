@@ -150,6 +150,7 @@ class Page(HTMLParser):
             self.csrf_token = match[1]
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        """Collect the links, CSRF token, form or form field that a start tag holds."""
         attributes = {name: value or "" for name, value in attrs}
         for key, value in attributes.items():
             if _LINK_ATTRIBUTES.fullmatch(key) and tag != "link":
@@ -188,10 +189,12 @@ class Page(HTMLParser):
             self._open = form.controls[-1] if tag in ("select", "textarea") else None
 
     def handle_data(self, data: str) -> None:
+        """Take the text inside a `textarea` as its value."""
         if self._open is not None and self._open.kind == "textarea":
             self._open.values = [data.strip()]
 
     def handle_endtag(self, tag: str) -> None:
+        """Close the open form or field; a `select` without a selection gets its first option."""
         if tag == "form":
             self._form = None
         elif tag in ("select", "textarea") and self._open is not None:

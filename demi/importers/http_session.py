@@ -60,7 +60,7 @@ class HttpSession:
     _browsers: dict[int, Browser] = field(default_factory=dict)
     _recorded: dict[int, Mapping[str, Any]] = field(default_factory=dict)
 
-    def ask(self, request: ServiceRequest) -> tuple[str, str, dict[str, str], bytes]:
+    def build_request(self, request: ServiceRequest) -> tuple[str, str, dict[str, str], bytes]:
         """Return the method, path, headers and body of a request, with its references resolved."""
         request = self._repeat(request) if "made" in request else self._complete(request)
         headers = dict(request["headers"])
@@ -70,7 +70,7 @@ class HttpSession:
         headers["content-type"], body = _encode_body(request)
         return request["method"], path, headers, body
 
-    def heard(
+    def record_response(
         self,
         request: ServiceRequest,
         status: int,

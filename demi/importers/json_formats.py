@@ -49,7 +49,7 @@ def _cut_off(text: str, notes: Notes) -> Any:
     open_: list[str] = []
     best: tuple[int, str] | None = None
     quoted = escaped = False
-    for at, character in enumerate(text):
+    for position, character in enumerate(text):
         if quoted:
             if escaped:
                 escaped = False
@@ -64,7 +64,7 @@ def _cut_off(text: str, notes: Notes) -> Any:
         elif character in "}]":
             if not open_ or open_.pop() != character:
                 break
-            best = at + 1, "".join(reversed(open_))
+            best = position + 1, "".join(reversed(open_))
     if best is not None:
         end, closing = best
         try:
@@ -86,11 +86,11 @@ def no_json(text: str) -> TraceError:
     try:
         msgspec.json.decode(text)
     except msgspec.DecodeError as error:
-        at = re.search(r"\(byte (\d+)\)", str(error))
-        before = text.encode("utf-8", "replace")[: int(at[1])] if at else b""
+        offset_match = re.search(r"\(byte (\d+)\)", str(error))
+        before = text.encode("utf-8", "replace")[: int(offset_match[1])] if offset_match else b""
         line = before.count(b"\n")
         said = text.split("\n")[line].strip()[:40]
-        where = f"line {line + 1}" if at else ""
+        where = f"line {line + 1}" if offset_match else ""
         what = f"not JSON: {str(error).partition(' (')[0].removeprefix('JSON is malformed: ')} in {said!r}"
         return TraceError(what, where=where, remedy="correct that line")
     except RecursionError:
@@ -113,7 +113,7 @@ def read_otlp(text: str) -> ImportedRecording:
     spans = list(_otlp_spans(read_json(text, notes), notes))
     if not spans:
         raise notes.nothing("span")
-    steps = [one for one in spans if OWN in one[0].facts]
+    steps = [span for span in spans if OWN in span[0].facts]
     if steps and all(OWN in span.facts or CALL in span.facts for span, _ in spans):
         return _exported(steps, notes)
     return messages([span for span, _ in spans], notes)
@@ -195,21 +195,24 @@ def _of(value: Any, key: str) -> Mapping[str, Any]:
 def attributes(raw: Mapping[str, Any]) -> dict[str, Any]:
     """Return the OTLP attributes of a span, resource or event as a plain dict."""
     return {
-        str(one.get("key", "")): next(iter(_of(one, "value").values()), None)
-        for one in _list(raw, "attributes")
-        if isinstance(one, Mapping)
+        str(attribute.get("key", "")): next(iter(_of(attribute, "value").values()), None)
+        for attribute in _list(raw, "attributes")
+        if isinstance(attribute, Mapping)
     }
 
 
 def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> ImportedRecording:
     """Rebuild a recording from spans that demi itself exported, keeping its event ids."""
-    spans = sorted(spans, key=lambda one: one[0].start)
-    at = {span.key: index for index, (span, _) in enumerate(spans)}
+    spans = sorted(spans, key=lambda pair: pair[0].start)
+    index_by_key = {span.key: index for index, (span, _) in enumerate(spans)}
     events = []
     for span, raw in spans:
         facts = span.facts
         given = str(facts[OWN])
-        links = [at.get((str(one["traceId"]), str(one["spanId"]))) for one in _list(raw, "links")]
+        links = [
+            index_by_key.get((str(link["traceId"]), str(link["spanId"])))
+            for link in _list(raw, "links")
+        ]
         sender = str(facts.get("demi.sender", ""))
         known = [i for i in links if i is not None]
         fitting = [i for i in known if spans[i][0].service == (sender or span.service)]
@@ -222,7 +225,7 @@ def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> Impo
                 max(fitting, default=None),
                 _message(facts),
                 id=given if is_event_id(given) else "",
-                violation=next((one.removeprefix("VIOLATED ") for one in span.said if one), ""),
+                violation=next((line.removeprefix("VIOLATED ") for line in span.said if line), ""),
                 undelivered=_ids(facts, "demi.undelivered"),
                 lost=_ids(facts, "demi.lost"),
                 fell=facts.get("demi.fell") is True,
@@ -242,11 +245,11 @@ def _message(facts: Mapping[str, Any]) -> Any:
 def _ids(facts: Mapping[str, Any], key: str) -> tuple[str, ...]:
     """Return the valid event ids in a list attribute."""
     told = [
-        one.get("stringValue")
-        for one in _list(facts.get(key), "values")
-        if isinstance(one, Mapping)
+        element.get("stringValue")
+        for element in _list(facts.get(key), "values")
+        if isinstance(element, Mapping)
     ]
-    return tuple(one for one in told if isinstance(one, str) and is_event_id(one))
+    return tuple(text for text in told if isinstance(text, str) and is_event_id(text))
 
 
 US = 1000  # nanoseconds
@@ -287,7 +290,8 @@ def _jaeger_span(
         notes.add(f"{where} names process {raw.get('processID')!r}, which is not in the file")
     facts = {str(tag["key"]): tag.get("value") for tag in raw.get("tags") or []}
     above = [
-        (str(one.get("traceID", trace)), str(one["spanID"])) for one in raw.get("references") or []
+        (str(reference.get("traceID", trace)), str(reference["spanID"]))
+        for reference in raw.get("references") or []
     ]
     if raw.get("parentSpanID"):  # as older versions have it
         above.append((trace, str(raw["parentSpanID"])))
@@ -309,7 +313,9 @@ def _jaeger_span(
 
 def _jaeger_log(log: Mapping[str, Any]) -> str:
     """Format a Jaeger log record as `key=value` pairs."""
-    return " ".join(f"{one['key']}={one.get('value')}" for one in log.get("fields") or [])
+    return " ".join(
+        f"{log_field['key']}={log_field.get('value')}" for log_field in log.get("fields") or []
+    )
 
 
 Thread = tuple[Any, Any]
@@ -323,30 +329,41 @@ def read_chrome(text: str) -> ImportedRecording:
     notes = Notes()
     [value, *_] = read_json(text, notes)
     raws = value.get("traceEvents") if isinstance(value, Mapping) else value
-    events = [one for one in raws if isinstance(one, Mapping)] if isinstance(raws, list) else []
+    events = (
+        [raw_event for raw_event in raws if isinstance(raw_event, Mapping)]
+        if isinstance(raws, list)
+        else []
+    )
     slices = sorted(
-        (one for one in events if one.get("ph") in ("X", "B", "i") and _time(one) is not None),
-        key=lambda one: _time(one) or 0,
+        (
+            event
+            for event in events
+            if event.get("ph") in ("X", "B", "i") and _time(event) is not None
+        ),
+        key=lambda event: _time(event) or 0,
     )
     if not slices:
         raise notes.nothing("slice")
     names = {
-        _thread(one): str(one.get("args", {}).get("name"))
-        for one in events
-        if one.get("ph") == "M" and one.get("name") == "thread_name"
+        _thread(event): str(event.get("args", {}).get("name"))
+        for event in events
+        if event.get("ph") == "M" and event.get("name") == "thread_name"
     }
     causes = _flows(events, slices, notes)
-    nodes = [names.get(_thread(one), f"thread-{one.get('tid')}") for one in slices]
+    nodes = [
+        names.get(_thread(named_slice), f"thread-{named_slice.get('tid')}")
+        for named_slice in slices
+    ]
     seen = []
-    for at, one in enumerate(slices):
-        told = one.get("args")
+    for index, trace_slice in enumerate(slices):
+        told = trace_slice.get("args")
         args = told if isinstance(told, Mapping) else {}
-        cause, own = causes.get(at), str(args.get("id", ""))
+        cause, own = causes.get(index), str(args.get("id", ""))
         seen.append(
             SeenMessage(
-                nodes[at],
-                str(one.get("name", "")),
-                nodes[cause] if cause is not None and nodes[cause] != nodes[at] else "",
+                nodes[index],
+                str(trace_slice.get("name", "")),
+                nodes[cause] if cause is not None and nodes[cause] != nodes[index] else "",
                 cause,
                 args.get("payload") if is_event_id(own) else args or None,
                 id=own if is_event_id(own) else "",
@@ -356,15 +373,15 @@ def read_chrome(text: str) -> ImportedRecording:
     return ImportedRecording(seen, notes.told, notes.whole)
 
 
-def _time(one: Mapping[str, Any]) -> float | None:
+def _time(event: Mapping[str, Any]) -> float | None:
     """Return the timestamp of a trace event, or None if it has none."""
-    found = one.get("ts")
+    found = event.get("ts")
     return float(found) if isinstance(found, int | float) else None
 
 
-def _thread(one: Mapping[str, Any]) -> Thread:
+def _thread(event: Mapping[str, Any]) -> Thread:
     """Return the (process id, thread id) of a trace event."""
-    return one.get("pid"), one.get("tid")
+    return event.get("pid"), event.get("tid")
 
 
 def _flows(
@@ -372,24 +389,28 @@ def _flows(
 ) -> dict[int, int]:
     """Map the index of each slice that a flow ends in to the slice that the flow starts from."""
     rows: dict[Thread, list[tuple[float, int]]] = {}
-    for at, one in enumerate(slices):
-        rows.setdefault(_thread(one), []).append((_time(one) or 0, at))
+    for slice_index, event in enumerate(slices):
+        rows.setdefault(_thread(event), []).append((_time(event) or 0, slice_index))
 
-    def around(one: Mapping[str, Any]) -> int | None:
+    def around(flow_event: Mapping[str, Any]) -> int | None:
         """Return the index of the last slice that starts on a flow event's thread at or before it."""
-        row = rows.get(_thread(one), [])
-        place = bisect_right(row, (_time(one) or 0, len(slices)))
+        row = rows.get(_thread(flow_event), [])
+        place = bisect_right(row, (_time(flow_event) or 0, len(slices)))
         return row[place - 1][1] if place else None
 
-    begun = {(one.get("cat"), one.get("id")): one for one in events if one.get("ph") == "s"}
+    begun = {
+        (candidate.get("cat"), candidate.get("id")): candidate
+        for candidate in events
+        if candidate.get("ph") == "s"
+    }
     found = {}
-    for one in events:
-        if one.get("ph") != "f":
+    for event in events:
+        if event.get("ph") != "f":
             continue
-        start = begun.get((one.get("cat"), one.get("id")))
-        cause, effect = around(start) if start else None, around(one)
+        start = begun.get((event.get("cat"), event.get("id")))
+        cause, effect = around(start) if start else None, around(event)
         if cause is None or effect is None or cause >= effect:
-            notes.add(f"flow {one.get('id')} has no start, or ends before it starts")
+            notes.add(f"flow {event.get('id')} has no start, or ends before it starts")
         else:
             found[effect] = cause
     return found

@@ -48,7 +48,7 @@ def read_shiviz(text: str) -> ImportedRecording:
     """
     notes = Notes()
     lines = text.split("\n")
-    starts = [at for at, line in enumerate(lines) if _EXECUTION.fullmatch(line)]
+    starts = [index for index, line in enumerate(lines) if _EXECUTION.fullmatch(line)]
     if len(starts) > 1:
         notes.add(
             f"the log has {len(starts)} executions; only the last one, from line "
@@ -72,8 +72,8 @@ def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
         before = event < clock
     beside = event >= 0 and "\\n" not in pattern[min(event, clock) : max(event, clock)]
     text = ""
-    for at in range(first, len(lines)):
-        line = lines[at]
+    for line_index in range(first, len(lines)):
+        line = lines[line_index]
         match = _CLOCK.search(line)
         if match is None or _PATTERN.search(line):
             if line.strip() and not _PATTERN.search(line):
@@ -83,13 +83,13 @@ def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
             clock_found = msgspec.json.decode(match[0], type=dict[str, int])
         except msgspec.DecodeError:
             notes.add(
-                f"line {at + 1}: {match[0][:40]} is not a vector clock; the event is left out"
+                f"line {line_index + 1}: {match[0][:40]} is not a vector clock; the event is left out"
             )
             continue
         host, left, right = _host(line[: match.start()], line[match.end() :], clock_found)
-        behind = lines[at + 1] if at + 1 < len(lines) else ""
+        behind = lines[line_index + 1] if line_index + 1 < len(lines) else ""
         said = (left if before else right) or right or left if beside else right
-        yield _Logged(host, clock_found, said or (text if before else behind), at + 1)
+        yield _Logged(host, clock_found, said or (text if before else behind), line_index + 1)
 
 
 def _host(left: str, right: str, clock: Mapping[str, int]) -> tuple[str, str, str]:
@@ -113,50 +113,52 @@ def _host(left: str, right: str, clock: Mapping[str, int]) -> tuple[str, str, st
 
 def _from_json(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
     """Yield the events of a JSON Lines log with `host`, `clock` and `event` keys."""
-    for at in range(first, len(lines)):
+    for line_index in range(first, len(lines)):
         try:
-            one: Any = msgspec.json.decode(lines[at])
-            clock = msgspec.convert(one["clock"], dict[str, int])
-            yield _Logged(str(one["host"]), clock, str(one.get("event", "")), at + 1)
+            decoded: Any = msgspec.json.decode(lines[line_index])
+            clock = msgspec.convert(decoded["clock"], dict[str, int])
+            yield _Logged(
+                str(decoded["host"]), clock, str(decoded.get("event", "")), line_index + 1
+            )
         except (msgspec.MsgspecError, KeyError, TypeError, AttributeError) as error:
-            notes.add(f"line {at + 1} is left out: {reason(error)}")
+            notes.add(f"line {line_index + 1} is left out: {reason(error)}")
 
 
 def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
     """Derive senders and causes from vector clocks, and return the events in causal order."""
     places: dict[Place, _Logged] = {}
-    for one in logged:
-        place = one.host, one.clock.get(one.host, 0)
+    for log_event in logged:
+        place = log_event.host, log_event.clock.get(log_event.host, 0)
         if place in places or not place[1]:
             notes.add(
-                f"line {one.line}: the clock of {one.host} does not advance, so the event is"
+                f"line {log_event.line}: the clock of {log_event.host} does not advance, so the event is"
                 " left out"
             )
         else:
-            places[place] = one
+            places[place] = log_event
     made: dict[Place, int] = {}
     events: list[SeenMessage] = []
     for place in _in_order(places):
-        one, learned = places[place], _learned(place, places)
-        if place[1] > 1 and (one.host, place[1] - 1) not in places:
-            notes.add(f"line {one.line}: event {place[1] - 1} of {one.host} is missing")
+        log_event, learned = places[place], _learned(place, places)
+        if place[1] > 1 and (log_event.host, place[1] - 1) not in places:
+            notes.add(f"line {log_event.line}: event {place[1] - 1} of {log_event.host} is missing")
         sender = _latest(learned, places)
         if sender is not None and sender not in places:
             notes.add(
-                f"line {one.line}: event {sender[1]} of {sender[0]}, which sent this, is missing"
+                f"line {log_event.line}: event {sender[1]} of {sender[0]}, which sent this, is missing"
             )
         made[place] = len(events)
-        events.append(_seen(one, sender, made))
+        events.append(_seen(log_event, sender, made))
     return events
 
 
 def _in_order(places: Mapping[Place, _Logged]) -> list[Place]:
     """Return the events in file order, except that each is moved after its causes."""
     when: dict[Place, tuple[int, int]] = {}
-    for place, one in sorted(places.items(), key=lambda item: sum(item[1].clock.values())):
-        causes = [(one.host, place[1] - 1), *_learned(place, places)]
-        latest = max([one.line, *(when[cause][0] for cause in causes if cause in when)])
-        when[place] = latest, sum(one.clock.values())
+    for place, log_event in sorted(places.items(), key=lambda item: sum(item[1].clock.values())):
+        causes = [(log_event.host, place[1] - 1), *_learned(place, places)]
+        latest = max([log_event.line, *(when[cause][0] for cause in causes if cause in when)])
+        when[place] = latest, sum(log_event.clock.values())
     return sorted(when, key=lambda place: when[place])
 
 
@@ -179,16 +181,18 @@ def _latest(learned: list[Place], places: Mapping[Place, _Logged]) -> Place | No
     return max(whole)[1] if whole else (learned[0] if learned else None)
 
 
-def _seen(one: _Logged, sender: Place | None, made: Mapping[Place, int]) -> SeenMessage:
+def _seen(log_event: _Logged, sender: Place | None, made: Mapping[Place, int]) -> SeenMessage:
     """Convert a logged event to a `SeenMessage`, keeping its id if demi wrote the log."""
-    own, _, rest = one.text.partition("  ")
+    own, _, rest = log_event.text.partition("  ")
     own = own if is_event_id(own) else ""
-    _, broken, violation = one.text.partition("VIOLATED ")
+    _, broken, violation = log_event.text.partition("VIOLATED ")
     return SeenMessage(
-        one.host,
-        one.text,
+        log_event.host,
+        log_event.text,
         sender[0] if sender else "",
-        made.get(sender) if sender else made.get((one.host, one.clock[one.host] - 1)),
+        made.get(sender)
+        if sender
+        else made.get((log_event.host, log_event.clock[log_event.host] - 1)),
         (rest or None) if own else None,
         id=own,
         violation=violation if own and broken else "",
@@ -215,7 +219,7 @@ def read_maelstrom(text: str) -> ImportedRecording:
     if not lines:
         raise notes.nothing("message", "run Maelstrom with --log-net-send --log-net-recv")
     received = any(arrived for _, arrived, _ in lines)
-    arriving = [one for one in lines if one[1] or not received]
+    arriving = [line for line in lines if line[1] or not received]
     if received:
         _tell_lost(lines, notes)
     events: list[SeenMessage] = []
@@ -310,14 +314,14 @@ def read_jepsen(text: str) -> ImportedRecording:
         raise notes.nothing("operation")
     seen: list[SeenMessage] = []
     last: dict[str, int] = {}
-    for one in events:
-        shown = one._asdict() | {"process": ""}
+    for event in events:
+        shown = event._asdict() | {"process": ""}
         delta = {"history": {"+": [shown]}}
-        node = one.process if not one.process[:1].isdecimal() else f"c{one.process}"
-        begins = one.type == INVOKE
-        label = one.f if begins else f"{one.type} {one.f}"
+        node = event.process if not event.process[:1].isdecimal() else f"c{event.process}"
+        begins = event.type == INVOKE
+        label = event.f if begins else f"{event.type} {event.f}"
         sender = "" if begins else SYSTEM
-        seen.append(SeenMessage(node, label, sender, last.get(node), one.value, begins, delta))
+        seen.append(SeenMessage(node, label, sender, last.get(node), event.value, begins, delta))
         last[node] = len(seen) - 1
     return ImportedRecording(seen, notes.told, not notes)
 

@@ -166,7 +166,7 @@ class _Document:
         """Return an example of a response's JSON body, or None if it has none."""
         content = self._table(response, place).get("content")
         kinds = content if isinstance(content, dict) else {}
-        kind = next((one for name, one in kinds.items() if "json" in name), None)
+        kind = next((media for name, media in kinds.items() if "json" in name), None)
         if not isinstance(kind, dict):
             return None
         if "example" in kind:
@@ -198,20 +198,21 @@ class _Document:
         for key in _JOINED:
             parts = schema.get(key)
             if isinstance(parts, list) and parts:
-                made = [self._example(one, f"{place}.{key}", above) for one in parts]
-                if key == "allOf" and all(isinstance(one, dict) for one in made):
-                    return {name: value for one in made for name, value in one.items()}
+                made = [self._example(part, f"{place}.{key}", above) for part in parts]
+                if key == "allOf" and all(isinstance(example, dict) for example in made):
+                    return {name: value for example in made for name, value in example.items()}
                 return made[0]
         kind = schema.get("type")
         if isinstance(kind, list):
-            kind = next((one for one in kind if one != "null"), None)
+            kind = next((type_name for type_name in kind if type_name != "null"), None)
         if kind == "array":
             return [self._example(schema.get("items"), f"{place}.items", above)]
         fields = schema.get("properties")
         if kind == "object" or fields:
             fields = self._table(fields or {}, f"{place}.properties")
             return {
-                name: self._example(one, f"{place}.{name}", above) for name, one in fields.items()
+                name: self._example(field_schema, f"{place}.{name}", above)
+                for name, field_schema in fields.items()
             }
         return _EXAMPLES.get(str(kind))
 

@@ -127,7 +127,7 @@ class _Names:
             name = text
             if not valid_recorded_name(text):
                 name = re.sub(r"[^A-Za-z0-9_.\-\x80-\U0010ffff]", "_", text)
-                name = "".join(one if one.isprintable() else "_" for one in name)
+                name = "".join(character if character.isprintable() else "_" for character in name)
             name = name if valid_recorded_name(name) else f"n{name}"
             while name in self.found.values():
                 name += "_"
@@ -141,9 +141,9 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
     Raises TraceError if it has too many nodes.
     """
     names, seen = _Names(), recording.events
-    for one in seen:
-        own = parse_id(one.id) if one.id else None
-        for node in (one.node, one.sender, *((*own.nodes, own.peer) if own else ())):
+    for message in seen:
+        own = parse_id(message.id) if message.id else None
+        for node in (message.node, message.sender, *((*own.nodes, own.peer) if own else ())):
             if node:
                 names.of(node)
     if len(names.found) > NODES_MAX:
@@ -151,25 +151,30 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
             f"the recording has {len(names.found)} nodes, but a trace can have at most {NODES_MAX}",
             remedy="import a part of it",
         )
-    unheard = [at for at, one in enumerate(seen) if one.unheard]
-    answers = [SeenMessage(seen[at].sender, seen[at].unheard, seen[at].node) for at in unheard]
+    unheard = [position for position, seen_message in enumerate(seen) if seen_message.unheard]
+    answers = [
+        SeenMessage(seen[position].sender, seen[position].unheard, seen[position].node)
+        for position in unheard
+    ]
     ids = _ids([*seen, *answers], names)
-    sent = {at: [answer] for at, answer in zip(unheard, ids[len(seen) :], strict=True)}
-    for at, one in enumerate(seen):
-        if one.sender and one.cause is not None and not ids[at].startswith("ext:"):
-            sent.setdefault(one.cause, []).append(ids[at])
+    sent = {position: [answer] for position, answer in zip(unheard, ids[len(seen) :], strict=True)}
+    for index, message in enumerate(seen):
+        if message.sender and message.cause is not None and not ids[index].startswith("ext:"):
+            sent.setdefault(message.cause, []).append(ids[index])
     entries = tuple(
         Entry(
-            id=ids[at],
-            cause="" if one.cause is None or ids[at].startswith("ext:") else ids[one.cause],
-            msg=to_json(one.msg),
-            out=(*sent.get(at, ()), *one.undelivered),
-            lost=(*one.lost, *(sent[at][:1] if one.unheard else ())),
-            fell=one.fell,
-            delta=to_json(dict(one.delta)),
-            log=_logged(one),
+            id=ids[position],
+            cause=""
+            if seen_message.cause is None or ids[position].startswith("ext:")
+            else ids[seen_message.cause],
+            msg=to_json(seen_message.msg),
+            out=(*sent.get(position, ()), *seen_message.undelivered),
+            lost=(*seen_message.lost, *(sent[position][:1] if seen_message.unheard else ())),
+            fell=seen_message.fell,
+            delta=to_json(dict(seen_message.delta)),
+            log=_logged(seen_message),
         )
-        for at, one in enumerate(seen)
+        for position, seen_message in enumerate(seen)
     )
     header = RunHeader(
         target=name,
@@ -185,14 +190,14 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
 
 def _ids(seen: Sequence[SeenMessage], names: _Names) -> list[str]:
     """Return a unique event id for each event, keeping those that demi assigned."""
-    taken = {one.id for one in seen}
+    taken = {seen_message.id for seen_message in seen}
     used: set[str] = set()
     counts: dict[str, int] = {}
     ids = []
-    for one in seen:
-        made = one.id
+    for message in seen:
+        made = message.id
         if not made or made in used:
-            stem = _stem(one, names)
+            stem = _stem(message, names)
             made = ""
             while not made or made in taken:
                 counts[stem] = counts.get(stem, 0) + 1
@@ -202,20 +207,24 @@ def _ids(seen: Sequence[SeenMessage], names: _Names) -> list[str]:
     return ids
 
 
-def _stem(one: SeenMessage, names: _Names) -> str:
+def _stem(message: SeenMessage, names: _Names) -> str:
     """Return an event's id without its sequence number."""
-    node, label = names.of(one.node), _label(one.label)
-    if one.given:
+    node, label = names.of(message.node), _label(message.label)
+    if message.given:
         word = re.sub(r"[^\w.\-]", "_", label)
         if word.upper() in Kind.__members__ or not re.match("[A-Za-z_]", word):
             word = f"_{word}"  # a fault of demi, or no name
         return External(Kind.INJECT, (node,), word).stem
-    return f"{names.of(one.sender)}>{node}:{label}" if one.sender else f"{node}!{label}"
+    return f"{names.of(message.sender)}>{node}:{label}" if message.sender else f"{node}!{label}"
 
 
-def _logged(one: SeenMessage) -> tuple[str, ...]:
+def _logged(message: SeenMessage) -> tuple[str, ...]:
     """Return an event's log lines, preceded by its full label if that does not fit in an id."""
-    return one.log if one.id or _label(one.label) == one.label.strip() else (one.label, *one.log)
+    return (
+        message.log
+        if message.id or _label(message.label) == message.label.strip()
+        else (message.label, *message.log)
+    )
 
 
 def _label(text: str) -> str:
@@ -226,12 +235,14 @@ def _label(text: str) -> str:
 
 def _footer(seen: Sequence[SeenMessage], names: _Names) -> Footer:
     """Return the footer of an imported trace, with the first violation that the recording states."""
-    for at, one in enumerate(seen):
-        if one.violation:
-            fingerprint, _, text = one.violation.partition(": ")
+    for index, message in enumerate(seen):
+        if message.violation:
+            fingerprint, _, text = message.violation.partition(": ")
             invariant, _, key = fingerprint.partition("/")
-            detail = Detail((names.of(one.node),), text, key)
-            return Footer(Verdict.VIOLATED, "recorded", len(seen), Violation(invariant, detail, at))
+            detail = Detail((names.of(message.node),), text, key)
+            return Footer(
+                Verdict.VIOLATED, "recorded", len(seen), Violation(invariant, detail, index)
+            )
     return Footer(Verdict.NOT_FOUND, "nothing was judged", len(seen))
 
 

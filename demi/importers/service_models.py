@@ -87,7 +87,7 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
     asked: dict[str, RecordedAnswer] = {}
     done: list[RecordedAnswer] = []
     callees = set()
-    by_faults = {one for entry in trace if entry.is_external for one in entry.out}
+    by_faults = {sent for entry in trace if entry.is_external for sent in entry.out}
     for entry in trace:
         call = entry.msg.get("call") if isinstance(entry.msg, dict) else None
         if isinstance(call, str) and entry.name.kind is Kind.DELIVER:
@@ -107,7 +107,11 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
         for name in map(parse_id, () if entry.is_external else entry.out):
             if name.peer == service and (match := _ANSWER.match(name.label)):
                 said = match[2]
-                waiting = [one for one in asked.values() if one.label == said and not one.status]
+                waiting = [
+                    exchange
+                    for exchange in asked.values()
+                    if exchange.label == said and not exchange.status
+                ]
                 if waiting:
                     _answered(done, waiting[0], int(match[1]))
     for answer in done:
@@ -119,8 +123,10 @@ def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -
     """Record the status that the service chose for a request, whether or not the caller receives it."""
     if answer.status:
         return
-    earlier = [one for one in done if one.route == answer.route and one.status in OK]
-    answer.status, answer.before = status, tuple(one.request for one in earlier)
+    earlier = [
+        exchange for exchange in done if exchange.route == answer.route and exchange.status in OK
+    ]
+    answer.status, answer.before = status, tuple(exchange.request for exchange in earlier)
     done.append(answer)
 
 
@@ -178,53 +184,60 @@ def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
         return
     yield f"    key = {literal(route.name)}, request[{literal(key)}]"
     yield "    if key in state:"
-    yield from _outcomes(route, [one for one in route.seen if _again(one, key)], "state", 8)
+    yield from _outcomes(
+        route, [recorded for recorded in route.seen if _again(recorded, key)], "state", 8
+    )
     yield "    else:"
     yield from _outcomes(
-        route, [one for one in route.seen if not _again(one, key)], "state | {key}", 8
+        route,
+        [recorded for recorded in route.seen if not _again(recorded, key)],
+        "state | {key}",
+        8,
     )
 
 
 def _key(route: ModelRoute) -> str:
     """Return the request field whose repetition determines a route's status, or "" if there is none."""
-    for name in sorted({name for one in route.seen for name in one.request}):
+    for name in sorted({name for recorded in route.seen for name in recorded.request}):
         statuses = {
-            again: {one.status for one in route.seen if _again(one, name) == again}
+            again: {recorded.status for recorded in route.seen if _again(recorded, name) == again}
             for again in (False, True)
         }
-        plain = all(isinstance(one.request.get(name), str | int) for one in route.seen)
+        plain = all(isinstance(recorded.request.get(name), str | int) for recorded in route.seen)
         if plain and all(len(found) == 1 for found in statuses.values()):
             return name if statuses[False] != statuses[True] else ""
     return ""
 
 
-def _again(one: RecordedAnswer, name: str) -> bool:
+def _again(recorded: RecordedAnswer, name: str) -> bool:
     """Return whether an earlier successful request had the same value for the field `name`."""
-    return any(earlier.get(name) == one.request.get(name) for earlier in one.before)
+    return any(earlier.get(name) == recorded.request.get(name) for earlier in recorded.before)
 
 
 def _outcomes(
     route: ModelRoute, seen: Sequence[RecordedAnswer], state: str, indent: int
 ) -> Iterator[str]:
     """Yield a `yield` statement for each status of a route, the most frequent first."""
-    counts = {one.status: sum(one.status == other.status for other in seen) for one in seen}
+    counts = {
+        recorded.status: sum(recorded.status == other.status for other in seen) for recorded in seen
+    }
     for status, count in sorted(counts.items(), key=lambda item: (-item[1], item[0])):
-        body = _body([one for one in seen if one.status == status])
+        body = _body([recorded for recorded in seen if recorded.status == status])
         after = state if status in OK else "state"
         times = f"{count} times" if count > 1 else "once"
-        if not any(one.heard for one in seen if one.status == status):
+        if not any(recorded.heard for recorded in seen if recorded.status == status):
             times += ", its body is not recorded"
         yield f"{' ' * indent}yield {status}, {body}, {after}  # seen {times}"
     for status, example in sorted(route.documented.items()):
-        if all(one.status != status for one in route.seen):
+        if all(recorded.status != status for recorded in route.seen):
             body = "None" if example is None else f"demi.some({example!r})"
             yield f"{' ' * indent}yield {status}, {body}, state  # documented, not seen"
 
 
 def _body(alike: Sequence[RecordedAnswer]) -> str:
     """Return the Python expression for the body of responses that have the same status."""
-    heard = [one for one in alike if one.heard]
-    bodies = [one.body for one in heard]
+    heard = [recorded for recorded in alike if recorded.heard]
+    bodies = [recorded.body for recorded in heard]
     if bodies and all(
         isinstance(body, dict) and body.keys() == bodies[0].keys() for body in bodies
     ):
@@ -238,11 +251,11 @@ def _body(alike: Sequence[RecordedAnswer]) -> str:
 
 def _value(name: str, alike: Sequence[RecordedAnswer]) -> str:
     """Return the expression for one response field: a request field, a constant, or `demi.some(...)`."""
-    values = [one.body[name] for one in alike]
-    asked = {asked for one in alike for asked in one.request}
-    for given in sorted(asked, key=lambda one: (one != name, one)):
+    values = [recorded.body[name] for recorded in alike]
+    asked = {asked for recorded in alike for asked in recorded.request}
+    for given in sorted(asked, key=lambda candidate: (candidate != name, candidate)):
         if all(type(value) in (str, int) for value in values) and all(
-            one.request.get(given) == one.body[name] for one in alike
+            recorded.request.get(given) == recorded.body[name] for recorded in alike
         ):
             return f"request[{literal(given)}]"
     if len(values) > 1 and all(value == values[0] for value in values):

@@ -131,7 +131,7 @@ def _place(label: str) -> tuple[str, str]:
     method, path = match.groups() if match else ("POST", "/" + re.sub(r"\W+", "_", label))
     parts = path.split("/")
     return method, "/".join(
-        f"{{part{at}}}" if _GIVEN.search(part) else part for at, part in enumerate(parts)
+        f"{{part{index}}}" if _GIVEN.search(part) else part for index, part in enumerate(parts)
     )
 
 
@@ -151,8 +151,8 @@ def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tupl
         calls = children.get(call, [])
         if len(calls) > len(route.calls):
             route.calls = calls
-        for callee in sorted({one.route for one in calls}):
-            count = sum(one.route == callee for one in calls)
+        for callee in sorted({call.route for call in calls}):
+            count = sum(call.route == callee for call in calls)
             route.most[callee] = max(count, route.most.get(callee, 0))
     return routes
 
@@ -215,7 +215,7 @@ def _text(
         {
             (route.service, callee)
             for route in routes.values()
-            for callee in {one.service for one in route.calls}
+            for callee in {call.service for call in route.calls}
         }
     ):
         weight, why = (1.0, "  # as in the recording") if pair in failed else (0.2, "")
@@ -235,10 +235,10 @@ def _handler(route: Route) -> Iterator[str]:
     yield f"    async def {route.function}(self, request):"
     if route.body is not None:
         yield f"        # asked with {route.body!r}"[:100]
-    for one in route.calls:
-        more = f", tries={one.tries}" if one.tries > 1 else ""
-        place = ", ".join(map(literal, (one.method, one.service, _filled(one.path))))
-        yield f"        await self.call({place}, {one.body!r}{more})"
+    for call in route.calls:
+        more = f", tries={call.tries}" if call.tries > 1 else ""
+        place = ", ".join(map(literal, (call.method, call.service, _filled(call.path))))
+        yield f"        await self.call({place}, {call.body!r}{more})"
     yield f"        return web.json_response({route.answer!r})\n"
 
 

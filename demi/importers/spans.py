@@ -115,13 +115,13 @@ class _Happening:
 
 def messages(spans: Sequence[Span], notes: Notes) -> ImportedRecording:
     """Convert spans to a recording of requests and responses, in order of time."""
-    happened = sorted(_Tree(spans, notes).walk(), key=lambda one: one.when)
+    happened = sorted(_Tree(spans, notes).walk(), key=lambda item: item.when)
     last: dict[tuple[str, str], int] = {}
     events: list[SeenMessage] = []
-    for at, one in enumerate(happened):
-        cause = last.get((one.seen.sender or one.seen.node, one.within))
-        last[one.seen.node, one.inside] = at
-        events.append(replace(one.seen, cause=cause))
+    for position, happening in enumerate(happened):
+        cause = last.get((happening.seen.sender or happening.seen.node, happening.within))
+        last[happening.seen.node, happening.inside] = position
+        events.append(replace(happening.seen, cause=cause))
     return ImportedRecording(events, notes.told, notes.whole)
 
 
@@ -168,15 +168,15 @@ class _Tree:
         ]
         visited = 0
         while waiting:
-            one = waiting.pop()
+            visit = waiting.pop()
             self._order += 1
-            if isinstance(one, _Happening):  # an answer, after all that it waited for
-                yield replace(one, when=(*one.when, self._order))
+            if isinstance(visit, _Happening):  # an answer, after all that it waited for
+                yield replace(visit, when=(*visit.when, self._order))
                 continue
             visited += 1
-            span, call = one.span, one.call
-            shift = self._shift(one) if self._arrives(one) else one.shift
-            for seen in self._happenings(one, shift):
+            span, call = visit.span, visit.call
+            shift = self._shift(visit) if self._arrives(visit) else visit.shift
+            for seen in self._happenings(visit, shift):
                 if len(seen.when) == 2:
                     waiting.append(seen)
                 else:
@@ -190,15 +190,15 @@ class _Tree:
             self._notes.add(f"{left} spans are their own ancestors and are left out")
 
     @staticmethod
-    def _arrives(one: _Visit) -> bool:
+    def _arrives(visit: _Visit) -> bool:
         """Return whether a span is a request from another service."""
-        return one.parent is not None and one.parent.service != one.span.service
+        return visit.parent is not None and visit.parent.service != visit.span.service
 
-    def _shift(self, one: _Visit) -> int:
+    def _shift(self, visit: _Visit) -> int:
         """Return the clock correction that places a callee's span inside its caller's."""
-        span, parent = one.span, one.parent
+        span, parent = visit.span, visit.parent
         assert parent is not None
-        start, end = parent.start + one.shift, parent.end + one.shift
+        start, end = parent.start + visit.shift, parent.end + visit.shift
         lasts, room = span.end - span.start, end - start
         if span.start >= start and (span.end <= end or lasts > room):
             return 0
@@ -209,36 +209,36 @@ class _Tree:
         )
         return moved
 
-    def _happenings(self, one: _Visit, shift: int) -> Iterator[_Happening]:
+    def _happenings(self, visit: _Visit, shift: int) -> Iterator[_Happening]:
         """Yield the events for one span: a request and its response, or a single local event."""
-        span, parent = one.span, one.parent
+        span, parent = visit.span, visit.parent
         start, end = span.start + shift, span.end + shift
         if end < start:
             self._notes.add(f"{span.where}: {span.name!r} ends before it begins")
-        if self._arrives(one) or (parent is None and span.kind in (SERVER, CONSUMER)):
+        if self._arrives(visit) or (parent is None and span.kind in (SERVER, CONSUMER)):
             if parent is not None and parent.kind == CLIENT:
-                end = parent.end + one.shift  # when the caller has the answer
+                end = parent.end + visit.shift  # when the caller has the answer
             caller = OUTSIDE if parent is None else parent.service
-            yield from self._call(one, caller, span.service, start, max(start, end))
+            yield from self._call(visit, caller, span.service, start, max(start, end))
         elif span.kind in (CLIENT, PRODUCER) and not self._is_answered(span):
             callee = span.fact(_PEER) or OUTSIDE
-            yield from self._call(one, span.service, callee, start, max(start, end))
+            yield from self._call(visit, span.service, callee, start, max(start, end))
         elif span.kind == INTERNAL or parent is None:
             seen = SeenMessage(span.service, span.name, log=span.said)
-            yield _Happening((start, 1, self._order), seen, one.call, one.call)
+            yield _Happening((start, 1, self._order), seen, visit.call, visit.call)
 
     def _is_answered(self, span: Span) -> bool:
         """Return whether the called service also recorded a span for this call."""
         return any(child.service != span.service for child in self._children.get(span.key, []))
 
     def _call(
-        self, one: _Visit, caller: str, callee: str, start: int, end: int
+        self, visit: _Visit, caller: str, callee: str, start: int, end: int
     ) -> Iterator[_Happening]:
         """Yield the request event of a call, and its response event if there was one."""
-        above = one.call or caller
+        above = visit.call or caller
         self._calls[above] = number = self._calls.get(above, 0) + 1
-        call, span = f"{above}/{number}", one.span
-        status = span.status_for(one.parent if callee == span.service else None)
+        call, span = f"{above}/{number}", visit.span
+        status = span.status_for(visit.parent if callee == span.service else None)
         lost = span.status if span.status != status else ""
         request = SeenMessage(
             callee,
@@ -248,9 +248,9 @@ class _Tree:
             log=span.said,
             unheard=f"{lost} {span.label}" if lost else "",
         )
-        yield _Happening((start, 1, self._order), request, one.call, call)
+        yield _Happening((start, 1, self._order), request, visit.call, call)
         if status and span.kind not in (PRODUCER, CONSUMER):
             told = {"call": call, **span.answered}
             answer = SeenMessage(caller, f"{status} {span.label}", callee, msg=told)
             sent_by = NOBODY if lost else call
-            yield _Happening((end, int(end == start)), answer, sent_by, one.call)
+            yield _Happening((end, int(end == start)), answer, sent_by, visit.call)

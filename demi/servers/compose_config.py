@@ -112,7 +112,7 @@ def read_config(path: Path, ours: str = "", around: Mapping[str, str] | None = N
             )
         found.services[name] = service
     beside = [path.parent / name for name in OVERRIDES if path.name in MAIN]
-    override = next((one for one in beside if one.is_file()), None)
+    override = next((candidate for candidate in beside if candidate.is_file()), None)
     if override is not None:
         found.notes.append(f"{override.name} is merged into it, as Compose does")
         for name, service in reader.services(override).items():
@@ -124,8 +124,8 @@ def read_config(path: Path, ours: str = "", around: Mapping[str, str] | None = N
 def _include(found: Config, path: Path, variables: Mapping[str, str]) -> None:
     """Add the services of the files that a Compose file includes."""
     given = found.content.get("include") or []
-    for one in given if isinstance(given, list) else [given]:
-        paths = one.get("path", []) if isinstance(one, dict) else one
+    for entry in given if isinstance(given, list) else [given]:
+        paths = entry.get("path", []) if isinstance(entry, dict) else entry
         for name in [paths] if isinstance(paths, str) else paths:
             place = path.parent / filled(name, variables)
             if place == path:
@@ -215,14 +215,14 @@ class _Reader:
             what = "has no fields" if name in (content.get("services") or {}) else "does not exist"
             raise TargetError(f"the service {name} {what}", where=where)
         self._know(given, [*USED, *LEFT_OUT], path, tree, "services", name)
-        self.left_out |= {one for one in given if one in LEFT_OUT}
+        self.left_out |= {item for item in given if item in LEFT_OUT}
         own = ComposeService({}, {"": where})
-        for one in given:
-            if one in USED:
-                own.places[one] = (
-                    f"{os.path.relpath(path)}:{found_at(tree, ('services', name, one))[1]}"
+        for entry in given:
+            if entry in USED:
+                own.places[entry] = (
+                    f"{os.path.relpath(path)}:{found_at(tree, ('services', name, entry))[1]}"
                 )
-                own.fields[one] = self._read(own, one, given[one], path.parent)
+                own.fields[entry] = self._read(own, entry, given[entry], path.parent)
         extends = own.fields.pop("extends", None)
         if extends is None:
             return own
@@ -249,12 +249,12 @@ class _Reader:
             files = value if isinstance(value, list) else [value]
             return [
                 (
-                    folder / (one if isinstance(one, str) else one["path"]),
-                    _is_needed(one),
+                    folder / (entry if isinstance(entry, str) else entry["path"]),
+                    _is_needed(entry),
                     own.places[name],
                 )
-                for one in files
-                if one
+                for entry in files
+                if entry
             ]
         if name == "build":
             build = value if isinstance(value, dict) else {"context": value}
@@ -315,8 +315,8 @@ def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
     if isinstance(given, dict):
         yield from ((str(name), _said(value)) for name, value in given.items())
         return
-    for one in given or ():
-        name, equals, value = str(one).partition("=")
+    for entry in given or ():
+        name, equals, value = str(entry).partition("=")
         yield name, value if equals else None
 
 
@@ -341,9 +341,9 @@ def _said(value: Any) -> str | None:
 def _in_texts(value: Any, variables: Mapping[str, str]) -> Any:
     """Substitute variables in every string of a value; raise VariableError for one without a value."""
     if isinstance(value, dict):
-        return {name: _in_texts(one, variables) for name, one in value.items()}
+        return {name: _in_texts(child, variables) for name, child in value.items()}
     if isinstance(value, list):
-        return [_in_texts(one, variables) for one in value]
+        return [_in_texts(child, variables) for child in value]
     return filled(value, variables, missing=None) if isinstance(value, str) else value
 
 

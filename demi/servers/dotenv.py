@@ -32,46 +32,46 @@ def read_variables(
     Raises the error class `kind` with the line of a mistake.
     """
     found: dict[str, str] = {}
-    at = _end(_BLANK, text, 0)
-    while at < len(text):
-        line = text.count("\n", 0, at) + 1
+    position = _end(_BLANK, text, 0)
+    while position < len(text):
+        line = text.count("\n", 0, position) + 1
         place = f"{where}:{line}"
-        name = _NAME.match(text, at)
+        name = _NAME.match(text, position)
         if name is None:
-            said = text[at:].split("\n")[0][:40]
+            said = text[position:].split("\n")[0][:40]
             raise kind(f"no variable: {said!r}", where=place, remedy="write NAME=VALUE")
-        at = name.end()
+        position = name.end()
         if not name[2]:  # a name alone stands for the variable of that name
             if name[1] in known:
                 found[name[1]] = known[name[1]]
         else:
             try:
-                found[name[1]], at = _value(text, at, {**known, **found})
+                found[name[1]], position = _value(text, position, {**known, **found})
             except VariableError as error:
                 raise kind(f"{name[1]}: {error}", where=place) from None
-        at = _end(_BLANK, text, at)
+        position = _end(_BLANK, text, position)
     return found
 
 
-def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
-    """Return the end of a pattern's match at offset `at`, or `at` if it does not match."""
-    match = pattern.match(text, at)
-    return match.end() if match else at
+def _end(pattern: re.Pattern[str], text: str, position: int) -> int:
+    """Return the end of a pattern's match at offset `position`, or `position` if it does not match."""
+    match = pattern.match(text, position)
+    return match.end() if match else position
 
 
-def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
-    """Parse the quoted or plain value at offset `at`, and return (value, end offset)."""
-    if text[at : at + 1] in ("'", '"'):
-        quoted = _QUOTED.match(text, at)
+def _value(text: str, position: int, known: Mapping[str, str]) -> tuple[str, int]:
+    """Parse the quoted or plain value at offset `position`, and return (value, end offset)."""
+    if text[position : position + 1] in ("'", '"'):
+        quoted = _QUOTED.match(text, position)
         if quoted is None:
-            raise VariableError(f"the quote {text[at]} is not closed")
+            raise VariableError(f"the quote {text[position]} is not closed")
         if quoted[1] == "'":
             return quoted[2].replace("\\'", "'"), quoted.end()
         plain = _ESCAPE.sub(lambda match: _ESCAPED.get(match[1], match[1]), quoted[2])
         return filled(plain, known), quoted.end()
-    end = text.find("\n", at)
+    end = text.find("\n", position)
     end = len(text) if end < 0 else end
-    return filled(text[at:end].split(" #")[0].rstrip(), known), end
+    return filled(text[position:end].split(" #")[0].rstrip(), known), end
 
 
 def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str:
@@ -80,32 +80,32 @@ def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str
     An unset variable becomes `missing`, or with None raises VariableError.
     """
     parts: list[str] = []
-    at = 0
+    position = 0
     while True:
-        match = _DOLLAR.search(text, at)
+        match = _DOLLAR.search(text, position)
         if match is None:
-            return "".join([*parts, text[at:]])
-        parts.append(text[at : match.start()])
-        at = match.end()
+            return "".join([*parts, text[position:]])
+        parts.append(text[position : match.start()])
+        position = match.end()
         if match[1]:
             parts.append("$")
         elif match[2]:
             parts.append(_known(match[2], known, missing))
         else:
-            end = _closing(text, at)
-            parts.append(_braced(text[at : end + 1], known, missing))
-            at = end + 1
+            end = _closing(text, position)
+            parts.append(_braced(text[position : end + 1], known, missing))
+            position = end + 1
 
 
-def _closing(text: str, at: int) -> int:
-    """Return the offset of the brace that closes the `${` just before `at`."""
+def _closing(text: str, position: int) -> int:
+    """Return the offset of the brace that closes the `${` just before `position`."""
     depth = 1
-    for match in re.compile(r"\$\{|\}").finditer(text, at):
+    for match in re.compile(r"\$\{|\}").finditer(text, position):
         depth += 1 if match[0] == "${" else -1
         if not depth:
             return match.start()
     raise VariableError(
-        f"{text[at - 2 :][:40]!r} is not closed; write $$ for a literal dollar sign"
+        f"{text[position - 2 :][:40]!r} is not closed; write $$ for a literal dollar sign"
     )
 
 

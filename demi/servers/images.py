@@ -92,7 +92,7 @@ def source_in(dockerfile: Path, context: Path) -> Path:
         if word.upper() == "WORKDIR":
             works_in = rest
         elif "--from" not in options and to.rstrip("/") in (".", works_in.rstrip("/")):
-            folders = [context / one for one in given if (context / one).is_dir()]
+            folders = [context / source for source in given if (context / source).is_dir()]
             found = folders[0] if len(given) == len(folders) == 1 else found
     return found
 
@@ -103,4 +103,4 @@ def _words(text: str) -> list[str]:
         found = json.loads(text)
     except ValueError:
         found = None
-    return [str(one) for one in found] if isinstance(found, list) else ["sh", "-c", text]
+    return [str(word) for word in found] if isinstance(found, list) else ["sh", "-c", text]

@@ -60,8 +60,8 @@ _TOP = (
     *_OPTIONS,
 )
 _FUNCTIONS: Table = {
-    one.__name__: one
-    for one in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
+    builtin.__name__: builtin
+    for builtin in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
 }
 
 
@@ -161,7 +161,7 @@ class TargetFile:
             )
         settings = self._all.get("settings", {})
         known = [*self._table("servers"), *given, *settings]
-        texts = [run] if isinstance(run, str) else [str(one) for one in run.values()]
+        texts = [run] if isinstance(run, str) else [str(part) for part in run.values()]
         self._check_names(texts, known, "inputs", label, "run")
         used = [*given, *(name for name in settings if f"{{{name}}}" in str(run))]
 
@@ -286,9 +286,9 @@ def _taking(names: Sequence[str], function: Callable[..., Any]) -> Callable[...,
 def _filled(text: Any, values: Mapping[str, Any]) -> Any:
     """Substitute `{name}` placeholders in a string, or in every string of a table or list."""
     if isinstance(text, dict):
-        return {name: _filled(one, values) for name, one in text.items()}
+        return {name: _filled(child, values) for name, child in text.items()}
     if isinstance(text, list):
-        return [_filled(one, values) for one in text]
+        return [_filled(child, values) for child in text]
     for name, value in values.items():
         if text == f"{{{name}}}":
             return value

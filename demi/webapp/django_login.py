@@ -75,6 +75,7 @@ def simplify_error_reports() -> None:
     server_error = importlib.import_module("django.http").HttpResponseServerError
 
     def respond(request: Any, kind: type, *_: Any, status_code: int = 500) -> Any:
+        """Return a plain-text error response that names only the exception type."""
         return server_error(kind.__name__, content_type="text/plain", status=status_code)
 
     vars(importlib.import_module("django.views.debug"))["technical_500_response"] = respond
@@ -85,6 +86,7 @@ def simplify_error_reports() -> None:
 
 
 def _is_not_about_a_request(record: logging.LogRecord) -> bool:
+    """Return whether a log record comes from a logger other than `django.request`."""
     return record.name != "django.request"
 
 

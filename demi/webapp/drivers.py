@@ -35,10 +35,12 @@ class WebDriver(DefaultDriver):
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
     ) -> str:
+        """Describe how many operations the search reached, or return "" if it counted none."""
         funnel = Funnel.of(result.activity.funnel)
         return funnel.describe_coverage() if funnel else ""
 
     def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
+        """Return why the search proves nothing (a process died, or every write failed), or None."""
         funnel = Funnel.of(result.activity.funnel)
         if funnel is not None and funnel.unchecked:
             return Inconclusive(
@@ -53,6 +55,7 @@ class WebDriver(DefaultDriver):
         )
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        """Return the final notes on the operations and on unused entries of the settings."""
         funnel = Funnel.of(result.activity.funnel)
         return [*(funnel.describe_operations() if funnel else ()), *describe_unused_entries(result)]
 
@@ -64,14 +67,17 @@ class InProcessDriver(WebDriver):
         self._scope = scope
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
+        """Return the user's seed, or else round the seed down to the start of its period."""
         return seed if chosen_by_user else seed - seed % self._scope.period
 
     def describe_plan(self, config: Config) -> Sequence[str]:
+        """Return the lines that announce what the search will try."""
         return self._scope.before(config)
 
     def make_workers(
         self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
     ) -> TaskEngine[RunSpan, Block] | None:
+        """Return the workers of an in-process search, or None if the target is no application."""
         from demi.scheduler.workers import Workers
         from demi.webapp.inprocess.search import ApplicationScope, InProcessSearch
 
@@ -93,18 +99,22 @@ class MultiprocessDriver(WebDriver):
         self._scope = scope
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
+        """Return 0: this search always begins with the first scenario."""
         return 0  # the number of a run selects its requests, and all their orders are tried
 
     def describe_plan(self, config: Config) -> Sequence[str]:
+        """Return the lines that announce what the search will try."""
         return self._scope.before(config) if self._scope else ()
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        """Return the final notes and, if nothing was found, what this mode does not test."""
         limits = () if result.found else (UNTESTED_AS_PROCESSES,)
         return [*super().closing_notes(config, result), *limits]
 
     def make_workers(
         self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
     ) -> TaskEngine[RunSpan, Block]:
+        """Return the workers that search the running deployment."""
         from demi.webapp.multiprocess.search import service_engine
 
         return service_engine(subject, plan, count, keep, single_pass)

@@ -170,10 +170,12 @@ def application_source(handler: Any) -> str:
         return ""
     parents = Path(file).parents
     folder = parents[min(name.count(".") + (Path(file).name == "__init__.py"), len(parents) - 1)]
-    files = {str(getattr(one, "__file__", None) or "") for one in sys.modules.copy().values()}
-    own = [one for one in sorted(files) if one.endswith(".py") and "site-packages" not in one]
+    files = {str(getattr(module, "__file__", None) or "") for module in sys.modules.copy().values()}
+    own = [file for file in sorted(files) if file.endswith(".py") and "site-packages" not in file]
     return "\n".join(
-        Path(one).read_text("utf-8", "replace") for one in own if Path(one).is_relative_to(folder)
+        Path(file).read_text("utf-8", "replace")
+        for file in own
+        if Path(file).is_relative_to(folder)
     )
 
 
@@ -247,7 +249,7 @@ class _SourceReader:
                     self._values.setdefault(name.id, value)
         if node.value is not None and self._is_body(node.value):
             self._found.has_body = True
-            self._bodies.update(one.id for one in targets if isinstance(one, ast.Name))
+            self._bodies.update(target.id for target in targets if isinstance(target, ast.Name))
 
     def bind_loop(self, loop: ast.For | ast.comprehension) -> None:
         """Note what a loop's variable runs over."""
@@ -346,10 +348,10 @@ class _SourceReader:
             ):
                 self._field(owner, name)
             case ast.Dict(keys=keys, values=values):
-                spread = (one for key, one in zip(keys, values, strict=True) if key is None)
+                spread = (value for key, value in zip(keys, values, strict=True) if key is None)
                 self._found.has_body |= any(map(self._is_body, spread))
             case ast.Call(func=function):
-                self._passed(function, [*node.args, *(one.value for one in node.keywords)])
+                self._passed(function, [*node.args, *(keyword.value for keyword in node.keywords)])
 
     def _read(self, node: ast.AST, kind: str = "") -> None:
         """Note a field read as in `data["left"]` or `data.get("left", 1)`; `kind` is its JSON type."""
@@ -361,13 +363,16 @@ class _SourceReader:
                 args=[ast.Constant(value=str(name)), *others],
                 keywords=named,
             ):
-                for one in (*others, *(word.value for word in named)):  # a default, or `type=int`
-                    if isinstance(one, ast.Constant):
-                        kind = kind or _NUMBERS.get(type(one.value).__name__, "")
-                    elif isinstance(one, ast.List):
+                for operand in (
+                    *others,
+                    *(word.value for word in named),
+                ):  # a default, or `type=int`
+                    if isinstance(operand, ast.Constant):
+                        kind = kind or _NUMBERS.get(type(operand.value).__name__, "")
+                    elif isinstance(operand, ast.List):
                         kind = kind or "array"
-                    elif isinstance(one, ast.Name):
-                        kind = kind or _NUMBERS.get(one.id, "")
+                    elif isinstance(operand, ast.Name):
+                        kind = kind or _NUMBERS.get(operand.id, "")
                 self._field(owner, name, kind)
 
     def _field(self, owner: ast.AST, name: str, kind: str = "") -> None:
@@ -397,7 +402,11 @@ class _SourceReader:
             parser = ast.unparse(function.value)
             made = getattr(self._known.get(parser), "args", ())
             self._found.body.update(
-                {one.name: guess_schema(one.name) for one in made if hasattr(one, "name")}
+                {
+                    parameter.name: guess_schema(parameter.name)
+                    for parameter in made
+                    if hasattr(parameter, "name")
+                }
             )
             return
         named = self._resolved(function) if isinstance(function, ast.Name) else None
@@ -408,8 +417,10 @@ class _SourceReader:
                 kind = getattr(getattr(named, name, None), "field_class", None)
                 if isinstance(kind, type) and kind.__name__ != "SubmitField":
                     self._found.body.setdefault(name, guess_schema(name))
-        at = [place for place, one in enumerate(arguments) if self._is_body(one)]
-        called = self._resolved(function) if at and self._depth < DEPTH_MAX else None
+        body_positions = [
+            place for place, argument in enumerate(arguments) if self._is_body(argument)
+        ]
+        called = self._resolved(function) if body_positions and self._depth < DEPTH_MAX else None
         if called is None:
             return
         self._found.has_body = True
@@ -424,7 +435,7 @@ class _SourceReader:
         read_handler(
             plain,
             self._found,
-            tuple(names[place] for place in at if place < len(names)),
+            tuple(names[place] for place in body_positions if place < len(names)),
             self._depth + 1,
         )
 

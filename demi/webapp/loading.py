@@ -98,9 +98,11 @@ def prepare_for_serving(app: Any) -> Any:
         return with_test_login(app)
 
     async def asgi(scope: Any, receive: Any, send: Any) -> None:
+        """Forward an ASGI call to the application."""
         await app(scope, receive, send)
 
     def wsgi(environ: Any, start_response: Any) -> Any:
+        """Forward a WSGI call to the application."""
         return app(environ, start_response)
 
     usual = {"asgi": asgi, "wsgi": wsgi}.get(interface)

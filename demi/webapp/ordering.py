@@ -191,6 +191,7 @@ class Ordering:
         """Yield the races between an operation or its job, and the requests and jobs of those before it."""
 
         def accesses(entry: ApiOperation, by_job: bool) -> list[Access]:
+            """Return the accesses that an operation's job makes, or those of its request."""
             probe = self.prober.probe(entry)
             if probe.outcome == Outcome.FAILED or (by_job and not self.prober.has_job(entry)):
                 return []

@@ -227,6 +227,7 @@ def _share_fields_with_updates(paths: Mapping[str, Any]) -> None:
 
 
 def _count_shared_segments(first: str, second: str) -> int:
+    """Count the leading segments that two URL paths have in common."""
     pairs = zip(first.strip("/").split("/"), second.strip("/").split("/"), strict=False)
     return len(list(takewhile(lambda pair: pair[0] == pair[1], pairs)))
 

@@ -44,6 +44,7 @@ def limiting_starts(seconds: float) -> Iterator[None]:
     deadline = clock() + seconds
 
     def check(cpu_seconds: int) -> None:
+        """Interrupt the start with KeyboardInterrupt once its deadline has passed."""
         nonlocal is_late
         if seconds and clock() > deadline:
             is_late = True
@@ -72,6 +73,7 @@ def reporting_start() -> Iterator[None]:
     ticks = count(FIRST_CPU_SECONDS, LATER_CPU_SECONDS)
 
     def notify(*_: object) -> None:
+        """Report the CPU time of the start so far to all listeners."""
         cpu_seconds = next(ticks)
         for listener in _listeners:
             listener(cpu_seconds)

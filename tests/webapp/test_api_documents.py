@@ -42,7 +42,7 @@ def scenario_of(document, name="POST /x", variant=0):
 
 
 def sent(operation):
-    return HttpSession().ask(scenario_of(document_of(operation)).at_once[0])
+    return HttpSession().build_request(scenario_of(document_of(operation)).at_once[0])
 
 
 @pytest.mark.parametrize(
@@ -125,8 +125,8 @@ def test_a_link_supplies_a_parameter():
         "/pay/{ticket}": {"post": {"operationId": "pay", "responses": {}}},
     }
     scenario, session = scenario_of({"paths": paths}, "POST /pay/{ticket}"), HttpSession()
-    session.heard(scenario.first[0], 201, {}, b'{"id": 1, "data": [{"ref": "T9"}]}', 0)
-    assert session.ask(scenario.at_once[0])[1] == "/pay/T9"
+    session.record_response(scenario.first[0], 201, {}, b'{"id": 1, "data": [{"ref": "T9"}]}', 0)
+    assert session.build_request(scenario.at_once[0])[1] == "/pay/T9"
 
 
 SWAGGER = {
@@ -155,12 +155,15 @@ SWAGGER = {
 
 def test_swagger_2_has_its_base_path_body_and_form():
     scenario, session = scenario_of(SWAGGER, "PUT /v1/pets/{id}"), HttpSession()
-    assert session.ask(scenario.first[0])[1::2] == (
+    assert session.build_request(scenario.first[0])[1::2] == (
         "/v1/pets?key=demi-api-key",
         b'{"name": "Rex", "age": 2}',
     )
-    session.heard(scenario.first[0], 200, {}, b'{"id": 4}', 0)
-    assert session.ask(scenario.at_once[0])[1::2] == ("/v1/pets/4?key=demi-api-key", b"tag=a")
+    session.record_response(scenario.first[0], 200, {}, b'{"id": 4}', 0)
+    assert session.build_request(scenario.at_once[0])[1::2] == (
+        "/v1/pets/4?key=demi-api-key",
+        b"tag=a",
+    )
 
 
 def test_references_to_other_files_are_followed(tmp_path):
@@ -322,6 +325,6 @@ def test_a_mutated_document_gives_requests_or_a_clear_error(count, tmp_path):
         for writer in catalog.writers:
             scenario = build_scenario(catalog, Pair(writer, writer), seed % 4)
             for request in (*scenario.first, *scenario.at_once):
-                HttpSession().ask(request)
+                HttpSession().build_request(request)
         outcomes.add("read")
     assert outcomes == {"read", "refused"}

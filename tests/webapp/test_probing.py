@@ -28,11 +28,11 @@ def prober_of(document, server, **options):
     def observe(scenario):
         session, state, results, statements = HttpSession(), {}, [], []
         for number, request in enumerate((*scenario.first, *scenario.at_once)):
-            method, path, headers, body = session.ask(request)
+            method, path, headers, body = session.build_request(request)
             status, content, *more = server(state, method, path, headers, body.decode())
             returned, statements = (*more, {}, [])[0], more[1] if len(more) > 1 else []
             data = (content if isinstance(content, str) else json.dumps(content)).encode()
-            heard = session.heard(request, status, returned, data, number)
+            heard = session.record_response(request, status, returned, data, number)
             results.append(HttpResult(request["operation"], status, heard))
         count = len(scenario.first)
         accesses = tuple(access for sql in statements for access in sql_accesses(sql, True))

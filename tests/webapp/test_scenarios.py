@@ -118,12 +118,12 @@ def test_who_needs_a_user_registers_and_logs_in():
     assert plan.first[0]["body"] == {"email": "ann@example.com", "password": PASSWORD}
     talk = HttpSession()
     for number, one in enumerate(plan.first):
-        sent = talk.ask(one)
-        talk.heard(
+        sent = talk.build_request(one)
+        talk.record_response(
             one, 200, {}, json.dumps({"access_token": "t" * 20, "token_type": "x"}).encode(), number
         )
     assert sent[3] == b"username=ann%40example.com&password=" + PASSWORD.encode()
-    assert talk.ask(plan.at_once[0])[2]["authorization"] == "Bearer " + "t" * 20
+    assert talk.build_request(plan.at_once[0])[2]["authorization"] == "Bearer " + "t" * 20
     given = scenarios(LOGIN, "POST /notes", users=[("bob", "1234")])[0]
     assert [one["body"] for one in given.first] == [{"username": "bob", "password": "1234"}]
 
@@ -145,8 +145,8 @@ def test_two_users_ask_for_the_same():
     talk = HttpSession()
     for number, one in enumerate(two.first):
         answer = {"access_token": f"token-of-{one.get('user', 0)}-user"}
-        talk.heard(one, 200, {}, json.dumps(answer).encode(), number)
-    sent = [talk.ask(one)[2]["authorization"] for one in two.at_once]
+        talk.record_response(one, 200, {}, json.dumps(answer).encode(), number)
+    sent = [talk.build_request(one)[2]["authorization"] for one in two.at_once]
     assert sent == ["Bearer token-of-0-user", "Bearer token-of-1-user"]
     known = scenarios(LOGIN, "POST /notes", users=users_of("root:a b ann:c:d"))[1]
     assert {one.get("user", 0) for one in known.at_once} == {1}
@@ -170,7 +170,7 @@ def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
     servers = [{"url": "{how}://x.org/{v}", "variables": {"v": {"default": "v2"}}}]
     document = {"servers": servers, "paths": {"/pictures": {"post": {"requestBody": body}}}}
     (request, _) = scenarios(document, "POST /v2/pictures")[0].at_once
-    _, path, headers, content = HttpSession().ask(request)
+    _, path, headers, content = HttpSession().build_request(request)
     assert path == "/v2/pictures"
     assert headers["content-type"].startswith("multipart/form-data")
     assert b'name="picture"; filename="picture.txt"\r\ncontent-type: text/plain\r\n\r\n' in content
@@ -190,10 +190,12 @@ def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
 )
 def test_an_id_is_what_the_answer_has_by_the_likeliest_name(answer, listed, sent):
     talk, made = HttpSession(), {"method": "POST", "path": "/items", "body": {"name": "bob"}}
-    talk.heard(made, 200, {}, json.dumps(answer).encode(), 0)
+    talk.record_response(made, 200, {}, json.dumps(answer).encode(), 0)
     if listed is not None:
-        talk.heard({"method": "GET", "path": "/items"}, 200, {}, json.dumps(listed).encode(), 1)
-    assert talk.ask({"method": "POST", "path": "/items/$0.item_id/buy"})[1] == sent
+        talk.record_response(
+            {"method": "GET", "path": "/items"}, 200, {}, json.dumps(listed).encode(), 1
+        )
+    assert talk.build_request({"method": "POST", "path": "/items/$0.item_id/buy"})[1] == sent
 
 
 def api(*operations):
@@ -292,10 +294,10 @@ def test_a_path_names_what_an_earlier_request_made(operations, first, at_once, a
     for plan in plans:
         talk = HttpSession()
         for number, one in enumerate(plan.first):
-            path = talk.ask(one)[1]
-            talk.heard(one, 200, {}, json.dumps(answer).encode(), number)
+            path = talk.build_request(one)[1]
+            talk.record_response(one, 200, {}, json.dumps(answer).encode(), number)
             told.add(path)
-        asked = talk.ask(plan.at_once[0])[1]
+        asked = talk.build_request(plan.at_once[0])[1]
         assert [one["path"].replace("bob", "ann") for one in plan.first] == first
         assert asked.replace("bob", "ann").replace("132", "131") == sent
         if first and first[0].endswith("ann"):
@@ -316,8 +318,8 @@ def test_headers_that_a_request_needs_are_sent():
     keys = [one["headers"]["idempotency-key"] for one in (*twice, *others)]
     assert keys[0] == keys[1] and keys[2] != keys[3]
     talk = HttpSession()
-    talk.heard({"method": "POST", "path": "/users"}, 201, {}, b'{"id": 7}', 0)
-    assert talk.ask(twice[0])[2] == {
+    talk.record_response({"method": "POST", "path": "/users"}, 201, {}, b'{"id": 7}', 0)
+    assert talk.build_request(twice[0])[2] == {
         "accept": "application/json",
         "x-user-id": "7",
         "idempotency-key": keys[0],

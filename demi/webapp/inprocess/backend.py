@@ -83,24 +83,27 @@ class InProcessBackend:
         seed = max(variant, 0)
         self._later = seed * CLOCK_SHIFT_SECONDS
         world = self._world = self._begin(seed)
-        asked = [(FIRST, one.get("at", at), dict(one)) for at, one in enumerate(scenario.first)]
+        asked = [
+            (FIRST, setup_request.get("at", index), dict(setup_request))
+            for index, setup_request in enumerate(scenario.first)
+        ]
         positions = positions_of(scenario.at_once)
-        asked += [(AT_ONCE, positions[at], dict(scenario.at_once[at])) for at in order]
+        asked += [(AT_ONCE, positions[index], dict(scenario.at_once[index])) for index in order]
         select_variant(world.hosts[1], variant)
         calls: list[list[CallSite]] = []
         if variant == BACK_TO_BACK:
-            self._input("hurry", {"requests": [list(one) for one in asked]})
+            self._input("hurry", {"requests": [list(asked_request) for asked_request in asked]})
         else:
-            for part, at, request in asked:
+            for part, position, request in asked:
                 calls.append([])
                 world.loop.threads.call_sites = calls[-1]
                 self._statements_before = len(world.loop.threads.databases.statements)
                 self._exceptions.clear()
-                self._input("ask", {"part": part, "at": at, "request": request})
+                self._input("ask", {"part": part, "at": position, "request": request})
                 world.loop.threads.call_sites = None
         longest = max(calls[len(scenario.first) :], key=len, default=[])
         self.calls.setdefault(program_key(scenario), longest)
-        self._input("read", {"requests": [dict(one) for one in scenario.then]})
+        self._input("read", {"requests": [dict(final_request) for final_request in scenario.then]})
         return sequential_outcome(world.hosts[0], scenario)
 
     def forget_world(self) -> None:

@@ -42,10 +42,12 @@ class FunctionCaches:
                 function.cache_clear()
 
     def _find(self) -> list[Any]:
+        """Return the cached functions that belong to the application."""
         functions = objects_of("functools", "_lru_cache_wrapper")
         return [each for each in functions if self._is_own(str(vars(each).get("__module__")))]
 
     def _is_own(self, module: str) -> bool:
+        """Return whether a module belongs to the project or to the application's package."""
         file = getattr(sys.modules.get(module), "__file__", None) or ""
         is_in_project = bool(file) and is_user_file(file) and "-packages/" not in file
         return is_in_project or module.partition(".")[0] == self._package

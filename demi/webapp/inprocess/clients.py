@@ -81,13 +81,15 @@ def client_log(host: Host) -> ClientLog:
 async def ask(host: Host, part: str, at: int, request: Any) -> None:
     """Send the request that has the position `at` in a part of the scenario."""
     log, index = client_log(host), len(client_log(host).exchanges)
-    method, path, headers, body = log.session.ask(request)
+    method, path, headers, body = log.session.build_request(request)
     text = describe_request(method, path, body.decode("utf-8", "replace"))
     result = HttpResult(request["operation"], 0, None, log.next_moment(), 0, text)
     log.exchanges.append(Exchange(part, at, request, result, host.name))
     headers |= request_headers(host, part, at)
     status, fields, data = await _send(host, log, method, path, headers, body)
-    content = log.session.heard(request, status, fields, data, at if part == FIRST else None)
+    content = log.session.record_response(
+        request, status, fields, data, at if part == FIRST else None
+    )
     if graded_run(host) and "made" not in request:  # a recording has no header to compare with
         content = with_location(content, fields)
     result = replace(result, status=status, body=content, answered=log.next_moment())

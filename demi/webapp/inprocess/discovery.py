@@ -200,9 +200,9 @@ def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
             roots = found[0].roots if found[0] else ()
         elif name in sys.modules:
             roots = _own_packages(name, before)
-        for one in set(sys.modules) - before:
-            if one.partition(".")[0] in roots and one not in SHARED:
-                del sys.modules[one]
+        for module_name in set(sys.modules) - before:
+            if module_name.partition(".")[0] in roots and module_name not in SHARED:
+                del sys.modules[module_name]
 
 
 STEPS_MAX = 5000
@@ -324,8 +324,8 @@ def _disable_own_server(name: str) -> None:
         if module.partition(".")[0].encode() in source:
             owner: Any = importlib.import_module(module)
             *inside, last = path.split(".")
-            for one in inside:
-                owner = getattr(owner, one)
+            for candidate in inside:
+                owner = getattr(owner, candidate)
             real = getattr(owner, last)
             if not hasattr(real, "on_hosts"):
                 setattr(owner, last, _NotOnHosts(real).call)
@@ -345,9 +345,9 @@ class _NotOnHosts:
             """Call the real function outside hosts; on a host, only close any coroutine arguments."""
             if HOST.get() is None:
                 return self._real(*args, **options)
-            for one in args:
-                if inspect.iscoroutine(one):
-                    one.close()
+            for argument in args:
+                if inspect.iscoroutine(argument):
+                    argument.close()
             return None
 
         vars(call)["on_hosts"] = False

@@ -43,6 +43,7 @@ class GradedRun:
     variant: int = PLAIN
 
     def __call__(self, host: str, port: int, label: str) -> OutsidePeer | None:
+        """Open a connection to the stub that stands for an external service."""
         return open_peer(self.stub, host, port, label)
 
 

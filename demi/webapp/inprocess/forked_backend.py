@@ -57,6 +57,7 @@ class ForkedBackend(InProcessBackend):
         return False
 
     def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Run a scenario's requests sequentially in this order, and record their calls."""
         template = self.template()
         ask = self._answer if template.parent is None else template.ask_parent
         run, self.calls[program_key(scenario)] = ask((scenario, order, variant))
@@ -64,6 +65,7 @@ class ForkedBackend(InProcessBackend):
         return result
 
     def observe(self, scenario: Scenario) -> Observation:
+        """Observe a scenario in a fork of the started application."""
         return self.template().call(partial(super().observe, scenario))
 
     def run_concurrently(self, function: Callable[[], Result]) -> Result:
@@ -91,5 +93,6 @@ class ForkedBackend(InProcessBackend):
         return world
 
     def close(self) -> None:
+        """Drop the template and close the backend."""
         self._template = self._unused = None
         super().close()

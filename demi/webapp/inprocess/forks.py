@@ -161,6 +161,7 @@ class _StartedSession(Session):
     boot: Step
 
     def start(self) -> Step:
+        """Check the invariants on the started world, and return the recorded start step."""
         self.view, self.begun = self.world.observe(), True
         self.memory, self.violation = check_start(self.invariants, self.view)
         return self.boot
@@ -172,6 +173,7 @@ class _StartedSubject(Subject):
     boot: Step
 
     def session(self, seed: int) -> Session:
+        """Return a session that continues from the started world."""
         session = _StartedSession(self.world, self.invariants, seed)
         session.boot = self.boot
         return session
@@ -187,9 +189,11 @@ class _Continuation:
         """The recorder has seen the real start."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Pass the event that is about to run on to the recorder."""
         self._recorder.before(event, enabled)
 
     def after(self, step: Step) -> None:
+        """Pass a finished step on to the recorder."""
         self._recorder.after(step)
 
 

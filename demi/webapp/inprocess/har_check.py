@@ -27,10 +27,11 @@ class _InItsWords:
         self._run = run
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        """Run a scenario, and put the recording's values in place of those that its set-up generated."""
         run = self._run(program, order, how)
         said = {
-            one["at"]: {"body": answer.body}
-            for one, answer in zip(program.first, run.first, strict=True)
+            setup_request["at"]: {"body": answer.body}
+            for setup_request, answer in zip(program.first, run.first, strict=True)
         }
         recorded = {}
         for request in program.first:
@@ -48,9 +49,9 @@ class _InItsWords:
 def _renamed(value: Any, names: Mapping[str, str]) -> Any:
     """Replace words according to `names` in every string and key of a JSON value."""
     if isinstance(value, dict):
-        return {_renamed(name, names): _renamed(one, names) for name, one in value.items()}
+        return {_renamed(name, names): _renamed(child, names) for name, child in value.items()}
     if isinstance(value, list):
-        return [_renamed(one, names) for one in value]
+        return [_renamed(child, names) for child in value]
     if isinstance(value, str):
         return re.sub(WORD, lambda match: names.get(match[0], match[0]), value)
     return value
@@ -64,9 +65,13 @@ def repeats(target: Target, spec: str) -> SerialRun:
     # A recording's generated ids are recognized because they differ between equal sequential runs.
     # Under the graded rules they would not, since each request then has a fixed random stream.
     config = {**target.defaults, **target.since}
-    for one in target.invariants(config) if target.started is None else ():
-        if isinstance(one, Serial) and one.judge is not None and one.judge.run is not None:
-            return _InItsWords(one.judge.run)
+    for invariant in target.invariants(config) if target.started is None else ():
+        if (
+            isinstance(invariant, Serial)
+            and invariant.judge is not None
+            and invariant.judge.run is not None
+        ):
+            return _InItsWords(invariant.judge.run)
     what = (
         "its data is in a database server, so it cannot be restarted for each order"
         if target.started is not None
@@ -90,9 +95,9 @@ def changed_since(target: Target, moment: float) -> str:
         databases = world.loop.threads.databases
         if not any(databases.tables(0).values()):
             return ""
-        files = [Path(one) for one in databases.contents()]
+        files = [Path(file) for file in databases.contents()]
         return next(
-            (str(one) for one in files if one.is_file() and one.stat().st_mtime > moment), ""
+            (str(file) for file in files if file.is_file() and file.stat().st_mtime > moment), ""
         )
     finally:
         world.close()

@@ -12,38 +12,46 @@ from demi.history.serial import (
 from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST
 
 
-def _asks(client: str, part: str, at: int, request: ServiceRequest) -> External:
+def _asks(client: str, part: str, position: int, request: ServiceRequest) -> External:
     """Return the input by which a client sends one request of a scenario."""
     said = {name: value for name, value in request.items() if name != "at"}
-    args = {"part": part, "at": at, "request": said}
+    args = {"part": part, "at": position, "request": said}
     return External(Kind.INJECT, (client,), "ask", args)
 
 
 def as_program(plan: Scenario, stops: Sequence[int] = ()) -> Program:
     """Return the inputs that run a scenario; a handler is preempted after each call count in `stops`."""
     items: list[Item] = [Wait()]
-    for at, one in enumerate(plan.first):
-        items += [_asks(CLIENTS[0], FIRST, one.get("at", at), one), Wait()]
+    for index, request in enumerate(plan.first):
+        items += [_asks(CLIENTS[0], FIRST, request.get("at", index), request), Wait()]
     for calls in stops:
         items += [External(Kind.INJECT, (API,), "overtake", {"calls": calls}), Wait()]
-    items += [_asks(CLIENTS[at], AT_ONCE, at, one) for at, one in enumerate(plan.at_once)]
-    requests = [dict(one) for one in plan.then]
+    items += [
+        _asks(CLIENTS[position], AT_ONCE, position, racing_request)
+        for position, racing_request in enumerate(plan.at_once)
+    ]
+    requests = [dict(final_read) for final_read in plan.then]
     items += [Wait(), External(Kind.INJECT, (CLIENTS[0],), "read", {"requests": requests})]
     return Program(number(items))
 
 
 def asked_again(inputs: Sequence[External]) -> tuple[Scenario, list[int]]:
     """Rebuild a scenario and its preemption points from the inputs of a recorded run."""
-    stops = [one.args["calls"] for one in inputs if one.label == "overtake"]
+    stops = [external.args["calls"] for external in inputs if external.label == "overtake"]
     asked = sorted(
         (
-            (one.args["part"], one.args["at"], one.args["request"])
-            for one in inputs
-            if one.label == "ask"
+            (external.args["part"], external.args["at"], external.args["request"])
+            for external in inputs
+            if external.label == "ask"
         ),
         key=lambda row: row[:2],
     )
-    first = [{**request, "at": at} for part, at, request in asked if part == FIRST]
+    first = [{**request, "at": position} for part, position, request in asked if part == FIRST]
     at_once = [request for part, _, request in asked if part == AT_ONCE]
-    then = [request for one in inputs if one.label == "read" for request in one.args["requests"]]
+    then = [
+        request
+        for external in inputs
+        if external.label == "read"
+        for request in external.args["requests"]
+    ]
     return Scenario(tuple(first), tuple(at_once), tuple(then)), stops

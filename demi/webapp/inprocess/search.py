@@ -46,6 +46,7 @@ class InProcessSearch:
         self._traces: dict[object, FoundRun] = {}
 
     def __call__(self, span: RunSpan) -> Block:
+        """Make the runs of a span of seeds, and return their results as one block."""
         block = Block(span.first, span.last, span.first)
         if self._forks is None:
             fill_block(

@@ -99,7 +99,9 @@ def build_services(
         """Start a client host, which only exposes itself to the observer."""
         host.state = host
 
-    named = [Parameter(one, Parameter.KEYWORD_ONLY) for one in ("host", *settings)]
+    named = [
+        Parameter(parameter_name, Parameter.KEYWORD_ONLY) for parameter_name in ("host", *settings)
+    ]
     vars(api)["__signature__"] = Signature(named)
     own: TargetOptions = {
         "steps": STEPS_MAX,

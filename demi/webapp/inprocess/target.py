@@ -105,13 +105,14 @@ class ApplicationBuilder(TargetBuilder):
 
     def check(self, *invariants: Invariant) -> None:
         """Add invariant objects such as `demi.Serial()`; raise TargetError for anything else."""
-        for one in invariants:
-            if getattr(one, "of_application", False):
+        for invariant in invariants:
+            if getattr(invariant, "of_application", False):
                 self._invariants.append(self._serial)
             else:
-                super().check(one)
+                super().check(invariant)
 
     def _make(self, config: Config) -> World:
+        """Prepare this process for the application, then build its world."""
         prepare_process(self._look)
         return super()._make(config)
 
@@ -129,7 +130,7 @@ class ApplicationBuilder(TargetBuilder):
     def _calls(self, config: Config, plan: Scenario) -> list[CallSite]:
         """Return the calls of the longest request, after each of which its thread may be preempted."""
         judge: Any = self._serial(config).judge
-        first = tuple({"at": at, **one} for at, one in enumerate(plan.first))
+        first = tuple({"at": index, **request} for index, request in enumerate(plan.first))
         program = replace(plan, first=first)  # as the run is judged, so that this one is made once
         judge.serial(program, tuple(range(len(plan.at_once))), PLAIN)
         if not self._worlds:
@@ -168,6 +169,7 @@ class ApplicationBuilder(TargetBuilder):
         return self._orderings[key]
 
     def _profile(self, config: Config) -> Profile:
+        """Return the fuzzing profile, in which the seed selects a scenario and its preemption points."""
         ordering, mixed = self._ordering(config), bool(self._choices)
 
         def program(seed: int) -> Program:

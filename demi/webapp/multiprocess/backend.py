@@ -145,7 +145,7 @@ class ProcessBackend:
         else:
             self.start()
         if self._saved is not None:
-            self.keep()
+            self.snapshot_databases()
 
     def start(self, seed: int = 0) -> None:
         """Start all servers and wait until the application listens; raise TargetError if it never does."""
@@ -197,6 +197,7 @@ class ProcessBackend:
         waits = 0
 
         def is_listening() -> bool:
+            """Return whether a port is open. Raise NoAnswerError after too many timer events."""
             nonlocal waits
             waits += self._last is not None and self._last.event[0] == Kind.TIMER
             if waits > MAX_EVENTS_PER_RESPONSE:
@@ -212,6 +213,7 @@ class ProcessBackend:
         self._skew = 0.0
 
     def _drop_checkpoint(self) -> None:
+        """Close the checkpoint of the started system, if there is one."""
         if self._started is not None:
             self._started.close()
         self._started = None
@@ -263,6 +265,7 @@ class ProcessBackend:
             )
 
     def close(self) -> None:
+        """Close the checkpoint and the world."""
         self._drop_checkpoint()
         self.subject.world.close()
 
@@ -339,6 +342,7 @@ class ProcessBackend:
             yield from (replace(access, by_job=by_job) for access in accesses_in_traffic(own))
 
     def _fields_of(self, message: Event) -> dict[str, Any]:
+        """Return the payload of a message as a dictionary."""
         payload = self.world.payload(message)
         return payload if isinstance(payload, dict) else {"data": payload}
 
@@ -354,7 +358,7 @@ class ProcessBackend:
 
     def _settle(self) -> None:
         """Execute events until no message is in flight."""
-        self._until(lambda: not any(one[0] == Kind.DELIVER for one in self._candidates()))
+        self._until(lambda: not any(event[0] == Kind.DELIVER for event in self._candidates()))
 
     def _offer(self, *given: tuple[str, str, Mapping[str, Any]]) -> None:
         """Offer several inputs at once, each given as (node, label, args)."""
@@ -435,6 +439,7 @@ class ProcessBackend:
         service, switch.way = self.world.index[self.deployment.service], []
 
         def begin(participant: ServiceRequest) -> None:
+            """Start a participant of the race: release its job or send its request."""
             if "job" in participant:
                 self._await_job()
                 self._jobs.release(participant["job"])
@@ -443,6 +448,7 @@ class ProcessBackend:
                 self._jobs.catching = participant.get("holds_job")
 
         def is_idle() -> bool:
+            """Update the pending requests, and return whether no delivery or input is left."""
             for request in pending:
                 request.note_progress(self.steps + 1)
             return not any(
@@ -451,6 +457,7 @@ class ProcessBackend:
             )
 
         def is_statement(event: Event) -> bool:
+            """Return whether an event delivers a statement that the application or a job has sent."""
             if event[0] == Kind.DELIVER and event[2] == service:
                 return self.world.names[event[1]] not in CLIENTS
             return self._is_job_statement(event)
@@ -472,7 +479,7 @@ class ProcessBackend:
 
     # ---- stored state
 
-    def keep(self) -> None:
+    def snapshot_databases(self) -> None:
         """Save the contents of all stores, so that every run begins with them."""
         self.rows = self._save(KEPT)
         self._saved = {name: self._show(name) for name in self.rows}
@@ -480,11 +487,13 @@ class ProcessBackend:
     def _save(self, place: str) -> dict[str, StoredRows]:
         """Save the contents of every store under the name `place`, and return the saved copies."""
         saved = {
-            name: database_kind(node.kind).rows(partial(self.look, looks_into(name)), place)
+            name: database_kind(node.kind).rows(
+                partial(self.query_database, looks_into(name)), place
+            )
             for name, node in self.deployment.databases.items()
         }
         if self.deployment.has_effects_node:
-            saved[EFFECTS] = EffectRows(partial(self.look, looks_into(EFFECTS)), place)
+            saved[EFFECTS] = EffectRows(partial(self.query_database, looks_into(EFFECTS)), place)
         for rows in saved.values():
             rows.keep()
         return saved
@@ -498,7 +507,7 @@ class ProcessBackend:
         finally:
             self._read_stores = None
 
-    def look(self, node: str, line: str) -> Sequence[str]:
+    def query_database(self, node: str, line: str) -> Sequence[str]:
         """Send a query to the client of a store. Raises TargetError if it reports an error."""
         lines = self._lines(node)
         before = len(lines)
@@ -516,7 +525,7 @@ class ProcessBackend:
 
     def _show(self, store: str) -> dict[str, Any]:
         """Return the current rows of a store, by table."""
-        return shown(self.rows[store], partial(self.look, looks_into(store)))
+        return shown(self.rows[store], partial(self.query_database, looks_into(store)))
 
     def _read_and_restore(self) -> list[HttpResult]:
         """Return the state that a run has left, and go back to the saved one."""
@@ -745,7 +754,7 @@ class ProcessBackend:
         """Offer each request to a client of its own."""
         inputs, pending = [], []
         for client, request in zip(CLIENTS, requests, strict=False):
-            method, path, headers, body = session.ask(request)
+            method, path, headers, body = session.build_request(request)
             message = {"method": method, "path": path, "headers": headers, "body": body.decode()}
             inputs.append((client, "ask", {"request": {**message, "port": self._ports()[0]}}))
             pending.append(
@@ -760,6 +769,7 @@ class ProcessBackend:
         deadline = self.world.now + PATIENCE_SECONDS
 
         def all_answered() -> bool:
+            """Return whether every request has its response; release held jobs if they stall."""
             for request in pending:
                 request.note_progress(self.steps + 1)
             if all(request.is_answered for request in pending):

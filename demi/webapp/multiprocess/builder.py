@@ -59,9 +59,11 @@ class StoredDataInvariant:
     local = False
 
     def start(self) -> Memory:
+        """Return None: this invariant keeps no memory."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Evaluate the rule once the rows of every store are visible."""
         shown = [view[looks_into(name)].rows for name in self.stores]
         if not (shown and all(shown)):
             return memory, None

@@ -86,26 +86,26 @@ class _Compose:
             name: self._server(service, more.get(name) or {})
             for name, service in self._services.items()
         }
-        ours["servers"] = {**{name: one or {} for name, one in more.items()}, **servers}
+        ours["servers"] = {**{name: entry or {} for name, entry in more.items()}, **servers}
         ours.setdefault("name", config.content.get("name", self._path.stem))
         made = TargetFile(self._path, ours, self._line_of_ours).target()
         given = {*config.left_out}
-        given |= {"image" for one in self._services.values() if one.fields.get("image")}
+        given |= {"image" for service in self._services.values() if service.fields.get("image")}
         left_out = [f"{', '.join(sorted(given))}: no container runs"] if given else []
         return made, "; ".join([*left_out, *config.notes])
 
     def stack(self) -> tuple[Target, str] | None:
         """Return the web test of the likeliest service with its databases and a note, or None."""
         databases = {
-            name: DatabaseNode(kind.name, data_of(environment_of(one, self._config.variables)))
-            for name, one in self._services.items()
-            if not one.fields.get("build")
-            and (kind := DATABASES.get(image_name(one.fields.get("image") or ""))) is not None
+            name: DatabaseNode(kind.name, data_of(environment_of(entry, self._config.variables)))
+            for name, entry in self._services.items()
+            if not entry.fields.get("build")
+            and (kind := DATABASES.get(image_name(entry.fields.get("image") or ""))) is not None
         }
         words = {
             name: found
-            for name, one in self._services.items()
-            if name not in databases and (found := self._started_by(one))
+            for name, entry in self._services.items()
+            if name not in databases and (found := self._started_by(entry))
         }
         if self._ours or not databases or not words:
             return None
@@ -154,7 +154,7 @@ class _Compose:
         """
         words = [*(_words_of(service) or _program_in(service))]
         if "--workers" in words:  # one has all orders that several have, but for state in memory
-            del words[(at := words.index("--workers")) : at + 2]
+            del words[(index := words.index("--workers")) : index + 2]
         return [
             re.sub(r"\s--(reload|workers[ =]\d+)\b", "", word)
             for word in words
@@ -164,11 +164,17 @@ class _Compose:
     def _needed(self, name: str) -> list[str]:
         """Return the services that `name` depends on, transitively, and those that run migrations."""
         services = self._config.content.get("services") or {}
-        found = [one for one in services if re.search("migrat|init", one) and one != name]
+        found = [
+            service for service in services if re.search("migrat|init", service) and service != name
+        ]
         left = [name]
         while left:
             needs = (services.get(left.pop()) or {}).get("depends_on") or ()
-            new = [one for one in needs if one not in found and one != name]
+            new = [
+                needed_name
+                for needed_name in needs
+                if needed_name not in found and needed_name != name
+            ]
             found, left = [*found, *new], [*left, *new]
         return found
 
@@ -217,12 +223,12 @@ class _Compose:
         }
         if not unknown:
             return
-        one = len(unknown) == 1
+        is_single = len(unknown) == 1
         ways = ", ".join(f"{name}: {{ command: {hint} }}" for name, hint in unknown.items())
         raise self._services[next(iter(unknown))].wrong(
-            f"{'the program of' if one else 'the programs of'} {', '.join(unknown)} "
-            f"{'is in the image' if one else 'are in the images'}, which demi does not read",
-            f"name {'it' if one else 'them'}: {OURS}: {{ servers: {{ {ways} }} }}",
+            f"{'the program of' if is_single else 'the programs of'} {', '.join(unknown)} "
+            f"{'is in the image' if is_single else 'are in the images'}, which demi does not read",
+            f"name {'it' if is_single else 'them'}: {OURS}: {{ servers: {{ {ways} }} }}",
             "command",
         )
 

@@ -127,7 +127,9 @@ class Deployment:
 
     def routes(self) -> list[str]:
         """Return the command that prints a Python application's API document."""
-        program = next((one for one in self.servers[self.service].words if one.startswith("/")), "")
+        program = next(
+            (word for word in self.servers[self.service].words if word.startswith("/")), ""
+        )
         beside = Path(program).parent / "python"
         python = str(beside) if program and beside.exists() else sys.executable
         return in_subfolder(server_command(python, "document", self.place), self.subfolder)
@@ -319,8 +321,8 @@ def stack_of(
         found.setdefault(address.kind if local else address.host, []).append(address)
     databases = {node: _stored_in(given) for node, given in found.items()}
     servers = {
-        node: database_kind(one.kind).server(one.data, port=one.port)
-        for node, one in databases.items()
+        node: database_kind(database.kind).server(database.data, port=database.port)
+        for node, database in databases.items()
     }
     has_sql_server = any(node.kind in _SQL_SERVERS for node in databases.values())
     sql_files = [
@@ -351,10 +353,10 @@ def _stored_in(given: Sequence[DatabaseAddress]) -> DatabaseNode:
     """Return one database node for all addresses of a host; the first names the database to compare."""
     first = given[0]
     data = first.data if first.data.database else replace(first.data, database="app")
-    users = {one.data.user for one in given} - {data.user, "", "postgres"}
-    names = {one.data.database for one in given} - {data.database, "", "postgres"}
-    more = [f'create role "{one}" superuser login' for one in sorted(users)]
-    more += [f'create database "{one}"' for one in sorted(names)]
+    users = {database.data.user for database in given} - {data.user, "", "postgres"}
+    names = {database.data.database for database in given} - {data.database, "", "postgres"}
+    more = [f'create role "{user}" superuser login' for user in sorted(users)]
+    more += [f'create database "{name}"' for name in sorted(names)]
     if more and first.kind == "postgres":
         data = replace(data, schema="; ".join(more))
     return DatabaseNode(first.kind, data, first.port)
@@ -400,7 +402,8 @@ def _sql_command(deployment: Deployment, file: str) -> list[str]:
             # Encoded, because braces in a command name nodes.
             encoded = base64.b64encode(script.encode()).decode()
             chunks = [
-                encoded[at : at + _ARGUMENT_MAX] for at in range(0, len(encoded), _ARGUMENT_MAX)
+                encoded[start : start + _ARGUMENT_MAX]
+                for start in range(0, len(encoded), _ARGUMENT_MAX)
             ]
             return [
                 "sh",

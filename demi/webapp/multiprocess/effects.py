@@ -82,9 +82,11 @@ class EffectRows:
         self._ask, self._place = ask, place
 
     def keep(self) -> None:
+        """Save the state of the effects node."""
         self._ask(f"keep {self._place}")
 
     def restore(self) -> None:
+        """Restore the saved state of the effects node, and collect its notices."""
         self._ask(f"restore {self._place}")
         destinations, rules, problems = json.loads("".join(self._ask("notices")))
         self.limits = [*describe_calls(destinations, rules), *problems]

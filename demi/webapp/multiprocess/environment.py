@@ -111,10 +111,10 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
     variables = {**_written(folder), **around}
     if NO_SERVERS in wanted:
         return AppEnvironment(variables, [])
-    found = [one for value in variables.values() for one in _URL.findall(value)]
+    found = [url for value in variables.values() for url in _URL.findall(value)]
     found += _in_parts(variables, text)
     said = _kinds(found)
-    found += [one for one in _URL.findall(text) if not (_kinds([one]) & said or "$" in one)]
+    found += [url for url in _URL.findall(text) if not (_kinds([url]) & said or "$" in url)]
     there, is_guess = _kinds(found), not (found or wanted)
     needed = _by_driver(text) if is_guess else wanted
     for kind in map(database_kind, needed):
@@ -127,7 +127,7 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
 
 def _kinds(addresses: Sequence[str]) -> set[str]:
     """Return the kinds of database server that these addresses refer to."""
-    return {one.kind for one in map(DatabaseAddress.of, addresses) if one is not None}
+    return {address.kind for address in map(DatabaseAddress.of, addresses) if address is not None}
 
 
 @cache
@@ -152,7 +152,7 @@ def _files(folder: Path) -> Iterator[Path]:
     """Yield a project's source and configuration files, skipping dependencies, tests and large files."""
     count = 0
     for place, folders, files in os.walk(folder):
-        folders[:] = sorted(one for one in folders if not _ELSEWHERE.match(one))
+        folders[:] = sorted(folder for folder in folders if not _ELSEWHERE.match(folder))
         for name in sorted(files):
             path = Path(place, name)
             if path.suffix not in _SOURCES or "lock" in name or path.stat().st_size > _BYTES_MAX:
@@ -237,7 +237,9 @@ def _usual(kind: str, text: str) -> tuple[str, dict[str, str]]:
     if scheme == kind:
         return f"{kind}://localhost/0", {f"{kind.upper()}_URL": f"{kind}://localhost/0"}
     if re.search("sqlalchemy|sqlmodel", text, re.I):
-        used = next((one for one in drivers if re.search(rf"\b{one}\b", text, re.I)), "psycopg2")
+        used = next(
+            (driver for driver in drivers if re.search(rf"\b{driver}\b", text, re.I)), "psycopg2"
+        )
         scheme += f"+{used}" if used != "psycopg2" else ""
     who = "postgres:postgres" if kind == "postgres" else "root:root"
     address = f"{scheme}://{who}@localhost/app"

@@ -18,6 +18,7 @@ class PendingRequest:
 
     @property
     def is_answered(self) -> bool:
+        """Whether the response has arrived."""
         return self._moments[1] > 0
 
     def note_progress(self, now: int) -> None:

@@ -66,7 +66,7 @@ def client_result(
     if len(exchange) < 2:
         return HttpResult(request["operation"], 0, None, moments[0], 0, text)
     status, headers, content = exchange[1].value
-    body = session.heard(request, status, dict(headers), content.encode(), setup_position)
+    body = session.record_response(request, status, dict(headers), content.encode(), setup_position)
     body = with_location(body, dict(headers)) if rules >= GRADED_RULES else body
     return HttpResult(request["operation"], status, body, moments[0], moments[1], text)
 
@@ -99,9 +99,11 @@ class RecordedSerialCheck:
         self._clock = min(filter(None, clocks), default=None)
 
     def start(self) -> Memory:
+        """Return the initial memory: a step count of 0 and no recorded moments for any client."""
         return 0, ((),) * len(self._clients)
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Record when each client event happened; at the end, compare the run with the serial orders."""
         if not self._clients:
             return memory, None
         count = memory[0] + 1

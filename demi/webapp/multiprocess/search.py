@@ -170,7 +170,7 @@ class ServiceHunt:
         system = self._system
         system.start()
         catalog = read_catalog({**self._config, "api": ""}, find_document(system, self._deployment))
-        system.keep()
+        system.snapshot_databases()
         self._ordering = Ordering(Prober(catalog, system))
         self._funnel = FunnelRecorder(self._ordering)
         notes = [*system.describe_start_problems(), *describe_start(self._ordering, runs_max=0)]
@@ -203,7 +203,7 @@ class ServiceHunt:
         Without a violation, the run is one in which the most requests succeeded.
         """
         self._system.start()
-        self._system.keep()
+        self._system.snapshot_databases()
         runs, mildest = list[ServiceRun](), None
         for run, suspect in self._interleavings(scenario):
             runs.append(run)

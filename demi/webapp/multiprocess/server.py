@@ -92,6 +92,7 @@ def find_sqlite_files(folder: Path) -> list[str]:
 
 
 def _begins_with(path: Path, header: bytes) -> bool:
+    """Return whether a file begins with these bytes."""
     with path.open("rb") as file:
         return file.read(len(header)) == header
 

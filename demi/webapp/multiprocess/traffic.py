@@ -57,6 +57,7 @@ def is_job_statement(message: Mapping[str, Any]) -> bool:
 
 
 def _key_of(access: Access) -> str:
+    """Return the table name of an access without the prefix that marks a Redis key."""
     return access.table.removeprefix("redis ")
 
 

@@ -99,21 +99,27 @@ class _Handshaken:
     server_side = False
 
     def do_handshake(self) -> None:
+        """Do nothing: the simulated connection is not encrypted."""
         pass
 
     def getpeercert(self, binary_form: bool = False) -> Any:
+        """Return a minimal certificate for the requested host name, or None in binary form."""
         return None if binary_form else {"subjectAltName": (("DNS", self.server_hostname),)}
 
     def cipher(self) -> tuple[str, str, int]:
+        """Return a fixed cipher description."""
         return _CIPHER
 
     def version(self) -> str:
+        """Return a fixed TLS version."""
         return _CIPHER[1]
 
     def pending(self) -> int:
+        """Return 0: no decrypted bytes are ever buffered."""
         return 0
 
     def _nothing(self, *args: object) -> None:
+        """Return None, for the queries about a TLS session that have no answer."""
         return None
 
     compression = selected_alpn_protocol = shared_ciphers = get_channel_binding = _nothing
@@ -130,6 +136,7 @@ class _PlainSocket(_Handshaken, socket.socket):
         self._sslobj = _Handshaken()  # httpx asks it for the negotiated protocol
 
     def unwrap(self) -> socket.socket:
+        """Return the socket itself, which has no TLS layer to remove."""
         return self
 
 
@@ -141,9 +148,11 @@ class _PlainObject(_Handshaken):
         self.server_hostname = hostname
 
     def write(self, data: bytes) -> int:
+        """Pass data on to the outgoing buffer unencrypted."""
         return self._outgoing.write(data)
 
     def read(self, size: int = 1024, buffer: Any = None) -> Any:
+        """Read from the incoming buffer. Raise SSLWantReadError if it is empty and still open."""
         data = self._incoming.read(size)
         if not data and not self._incoming.eof:
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "no data has arrived yet")
@@ -153,4 +162,5 @@ class _PlainObject(_Handshaken):
         return len(data)
 
     def unwrap(self) -> None:
+        """Do nothing: there is no TLS session to shut down."""
         pass

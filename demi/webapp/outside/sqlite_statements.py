@@ -21,6 +21,7 @@ _READY = b"Z\0\0\0\x05I"
 
 
 def _message(kind: bytes, body: bytes) -> bytes:
+    """Encode a message of PostgreSQL's wire protocol."""
     return kind + struct.pack("!i", len(body) + 4) + body
 
 
@@ -51,12 +52,14 @@ def make_announcer(address: tuple[str, int]) -> Callable[[object], None]:
     open_socket = _socket.socket  # gevent does not replace it, and SQLite does not yield either
 
     def exchange(connection: Any, message: bytes) -> None:
+        """Send a message and wait until the peer is ready again."""
         connection.sendall(message)
         received = b""
         while not received.endswith(_READY) and (data := connection.recv(256)):
             received += data
 
     def announce(sql: object) -> None:
+        """Send an SQL statement over a pooled connection and wait for the reply, if its kind is announced."""
         if not (isinstance(sql, str) and sql.lstrip()[:7].upper().startswith(_ANNOUNCED)):
             return
         pool = idle.setdefault(os.getpid(), [])
@@ -83,12 +86,18 @@ def announce_statements(announce: Callable[[object], None]) -> None:
 
     @cache
     def announcing_cursor(base: Any) -> Any:
+        """Return a subclass of a cursor class that announces its statements."""
+
         class Cursor(base):  # type: ignore[misc]
+            """An SQLite cursor that announces each statement before it runs."""
+
             def execute(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+                """Announce a statement, then execute it."""
                 announce(sql)
                 return super().execute(sql, *arguments, **options)
 
             def executemany(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+                """Announce a statement once, then execute it for all rows."""
                 announce(sql)
                 return super().executemany(sql, *arguments, **options)
 
@@ -96,8 +105,13 @@ def announce_statements(announce: Callable[[object], None]) -> None:
 
     @cache
     def announcing_connection(base: Any) -> Any:
+        """Return a subclass of a connection class that announces its statements."""
+
         class Connection(base):  # type: ignore[misc]
+            """An SQLite connection that announces each statement before it runs."""
+
             def cursor(self, factory: Any = None) -> Any:
+                """Return a cursor that announces its statements."""
                 if factory is None and base.cursor is not module.Connection.cursor:
                     return super().cursor()  # the application's own class chooses the cursor
                 factory = factory or module.Cursor
@@ -105,20 +119,24 @@ def announce_statements(announce: Callable[[object], None]) -> None:
                 return super().cursor(announcing_cursor(factory) if is_class else factory)
 
             def execute(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+                """Announce a statement, then execute it."""
                 announce(sql)
                 return super().execute(sql, *arguments, **options)
 
             def executemany(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+                """Announce a statement once, then execute it for all rows."""
                 announce(sql)
                 return super().executemany(sql, *arguments, **options)
 
             def commit(self) -> None:
+                """Announce the commit of an open transaction, then commit."""
                 announce(self.in_transaction and "COMMIT")
                 super().commit()
 
         return Connection
 
     def announcing_connect(*arguments: Any, **options: Any) -> Any:
+        """Call `sqlite3.connect` with a connection class that announces its statements."""
         factory = options.get("factory", module.Connection)
         if len(arguments) < 6 and isinstance(factory, type):  # the factory is the sixth argument
             options["factory"] = announcing_connection(factory)

@@ -52,6 +52,7 @@ def install(
         """Wrap `getsockname` or `getpeername` so that a diverted socket reports an IPv4 address."""
 
         def get(sock: socket.socket) -> Any:
+            """Return a socket's address, or a loopback address if the socket has been diverted."""
             name = get_name(sock)
             is_diverted = sock.family == socket.AF_INET and not isinstance(name, tuple)
             return ("127.0.0.1", 0) if is_diverted else name

@@ -177,7 +177,9 @@ class Draft:
             self._add_page({**start, "operation": "GET (redirect)", "path": REDIRECT})
         for page in pages:
             parts = page.path.split("/")
-            path = "/".join(segments[at] if "{" in part else part for at, part in enumerate(parts))
+            path = "/".join(
+                segments[index] if "{" in part else part for index, part in enumerate(parts)
+            )
             self._add_page({**request, "operation": page.name, "path": path})
 
     def _add_page(self, like: ServiceRequest) -> None:

@@ -102,6 +102,7 @@ class Observation(Struct):
 
     @property
     def written_tables(self) -> set[str]:
+        """The names of the tables that the request wrote."""
         return {table for _, table in self.writes}
 
     @property
@@ -328,6 +329,7 @@ class Channel:
         return cls(first.detach()), cls(second.detach())
 
     def fileno(self) -> int:
+        """Return the descriptor of the socket."""
         return self._socket.fileno()
 
     def send(self, message: Message, descriptors: Sequence[int] = ()) -> None:
@@ -368,4 +370,5 @@ class Channel:
         self.close()
 
     def close(self) -> None:
+        """Close the socket."""
         self._socket.close()

@@ -93,6 +93,7 @@ def _translate(donor: Donor, rows: Mapping[str, Tables]) -> Request:
 
 
 def _credential_headers(request: Request) -> list[tuple[str, str]]:
+    """Return the non-empty headers of a request that carry credentials."""
     return [
         header for header in request.headers if _CREDENTIAL_HEADER.search(header[0]) and header[1]
     ]

@@ -205,10 +205,12 @@ def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
 
 
 def _make_world(settings: Config) -> SceneWorld:
+    """Load the pair of requests that the settings name, and build its world."""
     return load_pair(settings).make_world(settings)
 
 
 def _invariants(settings: Config) -> Sequence[Invariant]:
+    """Load the pair of requests that the settings name, and return its invariants."""
     return load_pair(settings).invariants
 
 

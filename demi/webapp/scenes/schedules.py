@@ -25,12 +25,14 @@ class Preemptions:
         self._first, self._preemptions = first, preemptions
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run with the first request and all preemptions still to come."""
         assert isinstance(world, SceneWorld)
         self._world, self._current, self._remaining = world, self._first, list(self._preemptions)
         self._sent: set[tuple[int, str]] = set()
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Continue the current request, or switch to the other at a preemption or if it polls."""
         by_request = {event[2]: event for event in enabled}
         event = by_request.get(self._current, enabled[0])
         access = self._world.access_of(event)
@@ -48,6 +50,7 @@ class Preemptions:
         return event
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return 0 for every random choice."""
         return 0
 
 

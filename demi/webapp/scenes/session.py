@@ -22,6 +22,7 @@ def _install_hooks(recorder: Recorder) -> None:
     """Install the hooks on `sqlite3`, and those on clients and ORMs for when they are imported."""
 
     def hook_redis(module: object) -> None:
+        """Install the connection hooks in redis-py once it has been imported."""
         from demi.webapp.scenes.capture.redis_hooks import hook_connections
 
         hook_connections(module)

@@ -70,6 +70,7 @@ class Statement:
 
     @property
     def ends_transaction(self) -> bool:
+        """Whether the statement ends a transaction."""
         return self.verb in TRANSACTION_ENDS
 
     def conflicts_with(self, other: Statement) -> bool:

@@ -68,6 +68,7 @@ class SceneWorld(View):
         return self._execution
 
     def reset(self, seed: int) -> Step:
+        """Start a new execution of both requests, each up to its first database access."""
         self.close()
         self._execution = Execution(self._scene, self._start, self._requests, self._focus)
         self._events, self._enabled = {}, {}
@@ -97,15 +98,19 @@ class SceneWorld(View):
         return self._events[event][0]
 
     def enabled(self) -> list[Event]:
+        """Return the next database access of each request that can proceed."""
         return sorted(self._enabled.values())
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is enabled."""
         return event in self._enabled.values()
 
     def step(self, event: Event) -> Step:
+        """Take an event if it is enabled, and otherwise return a step that says it was not."""
         return self.take(event) if self.allowed(event) else Step(event, enabled=False)
 
     def take(self, event: Event) -> Step:
+        """Let a request make its held database access and run up to its next one."""
         execution, access = self.execution, self.access_of(event)
         worker = execution.workers[access.request]
         del self._enabled[access.request]
@@ -126,12 +131,15 @@ class SceneWorld(View):
         return Step(event, sent=sent, log=log, involved=(access.request,))
 
     def last_table_access(self) -> TableAccess:
+        """Return which tables the last step accessed."""
         return self._last_access
 
     def observe(self) -> SceneWorld:
+        """Return the world itself, which is its own view."""
         return self
 
     def state(self, node: int) -> dict[str, Any]:
+        """Return the status of a request, or for a database the number of writes per table."""
         if node >= len(REQUEST_NODES):
             workers = self.execution.workers.values()
             waiting = [worker.pending for worker in workers if worker.is_blocked]
@@ -150,27 +158,34 @@ class SceneWorld(View):
         return {"request": self._requests[node].operation, "status": status}
 
     def quiescent(self) -> bool:
+        """Whether no request can proceed."""
         return not self._enabled
 
     def digest(self) -> bytes:
+        """Return a hash of the statements so far and of the enabled events."""
         # The rows hold times and tokens, so the history stands for the state.
         history = [(access.request, access.statement.text) for access in self.execution.accesses]
         return blake2b(repr((history, self.enabled())).encode(), digest_size=16).digest()
 
     def node_digest(self, node: int) -> str:
+        """Return a short hash of a node's state."""
         return blake2b(repr(self.state(node)).encode(), digest_size=4).hexdigest()
 
     def label(self, event: Event) -> str:
+        """Return the label of an event."""
         return self._events[event][1]
 
     def fingerprint(self, event: Event) -> object:
+        """Return the text of an event's statement, which identifies it across runs."""
         return self.access_of(event).statement.text
 
     def payload(self, event: Event) -> dict[str, str]:
+        """Return the statement of an event and the source lines that sent it."""
         access = self.access_of(event)
         return {"at": " < ".join(access.call.frames[:2]), "sql": access.statement.text}
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Accept an empty list only. Raise TargetError for any input or fault."""
         if externals:
             raise TargetError("the requests of a test take no inputs and no faults")
         return []
@@ -179,21 +194,27 @@ class SceneWorld(View):
         """Do nothing, since nothing can be offered."""
 
     def external(self, event: Event) -> External:
+        """Raise KeyError: this world has no external events."""
         raise KeyError(event)
 
     def in_flight(self, dst: int, src: int) -> list[Event]:
+        """Return the enabled events from `src` to `dst`."""
         return [event for event in self.enabled() if event[1:3] == (dst, src)]
 
     def channels(self) -> list[tuple[int, int]]:
+        """Return the (destination, source) pairs that have an enabled event."""
         return [event[1:3] for event in self.enabled()]
 
     def checkpoint(self) -> object:
+        """Raise NotImplementedError: this world has no checkpoints."""
         raise NotImplementedError
 
     def restore(self, saved: object) -> None:
+        """Raise NotImplementedError: this world has no checkpoints."""
         raise NotImplementedError
 
     def close(self) -> None:
+        """End the current execution, if there is one."""
         if self._execution is not None:
             self._execution.close()
 

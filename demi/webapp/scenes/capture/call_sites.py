@@ -112,4 +112,5 @@ def _is_held_lock(value: object) -> bool:
 
 @cache
 def _is_lock_type(kind: type) -> bool:
+    """Return whether a class is one of the known lock types."""
     return _LOCK_TYPES.fullmatch(f"{kind.__module__}.{kind.__name__}") is not None

@@ -88,6 +88,7 @@ class ClientHooks:
         real = module.TestRequest.call_application
 
         def call_application(request: Any, application: Any, *rest: Any, **options: Any) -> Any:
+            """Let WebTest call the application through the observing wrapper."""
             return real(request, self._observe_wsgi(application), *rest, **options)
 
         module.TestRequest.call_application = call_application
@@ -146,6 +147,7 @@ class ClientHooks:
             ) as seen:
 
                 def note_status(status: str, *rest: Any, **options: Any) -> Any:
+                    """Record the response status, then call the real `start_response`."""
                     seen.status = int(status[:3])
                     return start_response(status, *rest, **options)
 
@@ -183,6 +185,7 @@ class ClientHooks:
                 return messages.pop(0) if messages else await receive()
 
             async def note_status(message: dict[str, Any]) -> None:
+                """Record the response status, then send the ASGI message."""
                 seen.status = message.get("status", seen.status)
                 await send(message)
 
@@ -197,6 +200,7 @@ class ClientHooks:
 
 
 def _is_encodable(text: str) -> bool:
+    """Return whether a string has no surrogates, so that it can be encoded as UTF-8."""
     return not any("\ud800" <= character <= "\udfff" for character in text)
 
 
@@ -206,6 +210,7 @@ def _wrap_app(transport: Any, observe: Callable[[Any], Any]) -> None:
     real = getattr(transport, name)
 
     def handle(self: Any, request: Any) -> Any:
+        """Handle a request with a copy of the transport whose application is observed."""
         observed = copy.copy(self)
         observed.app = observe(self.app)
         return real(observed, request)
@@ -252,6 +257,7 @@ def _note_flask_errors(gate: Gate) -> None:
     real = flask.Flask._find_error_handler
 
     def find_error_handler(app: Any, error: Exception, *rest: Any) -> Any:
+        """Record the exception that Flask is about to handle, then find its handler."""
         gate.handled_error = getattr(error, "original_exception", None) or error
         return real(app, error, *rest)
 
@@ -264,6 +270,7 @@ def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
     written: list[bytes] = []
 
     def start_response(status: str, headers: Any, error: Any = None) -> Any:
+        """Record the status and headers of a WSGI response, and return its `write` function."""
         started.append((int(status[:3]), headers))
         return written.append
 

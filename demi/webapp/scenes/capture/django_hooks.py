@@ -22,6 +22,7 @@ class DjangoSource(Source):
             self.address = postgres_address(database.connection, self.address)
 
     def snapshot(self) -> Snapshot:
+        """Dump the database as the test sees it. Raise SceneError if its transaction has failed."""
         database = self._database
         if database.needs_rollback:
             raise SceneError("the transaction of its test has failed")
@@ -112,6 +113,7 @@ def _set_up_worker(gate: Gate) -> None:
         _call_before(local_cache.LocMemCache, "add", lambda _: setattr(gate, "process_lock", lock))
 
     def note_error(**_: Any) -> None:
+        """Record the exception that is being handled, unless one is recorded already."""
         gate.error = gate.error or sys.exception()
 
     sys.modules["django.core.signals"].got_request_exception.connect(note_error, weak=False)
@@ -122,6 +124,7 @@ def _call_before(owner: type, method: str, action: Any) -> None:
     real = getattr(owner, method)
 
     def call(instance: Any, *arguments: Any, **options: Any) -> Any:
+        """Run the action on the instance, then the real method."""
         action(instance)
         return real(instance, *arguments, **options)
 

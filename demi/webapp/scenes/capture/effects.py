@@ -32,6 +32,7 @@ class WorkerStub(Stub):
     def respond(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, label: str = ""
     ) -> Response:
+        """Answer an outgoing request, and store its idempotency key with the recorded messages."""
         before = {destination: len(sent) for destination, sent in self.messages.items()}
         response = super().respond(method, url, headers, body, label)
         if key := next((value for name, value in headers.items() if "idempoten" in name), ""):

@@ -54,6 +54,7 @@ class SceneFork:
 
 
 def _fork() -> int:
+    """Fork without the warning about forking a process that has threads."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # Test clients keep idle threads.
         return fork()
@@ -97,6 +98,7 @@ def _serve(channel: Channel, send: Sender, root: str) -> None:
 
 
 def _stop(pid: int) -> None:
+    """Kill a child process and wait for it."""
     kill(pid, signal.SIGKILL)
     waitpid(pid, 0)
 

@@ -60,6 +60,7 @@ async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) 
 
 
 async def _result_of(result: Any) -> Any:
+    """Return a function's result, awaiting it if necessary."""
     return await result if inspect.isawaitable(result) else result
 
 
@@ -84,6 +85,7 @@ def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
         )
 
     def send(request: Request) -> Any:
+        """Call the function that a request names, and turn its result into a response."""
         result = context.run(functions[request.function])
         return finish(result) if inspect.isawaitable(result) else _answer(result)
 

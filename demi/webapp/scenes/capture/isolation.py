@@ -77,6 +77,7 @@ def _check_compiled_drivers(ports: Collection[int]) -> None:
         """Wrap a driver's `connect` so that it accepts only the proxies of the database copies."""
 
         def connect(*arguments: Any, **options: Any) -> Any:
+            """Connect only to an allowed loopback port, and refuse any other database."""
             if options.get("host") != LOOPBACK or int(options.get("port") or 0) not in ports:
                 raise ConnectionRefusedError(
                     "demi keeps racing requests from reaching a real database"

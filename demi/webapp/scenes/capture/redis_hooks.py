@@ -26,6 +26,7 @@ class RedisSource(Source):
         self.address = Address(REDIS, str(connection.db or 0), host, port, user, password)
 
     def snapshot(self) -> Snapshot:
+        """Dump the keys of the Redis server."""
         return snapshot_redis(self.address)
 
 
@@ -69,11 +70,13 @@ def hook_connections(module: Any) -> None:
             return "127.0.0.1", port
 
         async def open_streams(connection: Any) -> None:
+            """Connect an asyncio connection of redis-py to the copy of its server."""
             connection._reader, connection._writer = await asyncio.open_connection(
                 *copy_of(connection)
             )
 
         def open_socket(connection: Any) -> socket.socket:
+            """Return a socket that is connected to the copy of a connection's server."""
             return socket.create_connection(copy_of(connection))
 
         for kind in kinds:

@@ -37,6 +37,7 @@ class SqlalchemySource(Source):
             self.address = postgres_address(connection.connection.driver_connection, self.address)
 
     def snapshot(self) -> Snapshot:
+        """Dump the database, through the test's open transaction if it has one."""
         for connection, transaction in list(_writers.items()):
             source = _sources.get(connection.engine)
             is_open = (
@@ -96,6 +97,7 @@ def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
 
     @functools.wraps(real)
     def initialize(self: Any, *arguments: Any, **options: Any) -> None:
+        """Run the real constructor, then register the new instance."""
         real(self, *arguments, **options)
         instances.add(self)
 

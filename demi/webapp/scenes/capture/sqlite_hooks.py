@@ -75,6 +75,7 @@ def _address_of(name: str) -> Address:
 
 
 def _is_in_memory(address: Address) -> bool:
+    """Return whether an SQLite address is `:memory:` or a `file:` URI."""
     return address.database.startswith((":memory:", "file:"))
 
 
@@ -92,6 +93,7 @@ class _ConnectionState(Source):
         self.has_read = False
 
     def snapshot(self) -> Snapshot:
+        """Serialize the database, through an open transaction if any. Raise SceneError if too large."""
         connection: Any = self.connection()
         if self.address.database != ":memory:" and not connection.in_transaction:
             for other in _connections:
@@ -167,17 +169,20 @@ def _observed_cursor(base: Any) -> Any:
         """An `sqlite3` cursor that reports each statement and, in a worker, waits for the scheduler."""
 
         def execute(self, sql: str, *parameters: Any) -> Any:
+            """Report a statement and execute it."""
             return self.connection._demi.execute(
                 sql, lambda text: base.execute(self, text, *parameters)
             )
 
         def executemany(self, sql: str, rows: Any) -> Any:
+            """Report a statement and execute it for all rows."""
             rows = list(rows) if TRACKER.gate else rows  # It may have to be repeated.
             return self.connection._demi.execute(
                 sql, lambda text: base.executemany(self, text, rows)
             )
 
         def executescript(self, script: str) -> Any:
+            """Report a script and execute it."""
             return self.connection._demi.execute(script, lambda _: base.executescript(self, script))
 
     return Cursor
@@ -193,14 +198,17 @@ def _observed_connection(base: Any) -> Any:
         _demi: _ConnectionState
 
         def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
+            """Return a cursor that reports its statements."""
             if not hasattr(self, "_demi") or not isinstance(factory, type):
                 return base.cursor(self, factory)
             return base.cursor(self._demi.usable_connection(), _observed_cursor(factory))
 
         def commit(self) -> None:
+            """Report a COMMIT and commit."""
             self._end_transaction("COMMIT", base.commit)
 
         def rollback(self) -> None:
+            """Report a ROLLBACK and roll back."""
             self._end_transaction("ROLLBACK", base.rollback)
 
         def _end_transaction(self, sql: str, end: Callable[[Any], None]) -> None:
@@ -217,6 +225,7 @@ def _observed_connection(base: Any) -> Any:
             return self.rollback() if kind else self.commit()
 
         def close(self) -> None:
+            """Close the connection; in a worker, roll back first."""
             if TRACKER.gate is not None:
                 with suppress(sqlite3.ProgrammingError):
                     self.rollback()

@@ -86,6 +86,7 @@ def snapshot_server(address: Address, open_transaction: Any = None) -> Snapshot:
         return snapshot_mysql(address, query)
 
     def query_in_transaction(sql: str) -> list[tuple[Any, ...]]:
+        """Run a query inside the test's open transaction, and return its rows."""
         with closing(open_transaction.cursor()) as cursor:
             cursor.execute(sql)
             return [tuple(row) for row in cursor.fetchall()] if cursor.description else []
@@ -126,6 +127,7 @@ class ImportHooks(MetaPathFinder):
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Find a module that a hook waits for, and wrap its loader so that the hook is called."""
         if name not in self._waiting:
             return None
         others = (finder for finder in sys.meta_path if finder is not self)
@@ -145,6 +147,7 @@ class _HookedLoader:
         return getattr(self._loader, name)
 
     def exec_module(self, module: Any) -> None:
+        """Execute the module with its real loader, then call the hook."""
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
         self._hook(module)

@@ -148,15 +148,18 @@ class ProxyLink(Link):
         """Pass the data on to the client, and notice the end of an answer."""
 
     def held(self) -> Statement | None:
+        """Forward the queued data that is no statement, and return the statement that waits, if any."""
         while self.queue and self.queue[0][0] is None:
             self.server.sendall(self.queue.popleft()[1])
         return self.queue[0][0] if self.queue and not self.is_running else None
 
     def release(self) -> None:
+        """Send the held statement to the server."""
         self.is_running = True
         self.server.sendall(self.queue.popleft()[1])
 
     def settle(self) -> bool:
+        """Wait until the server replies (True) or the statement waits for a lock (False)."""
         # A server goes on as soon as the lock is free. Wait until it has answered or waits again.
         timeout = 0.0
         while not wait_readable([self.server], timeout):

@@ -43,6 +43,7 @@ class OwnConnection:
         return [tuple(row) for row in rows]
 
     def close(self) -> None:
+        """Close the connection, and its event loop if it has one."""
         self._call(self._connection.close)
         if self._loop is not None:
             self._loop.close()
@@ -51,6 +52,7 @@ class OwnConnection:
         """Run a call of a synchronous or asynchronous driver, converting its errors to `SceneError`."""
 
         async def call() -> Any:
+            """Run the action, and await its result if the driver is asynchronous."""
             result = action()
             return await result if isinstance(result, Awaitable) else result
 

@@ -173,6 +173,7 @@ class MysqlCopy(ServerCopy):
         self.isolation = level[0][1].lower().replace("-", " ")
 
     def restore(self, snapshot: Snapshot) -> None:
+        """Bring the tables and auto-increment counters to the state of a snapshot."""
         previous, changed = self._restored, self.changed_tables()
         for trigger in filter(None, map(_TRIGGER.match, self._triggers)):
             self.query(f"drop trigger if exists {trigger[1]}")
@@ -193,6 +194,7 @@ class MysqlCopy(ServerCopy):
         self.written.clear()
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
+        """Return the rows of these tables, with binary values in hexadecimal."""
         found = {}
         for table in tables:
             columns = self._columns[table]
@@ -206,14 +208,17 @@ class MysqlCopy(ServerCopy):
         return found
 
     def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
+        """Return the snapshot `start` with the present contents of these tables."""
         # A counter that is too low is raised by the server to just above the highest key.
         return replace(start, tables=start.tables | _dump_tables(self.query, self._columns, tables))
 
     def link(self, client: socket.socket) -> ProxyLink:
+        """Return a link that relays a worker's connection to this copy."""
         host = self.address.host
         return MysqlLink(self, client, connect_socket(host, self.address.port, host))
 
     def close(self) -> None:
+        """Close the connection and remove the copy."""
         with suppress(SceneError):
             self._connection.close()
         self._janitor.clean_up()
@@ -247,6 +252,7 @@ class MysqlLink(ProxyLink):
         self._prepared: dict[bytes, str] = {}
 
     def from_client(self, data: bytes) -> None:
+        """Split a worker's bytes into commands, and queue them with their parsed statements."""
         for _, packet in self._commands.feed(data):
             command, sql = packet[4] if self._is_logged_in and packet[3] == 0 else 0, ""
             if command in (_QUERY, _PREPARE):
@@ -264,6 +270,7 @@ class MysqlLink(ProxyLink):
             self.queue.append((parse_sql(sql) if sql else None, bytes(packet)))
 
     def from_server(self, data: bytes) -> None:
+        """Forward the server's replies to the worker, and select the copy after the login."""
         for label, packet in self._answers.feed(data):
             answer = bytes(packet)
             if label == "hello":
@@ -293,6 +300,7 @@ class MysqlLink(ProxyLink):
         self._is_logged_in = True
 
     def is_waiting(self) -> bool:
+        """Return whether the running statement waits for a lock."""
         # The tables of information_schema show lock waits up to 0.1 s late; this report is current.
         status = self.database.query("show engine innodb status")[0][2]
         transactions = status.rpartition("\nTRANSACTIONS\n")[2].split("---TRANSACTION")
@@ -307,6 +315,7 @@ class MysqlLink(ProxyLink):
         return any(re.fullmatch("User lock|Waiting for .*lock", state or "") for (state,) in states)
 
     def close(self) -> None:
+        """Kill a statement that is still running, and close the link."""
         if self.is_running:
             with suppress(SceneError):
                 self.database.query(f"kill {self._thread_id}")

@@ -129,6 +129,7 @@ class PostgresCopy(ServerCopy):
         self.query("set lock_timeout = '20s'")
 
     def restore(self, snapshot: Snapshot) -> None:
+        """Bring the tables and sequences to the state of a snapshot, with triggers disabled."""
         differing = [
             t for t in self.tables if snapshot.tables.get(t) != self._restored.tables.get(t)
         ]
@@ -170,19 +171,23 @@ class PostgresCopy(ServerCopy):
         )
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
+        """Return the rows of these tables."""
         quoted = {table: self._quoted[table] for table in tables}
         found = aggregate_rows(self.query, quoted, "demi_row")
         return {table: json.loads(rows) for table, rows in found.items()}
 
     def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
+        """Return the snapshot `start` with the present sequences and contents of these tables."""
         present = dump_tables(self.query, {table: self._quoted[table] for table in tables})
         return replace(start, tables=start.tables | present, counters=dict(self.query(COUNTERS)))
 
     def link(self, client: socket.socket) -> ProxyLink:
+        """Return a link that relays a worker's connection to this copy."""
         host, port = self.address.host, self.address.port
         return PostgresLink(self, client, connect_socket(host, port, f"{host}/.s.PGSQL.{port}"))
 
     def close(self) -> None:
+        """Close the connection and remove the copy."""
         with suppress(SceneError):
             self._connection.close()
         self._janitor.clean_up()
@@ -236,6 +241,7 @@ class PostgresLink(ProxyLink):
         self._executed: list[bytes] = []
 
     def from_client(self, data: bytes) -> None:
+        """Split a worker's bytes into protocol messages, and add them to the current batch."""
         self._from_client += data
         if not self._has_started:
             self._start()
@@ -284,10 +290,12 @@ class PostgresLink(ProxyLink):
             self._awaits_ready = kind != b"H"
 
     def release(self) -> None:
+        """Send the held batch, which counts as running only if it awaits ReadyForQuery."""
         super().release()
         self.is_running = self._awaits_ready
 
     def from_server(self, data: bytes) -> None:
+        """Forward the server's messages, turning the error of an aborted statement into a deadlock."""
         self._from_server += data
         forwarded, end = [], 0
         for kind, body, end in postgres_messages(self._from_server):  # noqa: B007
@@ -303,16 +311,19 @@ class PostgresLink(ProxyLink):
         self.client.sendall(b"".join(forwarded))
 
     def is_waiting(self) -> bool:
+        """Return whether another session blocks the running statement."""
         blockers = f"select cardinality(pg_blocking_pids({self._backend_pid}))"
         return not self._is_deadlock_victim and bool(self.database.query(blockers)[0][0])
 
     def abort(self) -> bool:
+        """Cancel the running statement as the victim of a deadlock, and return True."""
         # The server would choose its victim by a timer, and so differently from run to run.
         self._is_deadlock_victim = True
         self.database.query(f"select pg_cancel_backend({self._backend_pid})")
         return True
 
     def close(self) -> None:
+        """Terminate a statement that is still running, and close the link."""
         if self.is_running:
             self.database.query(f"select pg_terminate_backend({self._backend_pid})")
         super().close()

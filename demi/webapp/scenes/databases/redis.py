@@ -92,6 +92,7 @@ class RedisCopy(ServerCopy):
         self.product = f"Redis {self.client.info('server')['redis_version']}"
 
     def restore(self, snapshot: Snapshot) -> None:
+        """Replace all keys by those of a snapshot."""
         commands = self.client.pipeline(transaction=False)
         commands.flushall()
         for key, value in snapshot.tables.items():
@@ -108,9 +109,11 @@ class RedisCopy(ServerCopy):
         return sorted({redis_table(_as_json(key)) for key in self.client.scan_iter()})
 
     def changed_tables(self) -> list[str]:
+        """Return all key groups if anything has been written, and otherwise none."""
         return sorted({*self.tables, *self._present_tables()}) if self.written else []
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
+        """Return the keys and values of these key groups as rows."""
         found: dict[str, list[Row]] = {table: [] for table in tables}
         for key in sorted(self.client.keys()):
             rows, kind = found.get(redis_table(_as_json(key))), self.client.type(key)
@@ -123,6 +126,7 @@ class RedisCopy(ServerCopy):
         return found
 
     def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
+        """Return the snapshot `start` with the present keys of these key groups."""
         merged = Snapshot(self.address)
         for source, is_replaced in ((start, False), (_dump(self.address, self.client), True)):
             for key, value in source.tables.items():
@@ -131,9 +135,11 @@ class RedisCopy(ServerCopy):
         return merged
 
     def link(self, client: socket.socket) -> ProxyLink:
+        """Return a link that relays a worker's connection to this copy."""
         return RedisLink(self, client, connect_socket(self._socket_path, 0, self._socket_path))
 
     def close(self) -> None:
+        """Stop the server and remove its socket."""
         self.client.close()
         self._janitor.clean_up()
         self._server.wait()
@@ -167,6 +173,7 @@ class RedisLink(ProxyLink):
         self._replies_due: deque[int] = deque()
 
     def from_client(self, data: bytes) -> None:
+        """Split a worker's bytes into commands, and hold each command or whole MULTI block."""
         for name, command in self._commands.feed(data):
             self._block.append(bytes(command))
             is_open = name == "MULTI" or (len(self._block) > 1 and name not in ("EXEC", "DISCARD"))
@@ -181,6 +188,7 @@ class RedisLink(ProxyLink):
         self._block = []
 
     def from_server(self, data: bytes) -> None:
+        """Forward replies to the worker, and note when the running block has all of them."""
         self.client.sendall(data)
         for _ in self._replies.feed(data):
             if self.is_running:
@@ -190,4 +198,5 @@ class RedisLink(ProxyLink):
                     self.is_running = False
 
     def is_waiting(self) -> bool:
+        """Return whether the server has a blocked client."""
         return bool(self.database.client.info("clients")["blocked_clients"])

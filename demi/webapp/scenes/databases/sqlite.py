@@ -32,6 +32,7 @@ class SqliteCopy(DatabaseCopy):
         self.restore(snapshot)
 
     def changed_tables(self) -> list[str]:
+        """Read the catalog again, and return the tables that may have changed."""
         self._read_catalog()  # Small applications create their tables at the first request.
         return super().changed_tables()
 
@@ -54,6 +55,7 @@ class SqliteCopy(DatabaseCopy):
             self.references[table] = {key[3]: key[2] for key in keys}
 
     def restore(self, snapshot: Snapshot) -> None:
+        """Rewrite the database file from a snapshot, and reopen it in WAL mode."""
         self.close()
         self.path.write_bytes(_with_version(snapshot.tables[WHOLE_FILE], 2))
         self._connection = sqlite3.connect(self.path, timeout=0, isolation_level=None)
@@ -64,6 +66,7 @@ class SqliteCopy(DatabaseCopy):
         self.written.clear()
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
+        """Return the rows of these tables, with binary values in hexadecimal."""
         found = {}
         for table in tables:
             cursor = self._connection.execute(f"select * from {quote_name(table)}")
@@ -78,6 +81,7 @@ class SqliteCopy(DatabaseCopy):
         return found
 
     def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
+        """Return the snapshot `start` with the present contents of these tables."""
         present = _with_version(self._connection.serialize(), 1)
         if set(tables) >= set(self.changed_tables()):
             return Snapshot(self.address, tables={WHOLE_FILE: present})
@@ -103,6 +107,7 @@ class SqliteCopy(DatabaseCopy):
         return False
 
     def close(self) -> None:
+        """Close the connection and delete the database files."""
         self._connection.close()
         for suffix in ("", "-wal", "-shm"):
             Path(f"{self.path}{suffix}").unlink(missing_ok=True)
@@ -132,6 +137,7 @@ class SqliteLink(Link):
         self.statement: Statement | None = None
 
     def held(self) -> Statement | None:
+        """Return the statement that the worker waits to run, if any."""
         return self.statement
 
     def release(self) -> None:
@@ -145,15 +151,19 @@ class SqliteLink(Link):
         self.in_transaction = outcome.in_transaction
 
     def is_waiting(self) -> bool:
+        """Return whether the statement has found the database locked."""
         return self._is_busy
 
     def settle(self) -> bool:
+        """Return whether the database is unlocked, so that the statement can proceed."""
         return not self.database.is_locked()
 
     def resume(self, may_wait: bool = True) -> None:
+        """Let the worker run its statement; `may_wait` says whether it may wait for a lock."""
         self.is_running, self._is_busy = True, False
         self._channel.send(Proceed(may_wait))
 
     def abort(self) -> bool:
+        """Let the statement proceed without waiting for a lock, and return True."""
         self.resume(may_wait=False)
         return True
