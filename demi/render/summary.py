@@ -239,7 +239,8 @@ def describe_node_history(
     if all(" " in field for field in fields):  # of a part that an input may have changed unseen
         return [f"{node}: {values}, seen at step {since}, {safe(entry.id, plain)}"]
     lines = [f"{node}: {values} since step {since}, {_describe_trigger(entry, name, plain)}"]
-    if diff.repeats:
+    # Where the protocol is unknown, equal messages are mostly routine acknowledgements.
+    if diff.repeats and name.label != "chunk":
         first = look(diff.repeats)[0].id
         lines.append(
             f"{node} took {safe(name.label, plain)} from {name.peer} twice: "

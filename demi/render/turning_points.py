@@ -72,7 +72,7 @@ def _note_log_lines(entries: Sequence[Entry], first_fault: int, cited: set[str])
     seen: set[tuple[str, str]] = set()
     notes = []
     for step, kind, line in lines:
-        text, count = _DATE_AND_HOUR.sub(r"\1", line), counts[kind]
+        text, count = f"{kind[0]}: " + _DATE_AND_HOUR.sub(r"\1", line), counts[kind]
         if not cited.isdisjoint(_NUMBERS.findall(line)):
             notes.append(Note(step, text, 0))
         elif count <= RARE_COUNT:

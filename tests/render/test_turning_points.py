@@ -53,7 +53,9 @@ def test_a_rare_line_is_printed_whole_and_without_its_date():
 def test_a_routine_line_is_shown_if_the_violation_cites_it():
     entries = [*heartbeats(1, 40, 2), FAULT, *heartbeats(100_001, 100_040, 2)]
     notes = outline(run(*entries, text="entry 100020 differs")).notes
-    assert [lines for step, lines in notes.items() if step > 125] == [["applied 100020"]] * 3
+    assert [lines for step, lines in notes.items() if step > 125] == [
+        [f"{node}: applied 100020"] for node in ("n2", "n3", "n1")
+    ]
 
 
 def test_a_short_run_has_no_turning_points():

@@ -11,6 +11,7 @@ from demi.core.events import FIRST_EXTERNAL, Event
 from demi.core.locations import PREEMPTED, RESUMED, SENT, WAITING, CodePoint, Suspension
 from demi.core.world import Step
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.go_stack import GoRuntime
 from demi.interpose.processes.lifecycle import ProcessLifecycle
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import search_path
@@ -61,11 +62,15 @@ class ProcessInspection(ProcessLifecycle):
         return [self._locate(PREEMPTED, aside[event]) for event in step.preempted if event in aside]
 
     def locate_unfinished(self) -> Sequence[Suspension]:
-        """Return the source locations of all threads that have not finished."""
+        """Return the source locations of all threads that have not finished.
+
+        Those of Go are left out, because a goroutine that waits has no thread.
+        """
         return [
             self._locate(WAITING, thread)
             for host in self.kernel.hosts
             for process in host.processes
+            if not isinstance(runtime_of(process), GoRuntime)
             for thread in process.threads.values()
             if not thread.gone
         ]
