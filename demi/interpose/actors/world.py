@@ -201,7 +201,7 @@ class ActorWorld(ActorState, ActorsInside):
             actor = self._nodes[node]
             if actor is None or (self.cut and (peer, node) in self.cut):
                 step.received = False
-                self.network.missed()
+                self.network.note_lost()
             else:
                 if type(packet) is Serialized:
                     packet = self._open_unchanged(packet, event)

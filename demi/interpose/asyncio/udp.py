@@ -39,12 +39,12 @@ class ServiceDatagrams(DatagramSocket):
         end.gone = True
         end.ports = end.host = end.wires = end.reader = end.writer = end.plain = None
 
-    def hears(self, data: bytes, sender: Address) -> None:
+    def on_datagram(self, data: bytes, sender: Address) -> None:
         """Receive a datagram, passing it straight to the protocol if nothing is buffered."""
         host, plain = self.host, self.plain
         host.digest = crc32(data, host.digest)  # `Host.mix`, inlined
         if plain is None or self.buffer:
-            super().hears(data, sender)
+            super().on_datagram(data, sender)
             return
         context = self.reader.context
         try:  # `call_now`, inlined

@@ -72,9 +72,9 @@ class MessageActions:
     @staticmethod
     def _sever(lane: Lane) -> None:
         """Reset both ends of a lane's connection."""
-        lane.begin.severed()
+        lane.begin.reset_after_cut()
         if lane.end is not None:
-            lane.end.severed()
+            lane.end.reset_after_cut()
 
     def lose(self, event: Event) -> None:
         """Drop a message in flight."""

@@ -49,7 +49,7 @@ class DatagramSocket(UdpSocket):
             self.known[address] = way
             self.send(data, address)
         else:
-            self.wires.astray(self, data, address)
+            self.wires.drop_unroutable(self, data, address)
 
     def connect(self, address: Address) -> int:
         """Set the socket's peer, and forget its cached routes."""
@@ -76,7 +76,7 @@ class DatagramSocket(UdpSocket):
         label, read = _UNNAMED if wires.nameless else wires.name_datagram(data, args[0][1])
         packet = WirePacket(DATAGRAM, label, data, "", "", read, args)
         if near:
-            wires.hears(self.host, packet)
+            wires.on_datagram(self.host, packet)
         else:
             net.push(lane, packet)
         return size
@@ -95,7 +95,7 @@ class DatagramSocket(UdpSocket):
         near = host.index == index and not wires.inside
         return wires.net.datagrams(host.index, index), ends, near
 
-    def hears(self, data: bytes, sender: Address) -> None:
+    def on_datagram(self, data: bytes, sender: Address) -> None:
         """Queue a datagram that has arrived for this socket."""
         self.buffer.append((data, sender))
         self.wakes()

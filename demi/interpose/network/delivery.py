@@ -69,7 +69,7 @@ class Causal(Channels):
         known[key] = max(known.get(key, 0), event[3] + 1)
         return packet
 
-    def missed(self) -> None:
+    def note_lost(self) -> None:
         """Undo the receiver's clock update, because the message just taken was lost."""
         node, before = self._before
         self._known[node] = before

@@ -99,7 +99,7 @@ class SilentSocket(NodeSocket):
             self.error = ECONNRESET
         return found
 
-    def severed(self) -> None:
+    def reset_after_cut(self) -> None:
         """Stop sending, and send this socket a reset, because its link was cut."""
         self.out.deaf = True
         self.net.push(self.inn, WirePacket(RESET, RESET))
@@ -170,9 +170,9 @@ class SilentPorts(NodePorts):
         """Send a reset to one end of a connection, unless it is down or already has one."""
         told = any(self.net.flight[event].op == RESET for event in self.net.on(end.inn))
         if end.host.up and not (end.lost or told or end.out.deaf):
-            end.severed()
+            end.reset_after_cut()
 
-    def dies(self, host: Any, off: bool) -> None:
+    def close_crashed_node(self, host: Any, off: bool) -> None:
         """Drop the messages to a crashed node, and reset all of its connections."""
         self.flush()
         for other in self.kernel.hosts:

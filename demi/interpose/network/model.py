@@ -48,7 +48,7 @@ class Network(Protocol):
     def take(self, event: Event, lost: list[Event]) -> Packet:
         """Remove and return a message for delivery; the messages that it overtakes are added to `lost`."""
 
-    def missed(self) -> None:
+    def note_lost(self) -> None:
         """Note that the message just taken did not reach its receiver."""
 
     def allowed(self, event: Event) -> bool:
@@ -110,7 +110,7 @@ class Channels:
         flight[k] = packet
         return (DELIVER, dst, src, k), flight
 
-    def missed(self) -> None:
+    def note_lost(self) -> None:
         """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def peek(self, event: Event) -> Packet:
@@ -330,7 +330,7 @@ class Fifo:
             del enabled[index]
         return packet
 
-    def missed(self) -> None:
+    def note_lost(self) -> None:
         """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def allowed(self, event: Event) -> bool:

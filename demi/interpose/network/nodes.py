@@ -180,7 +180,7 @@ class InputLines:
         """Return whether the node's program has a standard input that can receive lines."""
         return self._host.stdin is not None
 
-    def hears(self, data: bytes, sender: Address) -> None:
+    def on_datagram(self, data: bytes, sender: Address) -> None:
         """Write a line that has arrived to the program's standard input."""
         self._host.stdin.out(data)
 
@@ -255,10 +255,10 @@ class NodePorts(Ports):
         """Create a UDP socket on a host."""
         return NodeDatagrams(host.machine, host, self)
 
-    def dies(self, host: Any, off: bool) -> None:
+    def close_crashed_node(self, host: Any, off: bool) -> None:
         """Send the incomplete messages, and then close the connections of a crashed node."""
         self.flush()
-        super().dies(host, off)
+        super().close_crashed_node(host, off)
 
     # ---- who finds whom
 
@@ -282,7 +282,7 @@ class NodePorts(Ports):
                 found = near[0] if near else host
         return None if found is None else int(found.index)
 
-    def rests(self, host: Any) -> bool:
+    def is_node_idle(self, host: Any) -> bool:
         """Return whether a node is idle, because none of its threads can run."""
         return not host.runnable
 

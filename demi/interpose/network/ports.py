@@ -119,7 +119,7 @@ class Ports:
         """Return the index of the node that has an address as seen from `host`, or None."""
         raise NotImplementedError
 
-    def rests(self, host: Any) -> bool:
+    def is_node_idle(self, host: Any) -> bool:
         """Return whether a node is idle, waiting for something from outside."""
         raise NotImplementedError
 
@@ -135,7 +135,7 @@ class Ports:
         """Deliver the one response chosen among those that a stub offers."""
         raise NotImplementedError
 
-    def astray(self, sock: Any, data: bytes, address: Address) -> None:
+    def drop_unroutable(self, sock: Any, data: bytes, address: Address) -> None:
         """Drop a datagram whose address belongs to no node, and warn once per address."""
         to = address[0]
         if to not in self._nowhere:
@@ -188,7 +188,7 @@ class Ports:
             or way in net.cut
             or end.ports.now() < net.misdirected.get((host.index, index), 0.0)
         ):
-            self.not_made(end, index)
+            self.record_failed_connection(end, index)
             end.take(REFUSED)
             if index is None or way in net.cut:
                 end.error = EHOSTUNREACH if index is None else self.cut_off
@@ -222,7 +222,7 @@ class Ports:
             self.tells(why)
         return found
 
-    def not_made(self, end: Any, index: int | None) -> None:
+    def record_failed_connection(self, end: Any, index: int | None) -> None:
         """Record in the call tree that a call could not get the connection it needed."""
         if end.needed_by and index is not None:
             self.net.notes.append((NOT_MADE, end.host.index, index, end.needed_by))
@@ -254,7 +254,7 @@ class Ports:
         for end in ends:
             net.clear(end.out)
         for end in ends:
-            end.severed()
+            end.reset_after_cut()
 
     def heal(self, a: int, b: int, one_way: bool) -> None:
         """Heal a partition between two nodes, in one direction or both."""
@@ -286,7 +286,7 @@ class Ports:
         """Remove from `ends` and return the sockets whose nodes are idle."""
         if not ends:
             return ()
-        found = [end for end in ends if self.rests(end.host)]
+        found = [end for end in ends if self.is_node_idle(end.host)]
         for end in found:
             del ends[end]
         return found
@@ -296,7 +296,7 @@ class Ports:
         found: float = self._host(node).machine.now()
         return found
 
-    def dies(self, host: Any, off: bool) -> None:
+    def close_crashed_node(self, host: Any, off: bool) -> None:
         """Close the connections of a crashed node.
 
         With `off`, the machine has lost power too and answers nothing until it starts again.
@@ -350,7 +350,7 @@ class Ports:
             return False
         host = self._host(lane.dst)
         if packet.op == DATAGRAM:
-            return host is not None and self.hears(host, packet)
+            return host is not None and self.on_datagram(host, packet)
         if packet.op == UNREACHABLE:
             packet.args.refused()
             return host is not None
@@ -368,7 +368,7 @@ class Ports:
         heard = end.receive(packet)
         return heard
 
-    def hears(self, host: Any, packet: WirePacket) -> bool:
+    def on_datagram(self, host: Any, packet: WirePacket) -> bool:
         """Deliver a datagram to a node that is up; return False if no socket received it."""
         address, sender, asks = packet.args
         there = host.machine.datagrams.get(address[1], ())
@@ -376,7 +376,7 @@ class Ports:
         if len(there) == 1:
             (sock,) = there
             if sock.local[0] == ANYWHERE and not sock.remote[1]:  # as most: it hears everybody
-                sock.hears(packet.data, sender)
+                sock.on_datagram(packet.data, sender)
                 return True
         sock = (
             nearest(there)
@@ -384,7 +384,7 @@ class Ports:
             else find_receiver(there, address, sender)
         )
         if sock is not None:
-            sock.hears(packet.data, sender)
+            sock.on_datagram(packet.data, sender)
             return True
         if asks is not None and not self.rules.drops_without_reset:  # its machine says so (ICMP)
             asks.unreachable(host.index)

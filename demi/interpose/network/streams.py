@@ -292,7 +292,7 @@ class StreamSocket(TcpSocket):
         self.inn.deaf = deaf or self.inn.deaf
         self.net.clear(self.inn)
 
-    def severed(self) -> None:
+    def reset_after_cut(self) -> None:
         """Drop the packets in flight to this socket and send it a reset, because its link was cut."""
         if not self.lost:
             self.net.clear(self.inn)

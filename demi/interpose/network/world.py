@@ -294,7 +294,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         """
         self.paused.discard(node)
         self.current.wide = True  # others' connections are not what they were
-        self.net.dies(self.kernel.hosts[node], off)
+        self.net.close_crashed_node(self.kernel.hosts[node], off)
 
     def _report(self, why: str) -> None:
         """Add a warning to the log of the current step."""

@@ -145,7 +145,7 @@ class SyscallBuffer:
         elif call in _POLLS:
             if result >= 0:
                 process.polled = fd, (opened := process.files[fd])
-                source = opened.thing.told.fd if result else 0
+                source = opened.pollable.told.fd if result else 0
             own = not result
         elif call in _READS:
             source = fd if result > 0 else 0
@@ -184,7 +184,7 @@ class SyscallBuffer:
         """
         writable = _writable_mask(process, fd) if fd in process.written else 0
         known, drained = process.files.get(fd), 0
-        if known is not None and isinstance(end := known.thing, NodeSocket) and _has_room(end):
+        if known is not None and isinstance(end := known.pollable, NodeSocket) and _has_room(end):
             if end.joined and fd < _BITS:
                 writable |= 1 << fd
             if known.flags & NON_BLOCKING and not end.finished:
@@ -205,7 +205,7 @@ class SyscallBuffer:
         self.given = words[_LEFT] = words[_WRITABLE] = words[_FILE] = 0
         if self._unread is not None:
             opened, self._unread = self._unread, None
-            if size := len(opened.thing.buffer) - (words[_READABLE] >> 32):
+            if size := len(opened.pollable.buffer) - (words[_READABLE] >> 32):
                 has_read(thread, opened, size)
             words[_READABLE] = 0
         if words[_USED]:
@@ -246,7 +246,7 @@ class SyscallBuffer:
 def _note_write(process: Process, fd: int, source: int) -> bool:
     """Remember that a process wrote to `fd` after `source`; return whether `fd` leads to another node."""
     opened = process.files.get(fd)
-    if opened is None or not isinstance(opened.thing, NodeSocket) or not opened.thing.joined:
+    if opened is None or not isinstance(opened.pollable, NodeSocket) or not opened.pollable.joined:
         return False
     if fd >= _BITS:
         return False
@@ -263,7 +263,7 @@ def _writable_mask(process: Process, source: int) -> int:
     """Return a bit mask of the connections written after `source` that still have room."""
     found = 0
     for fd, opened in process.written[source].items():
-        if _has_room(opened.thing) and process.files.get(fd) is opened:
+        if _has_room(opened.pollable) and process.files.get(fd) is opened:
             found |= 1 << fd
     return found
 
@@ -278,12 +278,12 @@ def quiet_epoll(process: Process) -> int:
     if process.polled is None:
         return 0
     fd, opened = process.polled
-    return 0 if opened.thing.changes or process.files.get(fd) is not opened else fd
+    return 0 if opened.pollable.changes or process.files.get(fd) is not opened else fd
 
 
 def _is_polled(opened: OpenFileDescription | None) -> bool:
     """Return whether an open file is a non-blocking connection."""
-    return opened is not None and not opened.waits and isinstance(opened.thing, NodeSocket)
+    return opened is not None and not opened.waits and isinstance(opened.pollable, NodeSocket)
 
 
 def could_answer(node: ProcessNode, thread: Thread) -> None:

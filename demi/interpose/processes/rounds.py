@@ -294,7 +294,7 @@ def _record_wait(node: ProcessNode, thread: Thread, name: str, address: int, wak
     thread.name, thread.waits, thread.full_turns = name, True, 0
     if name == "epoll":
         assert process.polled is not None
-        thread.wait_for((process.polled[1].thing,))
+        thread.wait_for((process.polled[1].pollable,))
     elif name == "futex":
         thread.futex = node.futexes.setdefault((process.pid, address), [])
         thread.futex.append(thread)

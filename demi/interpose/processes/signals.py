@@ -105,8 +105,8 @@ def _choose_thread(process: Process, number: int, only: Thread | None = None) ->
 def notify_pending(node: ProcessNode, process: Process, number: int, taker: Thread | None) -> bool:
     """Wake the threads that wait for a newly pending signal; return whether it kills the process at once."""
     for opened in process.files.values():
-        if isinstance(opened.thing, Signals) and opened.thing.mask & bit(number):
-            node.tell(opened.thing)
+        if isinstance(opened.pollable, Signals) and opened.pollable.mask & bit(number):
+            node.tell(opened.pollable)
     if taker is None:
         return False
     if taker.waits and taker.awaited & bit(number):

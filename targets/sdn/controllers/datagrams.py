@@ -29,7 +29,7 @@ class Datagrams(NodePorts):
         super().__init__(kernel, links, NEWEST)
         self._sent: list[tuple[str, Between]] = []
 
-    def astray(self, sock: NodeDatagrams, data: bytes, address: Address) -> None:
+    def drop_unroutable(self, sock: NodeDatagrams, data: bytes, address: Address) -> None:
         """Queue a datagram whose destination is not on this machine."""
         self._sent.append((address[0], Between(data, address[1], sock.local[1])))
 
@@ -42,4 +42,4 @@ class Datagrams(NodePorts):
         """Deliver a datagram from another controller, or drop it if no socket is bound to its port."""
         there: Any = next(iter(host.machine.datagrams.get(message.port, ())), None)
         if there is not None:
-            there.hears(message.data, (name, message.sender))
+            there.on_datagram(message.data, (name, message.sender))

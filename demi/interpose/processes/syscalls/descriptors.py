@@ -143,20 +143,20 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
         opened.flags = opened.flags & 3 | argument & ~3
         return 0
     if command in (_SETPIPE, _GETPIPE):
-        return _resize_pipe(opened.thing, argument if command == _SETPIPE else 0)
+        return _resize_pipe(opened.pollable, argument if command == _SETPIPE else 0)
     return 0
 
 
-def _resize_pipe(thing: object, wanted: int) -> int:
+def _resize_pipe(pollable: object, wanted: int) -> int:
     """Return a pipe's capacity in bytes, after setting it to at least `wanted` if that is not 0."""
-    if not isinstance(thing, PipeEnd):
+    if not isinstance(pollable, PipeEnd):
         return -errno.EBADF
     if wanted:
         pages = 1 << (-(-wanted // PAGE) - 1).bit_length()
-        if pages < len(thing.pipe.filled):
+        if pages < len(pollable.pipe.filled):
             return -errno.EBUSY
-        thing.pipe.pages = pages
-    return thing.pipe.pages * PAGE
+        pollable.pipe.pages = pages
+    return pollable.pipe.pages * PAGE
 
 
 def lseek(thread: Thread, fd: int, *_: int) -> int:
@@ -164,7 +164,7 @@ def lseek(thread: Thread, fd: int, *_: int) -> int:
     opened = thread.process.files.get(number(fd))
     if opened is None:
         return PASS
-    return 0 if isinstance(opened.thing, RandomDevice) else -errno.ESPIPE
+    return 0 if isinstance(opened.pollable, RandomDevice) else -errno.ESPIPE
 
 
 def ioctl(thread: Thread, fd: int, command: int, address: int, *_: int) -> int | None:
@@ -174,8 +174,8 @@ def ioctl(thread: Thread, fd: int, command: int, address: int, *_: int) -> int |
     if opened is None:
         return PASS
     if command == _FIONREAD:
-        thing = opened.thing
-        process.put(address, getattr(thing, "size", None) or len(getattr(thing, "buffer", b"")))
+        pollable = opened.pollable
+        process.put(address, getattr(pollable, "size", None) or len(getattr(pollable, "buffer", b"")))
         return 0
     if command == _FIONBIO:
         flag = NON_BLOCKING if process.word(address) else 0
@@ -220,11 +220,11 @@ def fstat(thread: Thread, fd: int, address: int, *_: int) -> int:
     if opened is None:
         return answer_status(thread, address, STAT, fd)
     mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE
-    if isinstance(opened.thing, PipeEnd | ProcessOutput):
+    if isinstance(opened.pollable, PipeEnd | ProcessOutput):
         mode = _FIFO_MODE  # So is a node's output, since programs log less to /dev/null.
-    device = _RANDOM_DEVICE_NUMBER if isinstance(opened.thing, RandomDevice) else 0
+    device = _RANDOM_DEVICE_NUMBER if isinstance(opened.pollable, RandomDevice) else 0
     mode = _RANDOM_DEVICE_MODE if device else mode
-    inode = node_of(thread).inode(opened.thing)
+    inode = node_of(thread).inode(opened.pollable)
     state = struct.pack("<QQQIIIIQqqq", 8, inode, 1, mode, 0, 0, 0, device, 0, 4096, 0)
     thread.process.write(address, state.ljust(144, b"\0"))
     return 0
@@ -260,11 +260,11 @@ def timerfd_create(thread: Thread, clock: int, flags: int, *_: int) -> int:
 def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_: int) -> int:
     """Answer `timerfd_settime` by arming or disarming a simulated timer."""
     opened = thread.process.files.get(number(fd))
-    if opened is None or not isinstance(opened.thing, ProcessTimer):
+    if opened is None or not isinstance(opened.pollable, ProcessTimer):
         return -errno.EINVAL
     if old:
         timerfd_gettime(thread, fd, old)
-    timer, node = opened.thing, node_of(thread)
+    timer, node = opened.pollable, node_of(thread)
     timer.every, first = read_time(thread, new), read_time(thread, new + 16)
     timer.rung, timer.at = 0, None
     if first:
@@ -278,9 +278,9 @@ def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_:
 def timerfd_gettime(thread: Thread, fd: int, address: int, *_: int) -> int:
     """Answer `timerfd_gettime` with a simulated timer's interval and remaining time."""
     opened = thread.process.files.get(number(fd))
-    if opened is None or not isinstance(opened.thing, ProcessTimer):
+    if opened is None or not isinstance(opened.pollable, ProcessTimer):
         return -errno.EINVAL
-    timer, now = opened.thing, node_of(thread).time.now
+    timer, now = opened.pollable, node_of(thread).time.now
     write_time(thread, address, timer.every)
     write_time(thread, address + 16, 0 if timer.at is None else max(1, timer.at - now))
     return 0

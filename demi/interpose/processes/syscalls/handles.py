@@ -66,7 +66,7 @@ def process_behind(thread: Thread, fd: int) -> Process | None:
     """Return the process that a pidfd or an open `/proc/NUMBER` folder refers to, or None."""
     opened = thread.process.files.get(number(fd))
     if opened is not None:
-        return opened.thing.process if isinstance(opened.thing, ProcessHandle) else None
+        return opened.pollable.process if isinstance(opened.pollable, ProcessHandle) else None
     with suppress(OSError):
         folder = _FOLDER.match(os.readlink(f"/proc/{thread.process.pid}/fd/{number(fd)}"))
         if folder:

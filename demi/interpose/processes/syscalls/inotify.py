@@ -113,7 +113,7 @@ def _watch(thread: Thread, fd: int) -> FileWatch | int:
     opened = thread.process.files.get(number(fd))
     if opened is None:
         return -errno.EBADF
-    return opened.thing if isinstance(opened.thing, FileWatch) else -errno.EINVAL
+    return opened.pollable if isinstance(opened.pollable, FileWatch) else -errno.EINVAL
 
 
 def inotify_add_watch(thread: Thread, fd: int, path: int, events: int, *_: int) -> int:

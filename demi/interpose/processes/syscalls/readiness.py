@@ -36,12 +36,12 @@ ALWAYS = 8 | 16  # POLLERR and POLLHUP are reported without being requested.
 class Interest:
     """One descriptor registered with an epoll instance; `events` is 0 while it is disabled."""
 
-    __slots__ = ("data", "epoll", "events", "fd", "thing")
+    __slots__ = ("data", "epoll", "events", "fd", "pollable")
 
-    def __init__(self, epoll: Epoll, fd: int, thing: Any, events: int, data: int) -> None:
-        self.epoll, self.fd, self.thing, self.events, self.data = epoll, fd, thing, events, data
+    def __init__(self, epoll: Epoll, fd: int, pollable: Any, events: int, data: int) -> None:
+        self.epoll, self.fd, self.pollable, self.events, self.data = epoll, fd, pollable, events, data
 
-    def forsaken(self, thing: Any) -> None:
+    def on_closed(self, pollable: Any) -> None:
         """Remove the registration, because the watched object has been closed."""
         if self.epoll.interests.get(self.fd) is self:
             self.epoll.drop(self.fd)
@@ -84,15 +84,15 @@ class Epoll(Pollable):
         if interest is None:
             return False
         self.changes.pop(interest, None)
-        if interest in interest.thing.watch:
-            interest.thing.watch.remove(interest)
+        if interest in interest.pollable.watch:
+            interest.pollable.watch.remove(interest)
         return True
 
     def take(self, most: int) -> list[bytes]:
         """Return up to `most` encoded `epoll_event` structures, in the order they became ready."""
         found: list[bytes] = []
         for interest in [*self.changes]:
-            bits = now(interest.thing) & interest.events
+            bits = now(interest.pollable) & interest.events
             if not bits:
                 del self.changes[interest]
                 continue
@@ -114,9 +114,9 @@ class Epoll(Pollable):
             self.drop(descriptor)
 
 
-def now(thing: Any) -> int:
+def now(pollable: Any) -> int:
     """Return the poll events of an object, including POLLRDNORM and POLLWRNORM."""
-    bits: int = thing.bits
+    bits: int = pollable.bits
     return bits | (RDNORM if bits & IN else 0) | (WRNORM if bits & OUT else 0)
 
 
@@ -144,16 +144,16 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, address: int,
     """Answer `epoll_ctl` by adding, changing or removing a registration."""
     process = thread.process
     opened, watched = process.files.get(number(epoll)), process.files.get(number(fd))
-    if opened is None or not isinstance(opened.thing, Epoll):
+    if opened is None or not isinstance(opened.pollable, Epoll):
         return -errno.EBADF
-    poll: Epoll = opened.thing
+    poll: Epoll = opened.pollable
     if watched is None and ready_for(thread, number(fd)) == NVAL:
         return -errno.EBADF
     if watched is None:
         return -errno.EPERM if operation != _DEL else -errno.ENOENT  # Real files cannot be watched.
     known = poll.interests.get(number(fd))
     if (
-        known is not None and known.thing is not watched.thing
+        known is not None and known.pollable is not watched.pollable
     ):  # The registered descriptor was closed, and its number was reused.
         poll.drop(number(fd))
         known = None
@@ -164,16 +164,16 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, address: int,
     if operation == _ADD:
         if known is not None:
             return -errno.EEXIST
-        interest = Interest(poll, number(fd), watched.thing, events, data)
+        interest = Interest(poll, number(fd), watched.pollable, events, data)
         poll.interests[interest.fd] = interest
-        watched.thing.watch.append(interest)
+        watched.pollable.watch.append(interest)
     elif known is None:
         return -errno.ENOENT
     else:
         interest = known
         interest.events, interest.data = events, data
     poll.changes.pop(interest, None)
-    if now(interest.thing) & events:
+    if now(interest.pollable) & events:
         interest.woken()
     return 0
 
@@ -205,15 +205,15 @@ def epoll_pwait2(
 def _epoll(thread: Thread, epoll: int, address: int, most: int, duration: int | None) -> int | None:
     """Write an epoll instance's ready events and return their number, or wait up to `duration`."""
     opened = thread.process.files.get(epoll & 0xFFFFFFFF)
-    thing = opened.thing if opened is not None else None
-    if not isinstance(thing, Epoll):
+    pollable = opened.pollable if opened is not None else None
+    if not isinstance(pollable, Epoll):
         return -errno.EBADF
-    if thing.changes and (found := thing.take(number(most))):
+    if pollable.changes and (found := pollable.take(number(most))):
         thread.process.write(address, b"".join(found))
         return len(found)
     if duration == 0 or thread.expired:
         return 0
-    thread.wait_for((thing,))
+    thread.wait_for((pollable,))
     return _begin_wait(thread, duration, "epoll")
 
 
@@ -241,7 +241,7 @@ def _poll(thread: Thread, address: int, count: int, duration: int | None) -> int
     if ready or _has_timed_out(thread, duration):
         thread.process.write(address, b"".join(answers))
         return ready
-    thread.wait_for(things(thread, [fd for fd, _, _ in asked]))
+    thread.wait_for(pollables_of(thread, [fd for fd, _, _ in asked]))
     return _begin_wait(thread, duration, "poll")
 
 
@@ -249,14 +249,14 @@ def ready_for(thread: Thread, fd: int) -> int:
     """Return the poll events of a descriptor; a real file is always readable and writable."""
     opened = thread.process.files.get(fd)
     if opened is not None:
-        return now(opened.thing)
+        return now(opened.pollable)
     return IN | OUT if os.path.lexists(f"/proc/{thread.process.pid}/fd/{fd}") else NVAL
 
 
-def things(thread: Thread, descriptors: list[int]) -> list[Any]:
+def pollables_of(thread: Thread, descriptors: list[int]) -> list[Any]:
     """Return the distinct objects behind those descriptors that are simulated."""
     files = thread.process.files
-    return [*dict.fromkeys(files[fd].thing for fd in descriptors if fd in files)]
+    return [*dict.fromkeys(files[fd].pollable for fd in descriptors if fd in files)]
 
 
 def select(
@@ -303,7 +303,7 @@ def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | N
             if address:
                 process.write(address, ready_set.to_bytes(size, "little"))
         return ready
-    thread.wait_for(things(thread, named))
+    thread.wait_for(pollables_of(thread, named))
     return _begin_wait(thread, duration, "select")
 
 

@@ -138,10 +138,10 @@ def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, 
         )
         return give(thread, opened, flags)
     known = process.files.get(number(fd))
-    if known is None or not isinstance(known.thing, Signals):
+    if known is None or not isinstance(known.pollable, Signals):
         return -errno.EINVAL
-    known.thing.mask = mask
-    known.thing.tell()
+    known.pollable.mask = mask
+    known.pollable.tell()
     return number(fd)
 
 
@@ -150,9 +150,9 @@ def signalfd(thread: Thread, fd: int, mask_at: int, size: int, *_: int) -> int:
     return signalfd4(thread, fd, mask_at, size)
 
 
-def read_signal(thread: Thread, thing: Signals) -> bytes:
+def read_signal(thread: Thread, pollable: Signals) -> bytes:
     """Dequeue a signal for a signalfd and return its `struct signalfd_siginfo`; empty if there is none."""
-    if not thread.masks().pending & thing.mask or not (info := _take(thread, thing.mask)):
+    if not thread.masks().pending & pollable.mask or not (info := _take(thread, pollable.mask)):
         return b""
     sent, error, code, _, sender, user, status = struct.unpack_from("<7i", info)
     return struct.pack("<3i4I16xi", sent, error, code, sender, user, 0, 0, status).ljust(

@@ -128,8 +128,8 @@ class Socket(OpenFileDescription):
 
     __slots__ = ("family", "form", "kind", "options", "patience")
 
-    def __init__(self, thing: Any, flags: int, family: int, kind: int) -> None:
-        super().__init__(thing, 2 | flags & NON_BLOCKING)
+    def __init__(self, pollable: Any, flags: int, family: int, kind: int) -> None:
+        super().__init__(pollable, 2 | flags & NON_BLOCKING)
         self.family = self.form = family
         self.kind, self.patience = kind, [0, 0]
         self.options: dict[tuple[int, int], bytes] = {}
@@ -167,14 +167,14 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     if code := refuse_socket(thread, family, plain, protocol):
         return code
     node = node_of(thread)
-    thing: Any
+    pollable: Any
     if family == UNIX:
-        thing = NodeUnix(node, plain, owner_of(thread.process))
+        pollable = NodeUnix(node, plain, owner_of(thread.process))
     elif plain == _DATAGRAM:
-        thing = network(thread).datagrams(node)
+        pollable = network(thread).datagrams(node)
     else:
-        thing = network(thread).stream(node)
-    opened = Socket(thing, kind, family, plain)
+        pollable = network(thread).stream(node)
+    opened = Socket(pollable, kind, family, plain)
     return give(thread, opened, kind)
 
 
@@ -200,15 +200,15 @@ def bind(thread: Thread, fd: int, address: int, size: int, *_: int) -> int:
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    if isinstance(opened.thing, Netlink):
-        opened.thing.local = ("", thread.process.number)
+    if isinstance(opened.pollable, Netlink):
+        opened.pollable.local = ("", thread.process.number)
         return 0
     family, (host, wanted) = read_address(thread.process, address, size)
-    if isinstance(opened.thing, NodeUnix):
-        return unix.bind(thread, opened.thing, wanted) if family == UNIX else -errno.EINVAL
+    if isinstance(opened.pollable, NodeUnix):
+        return unix.bind(thread, opened.pollable, wanted) if family == UNIX else -errno.EINVAL
     opened.writes(family)
     _seen_by_others(thread)
-    code: int = opened.thing.bind((host, wanted))
+    code: int = opened.pollable.bind((host, wanted))
     return code
 
 
@@ -222,13 +222,13 @@ def listen(thread: Thread, fd: int, *_: int) -> int:
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    if isinstance(opened.thing, NodeUnix):
-        opened.thing.owner = owner_of(thread.process)
-        return opened.thing.listen()
-    if not isinstance(opened.thing, TcpSocket):
+    if isinstance(opened.pollable, NodeUnix):
+        opened.pollable.owner = owner_of(thread.process)
+        return opened.pollable.listen()
+    if not isinstance(opened.pollable, TcpSocket):
         return -errno.EOPNOTSUPP
     _seen_by_others(thread)
-    return opened.thing.listen()
+    return opened.pollable.listen()
 
 
 def accept(
@@ -236,9 +236,9 @@ def accept(
 ) -> int | None:
     """Answer `accept4` with a waiting connection, or make the thread wait for one."""
     opened = found(thread, fd)
-    if opened is None or not isinstance(opened.thing, NodeUnix | TcpSocket):
+    if opened is None or not isinstance(opened.pollable, NodeUnix | TcpSocket):
         return no_socket(thread, fd) if opened is None else -errno.EOPNOTSUPP
-    listener = opened.thing
+    listener = opened.pollable
     made = listener.accept()
     if made == -errno.EAGAIN and opened.waits:
         if isinstance(listener, NodeUnix) and listener.is_over:
@@ -265,7 +265,7 @@ def connect(thread: Thread, fd: int, pointer: int, size: int, *_: int) -> int | 
     if opened is None:
         return no_socket(thread, fd)
     family, address = read_address(thread.process, pointer, size)
-    end: Any = opened.thing
+    end: Any = opened.pollable
     if isinstance(end, NodeUnix):
         return unix.connect(thread, end, address[1]) if family == UNIX else -errno.EINVAL
     opened.writes(family)
@@ -295,8 +295,8 @@ def getsockname(thread: Thread, fd: int, address: int, size_at: int, *_: int) ->
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    thing = opened.thing
-    name = ("", thing.local) if isinstance(thing, NodeUnix) else thing.local
+    pollable = opened.pollable
+    name = ("", pollable.local) if isinstance(pollable, NodeUnix) else pollable.local
     write_address(thread.process, address, size_at, opened.form, name)
     return 0
 
@@ -306,10 +306,10 @@ def getpeername(thread: Thread, fd: int, address: int, size_at: int, *_: int) ->
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    thing = opened.thing
-    if isinstance(thing, Netlink) or not thing.connected:
+    pollable = opened.pollable
+    if isinstance(pollable, Netlink) or not pollable.connected:
         return -errno.ENOTCONN
-    name = ("", thing.remote) if isinstance(thing, NodeUnix) else thing.remote
+    name = ("", pollable.remote) if isinstance(pollable, NodeUnix) else pollable.remote
     write_address(thread.process, address, size_at, opened.form, name)
     return 0
 
@@ -319,11 +319,11 @@ def shutdown(thread: Thread, fd: int, how: int, *_: int) -> int:
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    if isinstance(opened.thing, Netlink):
+    if isinstance(opened.pollable, Netlink):
         return -errno.EOPNOTSUPP
     if how not in (0, 1, 2):
         return -errno.EINVAL
-    code: int = opened.thing.shutdown(how + 1)
+    code: int = opened.pollable.shutdown(how + 1)
     return code
 
 
@@ -340,7 +340,7 @@ def _check_option(opened: Socket, level: int, option: int, value: bytes) -> int:
     """Return the error with which Linux refuses to set an option, or 0."""
     if not _has_level(opened, level):
         return -errno.EOPNOTSUPP if opened.family == UNIX else -errno.ENOPROTOOPT
-    is_too_late = (level, option) == _ONLY_IPV6 and opened.thing.local[1]
+    is_too_late = (level, option) == _ONLY_IPV6 and opened.pollable.local[1]
     return -errno.EINVAL if is_too_late or ((level, option) in _SWITCHES and len(value) < 4) else 0
 
 
@@ -365,18 +365,18 @@ def setsockopt(
     if level == _SOL_SOCKET and option in _SO_RCVTIMEO + _SO_SNDTIMEO and len(value) >= 16:
         seconds, micro = struct.unpack("qq", value[:16])
         opened.patience[option in _SO_SNDTIMEO] = (seconds * 1_000_000 + micro) * 1000
-    if (level, option) == _PASS_CREDENTIALS and isinstance(opened.thing, NodeUnix):
-        opened.thing.tells = any(value)
-    thing = opened.thing
-    if isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _REUSE:
-        thing.reuse = any(value)
-    elif isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _SHARE:
-        thing.shares = any(value)
-    elif isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _ONLY_IPV6:
-        thing.apart = any(value)
-    elif isinstance(thing, TcpSocket) and (level, option) == _LINGER and len(value) >= 8:
+    if (level, option) == _PASS_CREDENTIALS and isinstance(opened.pollable, NodeUnix):
+        opened.pollable.tells = any(value)
+    pollable = opened.pollable
+    if isinstance(pollable, TcpSocket | UdpSocket) and (level, option) == _REUSE:
+        pollable.reuse = any(value)
+    elif isinstance(pollable, TcpSocket | UdpSocket) and (level, option) == _SHARE:
+        pollable.shares = any(value)
+    elif isinstance(pollable, TcpSocket | UdpSocket) and (level, option) == _ONLY_IPV6:
+        pollable.apart = any(value)
+    elif isinstance(pollable, TcpSocket) and (level, option) == _LINGER and len(value) >= 8:
         on, seconds = struct.unpack("ii", value[:8])
-        thing.abrupt = bool(on) and not seconds
+        pollable.abrupt = bool(on) and not seconds
     return 0
 
 
@@ -396,13 +396,13 @@ def getsockopt(
             _SO_SNDBUF: _BUFFER,
             _SO_RCVBUF: _BUFFER,
             _SO_DOMAIN: opened.family,
-            _SO_ACCEPTCONN: int(getattr(opened.thing, "state", 0) == LISTEN),
+            _SO_ACCEPTCONN: int(getattr(opened.pollable, "state", 0) == LISTEN),
             _SO_PROTOCOL: 0 if opened.family == UNIX else 17 if opened.kind == _DATAGRAM else 6,
         }
         if option == _SO_ERROR:
-            value = int(opened.thing.blame() if opened.thing.error else 0).to_bytes(4, "little")
+            value = int(opened.pollable.blame() if opened.pollable.error else 0).to_bytes(4, "little")
         elif option == _SO_PEERCRED:
-            peer = getattr(opened.thing, "peer", None)
+            peer = getattr(opened.pollable, "peer", None)
             value = getattr(peer, "owner", struct.pack("<Iii", 0, -1, -1))
         elif option in known:
             value = known[option].to_bytes(4, "little")

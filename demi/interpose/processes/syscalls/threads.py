@@ -79,7 +79,7 @@ def _create_task(
         for descriptor, opened in parent.files.items():
             opened.links += 1
             process.files[descriptor] = opened
-            process.is_worker &= not getattr(opened.thing, "joined", False)
+            process.is_worker &= not getattr(opened.pollable, "joined", False)
         process.has_input, parent.childless = parent.has_input, False
         shares = event == VFORK or flags & _CLONE_VM
         process.sites = parent.sites if shares else {**parent.sites}

@@ -82,7 +82,7 @@ def _waits(thread: Thread, opened: OpenFileDescription, name: str) -> int | None
             return thread.moved or -errno.EAGAIN
         node = node_of(thread)
         node.sleep(thread, node.time.now + patience)
-    thread.wait_for([opened.thing])
+    thread.wait_for([opened.pollable])
     thread.name = name
     return None
 
@@ -91,29 +91,29 @@ def _receive_from(
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Received | None]:
     """Read from a TCP socket, pipe or Unix socket into buffers; see `receive`."""
-    thing, process, peek = opened.thing, thread.process, flags & _PEEK != 0
-    wired = isinstance(thing, NodeSocket)
-    local = not wired and isinstance(thing, NodeUnix)
-    if wired and thing.serving:  # A thread that reads a request now works on its behalf.
-        thing.host.serving = thing.serving
+    pollable, process, peek = opened.pollable, thread.process, flags & _PEEK != 0
+    wired = isinstance(pollable, NodeSocket)
+    local = not wired and isinstance(pollable, NodeUnix)
+    if wired and pollable.serving:  # A thread that reads a request now works on its behalf.
+        pollable.host.serving = pollable.serving
     size = -thread.moved
     for buffer in buffers:
         size += buffer[1]
-    whole = local and thing.kind != STREAM
+    whole = local and pollable.kind != STREAM
     if not (size or whole):
         return 0, None
     found: Received | int
     if local:
-        found = thing.receive(size, peek)
+        found = pollable.receive(size, peek)
     else:
-        read = thing.recv(size, peek)
+        read = pollable.recv(size, peek)
         found = read if isinstance(read, int) else Received(read)
     if isinstance(found, int):
         if found != -errno.EAGAIN or not opened.waits or flags & _DONT_WAIT:
             return thread.moved or found, None
-        return 0 if whole and thing.is_over else _waits(thread, opened, "read"), None
+        return 0 if whole and pollable.is_over else _waits(thread, opened, "read"), None
     if wired and found.data:
-        node_of(thread).work.reads(thread, thing, opened.waits)
+        node_of(thread).work.reads(thread, pollable, opened.waits)
     if found.with_it is not None:
         thread.came += found.with_it.keep() if peek else found.with_it.sent
     done = _fill(process, buffers, found.data, thread.moved)
@@ -127,7 +127,7 @@ def _receive_from(
 
 def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
     """Consume `size` bytes from a connection that a thread has already read from the shared page."""
-    end = opened.thing
+    end = opened.pollable
     if end.serving:
         end.host.serving = end.serving
     end.recv(size)
@@ -136,7 +136,7 @@ def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
 
 def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> None:
     """Send data that a thread has buffered in the shared page; the connection must have room for all."""
-    end = opened.thing
+    end = opened.pollable
     done = end.send(data)
     assert done == len(data)
     end.host.wrote(done)
@@ -147,40 +147,40 @@ def receive(  # noqa: PLR0912 - one branch for each kind of descriptor
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Any]:
     """Read from any simulated descriptor; return (the call's result or None to wait, the sender)."""
-    thing, process = opened.thing, thread.process
+    pollable, process = opened.pollable, thread.process
     if flags & _ERRORS:  # The error queue is always empty.
         return -errno.EAGAIN, None
-    if isinstance(thing, _READ):
+    if isinstance(pollable, _READ):
         return _receive_from(thread, opened, buffers, flags)
-    if isinstance(thing, UdpSocket):
-        found = thing.receive(LARGEST, flags & _PEEK != 0)
+    if isinstance(pollable, UdpSocket):
+        found = pollable.receive(LARGEST, flags & _PEEK != 0)
         if not isinstance(found, int):
             done = _fill(process, buffers, found[0])
             return len(found[0]) if flags & _TRUNCATE else done, found[1]
         if found != -errno.EAGAIN:
             return found, None
-    elif isinstance(thing, Netlink):
-        if thing.inbox:
-            data, sender = thing.inbox[0] if flags & _PEEK else thing.inbox.popleft()
-            thing.changed()
+    elif isinstance(pollable, Netlink):
+        if pollable.inbox:
+            data, sender = pollable.inbox[0] if flags & _PEEK else pollable.inbox.popleft()
+            pollable.changed()
             done = _fill(process, buffers, data)
             return len(data) if flags & _TRUNCATE else done, sender
-    elif isinstance(thing, EventCounter):
-        if thing.value:
-            value = 1 if thing.steps else thing.value
-            thing.value -= value
-            thing.tell()
+    elif isinstance(pollable, EventCounter):
+        if pollable.value:
+            value = 1 if pollable.steps else pollable.value
+            pollable.value -= value
+            pollable.tell()
             return _fill(process, buffers, _WORD.pack(value)), None
-    elif isinstance(thing, ProcessTimer):
-        if thing.rung:
-            value, thing.rung = thing.rung, 0
-            thing.changed()
+    elif isinstance(pollable, ProcessTimer):
+        if pollable.rung:
+            value, pollable.rung = pollable.rung, 0
+            pollable.changed()
             return _fill(process, buffers, _WORD.pack(value)), None
-    elif isinstance(thing, RandomDevice):
+    elif isinstance(pollable, RandomDevice):
         size = min(sum(length for _, length in buffers), _MANY)
         return _fill(process, buffers, node_of(thread).random.randbytes(size)), None
-    elif isinstance(thing, Signals):
-        if data := read_signal(thread, thing):
+    elif isinstance(pollable, Signals):
+        if data := read_signal(thread, pollable):
             return _fill(process, buffers, data), None
     else:
         return -errno.EINVAL, None
@@ -193,28 +193,28 @@ def send(
     thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any = None
 ) -> int | None:
     """Write to any simulated descriptor; return the call's result, or None if it must wait."""
-    thing = opened.thing
+    pollable = opened.pollable
     if flags & _URGENT:
         return refuse(thread, "urgent data (MSG_OOB)", errno.EOPNOTSUPP)
-    if isinstance(thing, _WRITTEN):
+    if isinstance(pollable, _WRITTEN):
         return _send_to(thread, opened, data, flags, to, [])
-    if isinstance(thing, UdpSocket):
-        return thing.send(data, to)
-    if isinstance(thing, Netlink):
-        return thing.ask(thread.process, data)
-    if isinstance(thing, EventCounter):
+    if isinstance(pollable, UdpSocket):
+        return pollable.send(data, to)
+    if isinstance(pollable, Netlink):
+        return pollable.ask(thread.process, data)
+    if isinstance(pollable, EventCounter):
         more = _WORD.unpack(data[:8])[0]
-        if thing.value + more > COUNT_MAX:
+        if pollable.value + more > COUNT_MAX:
             return -errno.EAGAIN
-        thing.value += more
-        thing.tell()
+        pollable.value += more
+        pollable.tell()
         return 8
-    if isinstance(thing, ProcessOutput):
+    if isinstance(pollable, ProcessOutput):
         node = node_of(thread)
         node.work.prints(thread)
-        node.printed(thread.process.command, thing.stream, data)
+        node.printed(thread.process.command, pollable.stream, data)
         return len(data)
-    return len(data) if isinstance(thing, RandomDevice) else -errno.EINVAL
+    return len(data) if isinstance(pollable, RandomDevice) else -errno.EINVAL
 
 
 def _send_to(
@@ -224,38 +224,38 @@ def _send_to(
 
     `sent` holds descriptors to pass with the first byte.
     """
-    thing, process, parcel = opened.thing, thread.process, None
-    wired = isinstance(thing, NodeSocket)
-    local = not wired and isinstance(thing, NodeUnix)
+    pollable, process, parcel = opened.pollable, thread.process, None
+    wired = isinstance(pollable, NodeSocket)
+    local = not wired and isinstance(pollable, NodeUnix)
     if local:
         name = find(process, to[1]) if to is not None else None
         if to is not None and name is None:
             return -errno.ENOENT
-        there: Any = thing.names.get(name) if name is not None else thing.peer
-        if (sent or thing.tells or (there is not None and there.tells)) and not thread.moved:
+        there: Any = pollable.names.get(name) if name is not None else pollable.peer
+        if (sent or pollable.tells or (there is not None and there.tells)) and not thread.moved:
             parcel = passing.Parcel(process, sent, owner_of(process))
     rest = data[thread.moved :] if thread.moved else data
     while True:
         if local:
-            done = thing.send(rest, name, parcel)
+            done = pollable.send(rest, name, parcel)
             if done >= 0 and parcel is not None:
                 parcel.keep()
                 parcel = None
         else:
-            done = thing.send(rest)
+            done = pollable.send(rest)
         if done < 0:
             break
         if wired:
             node = node_of(thread)
             node.wrote(done)
-            node.sent(thread, thing)
+            node.sent(thread, pollable)
         thread.moved += done
         if done == len(rest) or not opened.waits or flags & _DONT_WAIT:
             return thread.moved
         rest = rest[done:]
     if done == -errno.EAGAIN and opened.waits and not flags & _DONT_WAIT:
         return _waits(thread, opened, "write")
-    told = not local or thing.kind == STREAM
+    told = not local or pollable.kind == STREAM
     if done == -errno.EPIPE and told and not (flags & _NO_SIGNAL or thread.moved):
         process.signal(signal.SIGPIPE, (process.number, 0, 0), thread.machine.tid)
     return thread.moved or done
@@ -349,8 +349,8 @@ def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -
     )
     buffers = _vector(process, vector, count)
     cut = 0
-    if isinstance(opened.thing, UdpSocket) and opened.thing.buffer:
-        cut = _TRUNCATE if len(opened.thing.buffer[0][0]) > sum([n for _, n in buffers]) else 0
+    if isinstance(opened.pollable, UdpSocket) and opened.pollable.buffer:
+        cut = _TRUNCATE if len(opened.pollable.buffer[0][0]) > sum([n for _, n in buffers]) else 0
     result, sender = receive(thread, opened, buffers, flags)
     if result is None or result < 0:
         return result
@@ -361,8 +361,8 @@ def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -
         size = len(address)
     process.put(header_address + 8, size)
     who, used = b"", 0
-    if isinstance(sender, Received) and isinstance(opened.thing, NodeUnix):
-        if opened.thing.tells:
+    if isinstance(sender, Received) and isinstance(opened.pollable, NodeUnix):
+        if opened.pollable.tells:
             who = sender.with_it.owner if sender.with_it is not None else _NOBODY
         cut = _TRUNCATE if sender.size > len(sender.data) else 0
     if thread.came or who:
@@ -383,7 +383,7 @@ def sendmsg(thread: Thread, fd: int, address: int, flags: int, *_: int) -> int |
     )
     to = read_address(process, name, size)[1] if name else None
     data = b"".join([process.read(where, size) for where, size in _vector(process, vector, count)])
-    if not isinstance(opened.thing, NodeUnix):
+    if not isinstance(opened.pollable, NodeUnix):
         return send(thread, opened, data, flags, to)
     try:
         sent = passing.sent_with(process, control, room) if control and room else []
@@ -452,16 +452,16 @@ def splice(
         return PASS
     if reads is None:
         return sendfile(thread, out, source, source_at, size)
-    thing = reads.thing
-    if not isinstance(thing, PipeEnd | NodeUnix | TcpSocket):
+    pollable = reads.pollable
+    if not isinstance(pollable, PipeEnd | NodeUnix | TcpSocket):
         return -errno.EINVAL
     if (
         writes is not None
-        and not isinstance(thing, PipeEnd)
-        and not isinstance(writes.thing, PipeEnd)
+        and not isinstance(pollable, PipeEnd)
+        and not isinstance(writes.pollable, PipeEnd)
     ):
         return -errno.EINVAL
-    data = thing.recv(min(size, _MANY), True)
+    data = pollable.recv(min(size, _MANY), True)
     if isinstance(data, int):
         if data != -errno.EAGAIN or flags & _SPLICE_DONT_WAIT or not reads.waits:
             return data
@@ -470,7 +470,7 @@ def splice(
         return 0
     done = _to_file(thread, data, out, out_at) if writes is None else send(thread, writes, data, 0)
     if done is not None and done > 0:
-        thing.recv(done)
+        pollable.recv(done)
     return done
 
 

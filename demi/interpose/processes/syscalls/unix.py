@@ -63,21 +63,21 @@ class NodeUnix(UnixSocket):
         return made
 
 
-def bind(thread: Thread, thing: NodeUnix, name: str) -> int:
+def bind(thread: Thread, pollable: NodeUnix, name: str) -> int:
     """Bind a Unix socket to a path or an abstract name; an empty name is chosen automatically."""
     if name and not name.startswith("\0"):
         made = make(thread, name)
-        return thing.bind(made) if isinstance(made, str) else made
-    return thing.bind(name or f"\0{len(thing.names):05x}")
+        return pollable.bind(made) if isinstance(made, str) else made
+    return pollable.bind(name or f"\0{len(pollable.names):05x}")
 
 
-def connect(thread: Thread, thing: NodeUnix, name: str) -> int:
+def connect(thread: Thread, pollable: NodeUnix, name: str) -> int:
     """Connect a Unix socket to the socket with this name; return 0 or a negative errno."""
     found = find(thread.process, name)
     if found is None:
         return -errno.ENOENT
-    thing.owner = owner_of(thread.process)
-    return thing.connect(found)
+    pollable.owner = owner_of(thread.process)
+    return pollable.connect(found)
 
 
 class SocketFile(str):
