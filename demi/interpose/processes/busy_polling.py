@@ -41,7 +41,11 @@ def _reads_empty_connection(thread: Thread) -> bool:
     """Tell whether a thread's trapped call reads from a connection that has no data."""
     registers = thread.machine.regs
     opened = thread.process.files.get(registers[RDI]) if registers[NR] in _READS else None
-    return opened is not None and isinstance(opened.pollable, NodeSocket) and not opened.pollable.buffer
+    return (
+        opened is not None
+        and isinstance(opened.pollable, NodeSocket)
+        and not opened.pollable.buffer
+    )
 
 
 def _wake() -> None:

@@ -17,7 +17,7 @@ from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.program import Server
 
 
-def _parse_result(text: str) -> Any:
+def _parse_result(text: str) -> object:
     """Return a command's output as the result of its operation: parsed JSON, the text, or None if empty."""
     try:
         return json.loads(text) if text else None
@@ -52,7 +52,7 @@ class NodeOutput:
         self.lines: list[str] = []
         self.journal = Journal()
         self.replies: list[Reply] = []
-        self.fields: dict[str, Any] = dict.fromkeys(server.shows)
+        self.fields: dict[str, object] = dict.fromkeys(server.shows)
         self.fatal = False
         self._patterns = {name: re.compile(pattern) for name, pattern in server.shows.items()}
         self._fatal = [re.compile(pattern) for pattern in server.fatal_patterns]
@@ -119,7 +119,7 @@ class NodeOutput:
             cause = str(answer.get("cause", ""))
             self.replies.append(Reply(operation, False, str(answer[FAIL]), cause))
 
-    def shown(self) -> dict[str, Any]:
+    def shown(self) -> dict[str, object]:
         """Return what invariants see by default: the fields or else the last line, and the history."""
         last = {} if self.fields else {"says": self.lines[-1] if self.lines else ""}
         return {**self.fields, **last, "history": self.journal.events}

@@ -239,7 +239,7 @@ SYSCALL_STOP = signal.SIGTRAP | 0x80
 
 
 @cache
-def libc() -> Any:
+def libc() -> ctypes.CDLL:
     """Return the C library, with the signatures of `ptrace` and `syscall` declared."""
     library = ctypes.CDLL(None, use_errno=True)
     library.ptrace.restype = ctypes.c_long

@@ -63,7 +63,7 @@ class _Operation(NamedTuple):
     """A call of a method that changes a `ProcessWorld`."""
 
     method: str
-    arguments: tuple[Any, ...]
+    arguments: tuple[object, ...]
 
 
 class _Position:
@@ -291,7 +291,7 @@ class BranchingWorld:
         self._is_behind = False
         self._world.close()
 
-    def _apply(self, key: Hashable, method: str, *arguments: Any) -> Any:
+    def _apply(self, key: Hashable, method: str, *arguments: object) -> Any:
         """Perform an operation, or only move along the tree if a checkpoint lies ahead."""
         if self._position is not None:
             known = self._position.successor(key)
@@ -316,7 +316,7 @@ class BranchingWorld:
             self._remember_answers(position)
         return result
 
-    def _perform(self, operation: _Operation) -> Any:
+    def _perform(self, operation: _Operation) -> object:
         """Call an operation on the real world, and return its result."""
         self.cold_starts += operation.method == "reset"
         if operation.method == "take":
@@ -654,7 +654,7 @@ def with_branching(world: World) -> World:
 class _Observation(NamedTuple):
     """The contents of a `ProcessView`."""
 
-    states: Sequence[Any]
+    states: Sequence[object]
     touched: Sequence[int]
     finished: Collection[int]
 

@@ -175,7 +175,9 @@ def ioctl(thread: Thread, fd: int, command: int, address: int, *_: int) -> int |
         return PASS
     if command == _FIONREAD:
         pollable = opened.pollable
-        process.put(address, getattr(pollable, "size", None) or len(getattr(pollable, "buffer", b"")))
+        process.put(
+            address, getattr(pollable, "size", None) or len(getattr(pollable, "buffer", b""))
+        )
         return 0
     if command == _FIONBIO:
         flag = NON_BLOCKING if process.word(address) else 0

@@ -39,9 +39,15 @@ class Interest:
     __slots__ = ("data", "epoll", "events", "fd", "pollable")
 
     def __init__(self, epoll: Epoll, fd: int, pollable: Any, events: int, data: int) -> None:
-        self.epoll, self.fd, self.pollable, self.events, self.data = epoll, fd, pollable, events, data
+        self.epoll, self.fd, self.pollable, self.events, self.data = (
+            epoll,
+            fd,
+            pollable,
+            events,
+            data,
+        )
 
-    def on_closed(self, pollable: Any) -> None:
+    def on_closed(self, pollable: object) -> None:
         """Remove the registration, because the watched object has been closed."""
         if self.epoll.interests.get(self.fd) is self:
             self.epoll.drop(self.fd)

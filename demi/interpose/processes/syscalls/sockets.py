@@ -400,7 +400,9 @@ def getsockopt(
             _SO_PROTOCOL: 0 if opened.family == UNIX else 17 if opened.kind == _DATAGRAM else 6,
         }
         if option == _SO_ERROR:
-            value = int(opened.pollable.blame() if opened.pollable.error else 0).to_bytes(4, "little")
+            value = int(opened.pollable.blame() if opened.pollable.error else 0).to_bytes(
+                4, "little"
+            )
         elif option == _SO_PEERCRED:
             peer = getattr(opened.pollable, "peer", None)
             value = getattr(peer, "owner", struct.pack("<Iii", 0, -1, -1))
