@@ -42,10 +42,21 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
             type=int,
             help="The most concurrent runs for each request of a test.",
         )
-        parser.add_argument("--demi-races-exhaustive", action="store_true", help="Try all orders.")
-        parser.add_argument("--demi-races-host", action="append", help="Allow this database host.")
         parser.add_argument(
-            "--demi-strict", action="store_true", default=None, help="Let notes fail."
+            "--demi-races-exhaustive",
+            action="store_true",
+            help=("Try every order of conflicting statements, not only those with one preemption."),
+        )
+        parser.add_argument(
+            "--demi-races-host",
+            action="append",
+            help="Allow copies on this database server although it is not local; repeatable.",
+        )
+        parser.add_argument(
+            "--demi-strict",
+            action="store_true",
+            default=None,
+            help="Let possible violations and notes fail a test, too.",
         )
 
     def __init__(self, *arguments: Any, **options: Any) -> None:

@@ -178,7 +178,7 @@ def _check_invariants(returned: object) -> tuple[Invariant, ...]:
         return items
     raise UsageError(
         f"the test returned a {type(returned).__name__}, not a list of invariants",
-        remedy="return nothing to check the invariants of the target",
+        remedy="return a list of invariants, or None to check the target's own",
     )
 
 

@@ -238,8 +238,8 @@ class OneEffect:
             before, now = shown[node], view.state(node)
             if before is now and now is not None and not Freezer().immutable(now):
                 raise TargetError(
-                    f"{self.name} sees the same mutable object of {view.names[node]} before "
-                    "and after a step",
+                    f"{self.name} cannot compare the state of {view.names[node]} before and after"
+                    " a step, because both are the same mutable object",
                     remedy="let observe return a new value, for example a NamedTuple",
                 )
             shown[node] = now

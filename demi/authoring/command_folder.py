@@ -82,7 +82,7 @@ def read_command_folder(folder: Path, beside: Path) -> Target:
                 )
     if not any(_stage_of(label) in (*_DRIVERS, Stage.ANYTIME) for label in commands):
         raise TargetError(
-            f"{folder} has no driver among its test commands",
+            f"{folder} has no test command that generates load (a driver)",
             remedy=f"add a command whose name begins with {', '.join(_DRIVERS)} or {Stage.ANYTIME}",
         )
     environment = {OUTPUT_VARIABLE: OUTPUT_FILE}
@@ -275,7 +275,8 @@ class CommandRules:
         if is_early or (self.needs_first and stage is not Stage.FIRST and not has_first):
             awaited = ", ".join(running) or "a fault or the first_ command"
             raise ContractError(
-                f"{label} was due before {awaited} had ended",
+                f"the test command {label} could not start, because {awaited} had not ended in"
+                " time",
                 remedy="let every test command end, also when the service does not answer",
             )
 

@@ -163,7 +163,9 @@ def domain_of(argument: str, given: object) -> Domain:
     """Convert what the user gave for an argument to a `Domain`. Raises TargetError if it is invalid."""
     if isinstance(given, range) or callable(given):
         if isinstance(given, range) and not given:
-            raise TargetError(f"{argument}={given} is empty", where=user_line())
+            raise TargetError(
+                f"{argument}={given} lists no values to choose from", where=user_line()
+            )
         return Domain(given)
     if isinstance(given, list | tuple) and given:
         for value in given:
@@ -283,7 +285,8 @@ def declare_input(
     unused = [name for name in domains if name not in call.names]
     if unused:
         raise TargetError(
-            f"the input {label} draws {unused[0]!r}, which its function does not take",
+            f"the decorator of the input {label} lists values for {unused[0]!r}, but the function"
+            " has no such parameter",
             where=place,
             remedy=f"write def {label}({', '.join(domains)})",
         )

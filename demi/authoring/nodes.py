@@ -118,7 +118,8 @@ def _check_class(name: str, made: object) -> None:
     """Raise TargetError if a node's class is not a `Node`, or a handler has the wrong signature."""
     if isinstance(made, Node):
         raise TargetError(
-            f"{name} is an object of {type(made).__name__}",
+            f"the node {name} is given as an instance of {type(made).__name__}, but demi needs the"
+            " class",
             where=user_line(),
             remedy=f"give the class, {{{name!r}: {type(made).__name__}}}; each run makes new objects",
         )
@@ -137,7 +138,7 @@ def _check_class(name: str, made: object) -> None:
             raise TargetError(
                 f"{made.__name__}.{handler} has the wrong parameters",
                 where=place_of(function),
-                remedy=f"def {handler}(self, {takes}):",
+                remedy=f"declare it as def {handler}(self, {takes}):",
             ) from None
 
 
@@ -324,7 +325,7 @@ class _Services:
             if isinstance(main, str):
                 if main.count(":") != 1:
                     raise TargetError(
-                        f"the service {name} is {main!r}",
+                        f"{main!r} is not a valid entry point for the service {name}",
                         where=user_line(),
                         remedy="give a string of the form module:function, or the async function itself",
                     )

@@ -78,7 +78,8 @@ def _finish(coroutine: Any) -> None:
             raise
     coroutine.close()
     raise TargetError(
-        f"{coroutine.__qualname__} awaits something, but a consumer is fed without an event loop",
+        f"{coroutine.__qualname__} awaits something, but the check of order independence calls it"
+        " without an event loop",
         remedy="pass only the part that changes its state as feed, or supply what it needs in make()",
     )
 

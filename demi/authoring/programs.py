@@ -492,7 +492,7 @@ class _Processes:
             )
         for wrong in unknown_names(server.words, self.names):
             raise TargetError(
-                f"{{{wrong}}} in the command of {name} is not a node",
+                f"the placeholder {{{wrong}}} in the command of {name} is not the name of a node",
                 where=place,
                 remedy=f"{nearest(wrong, self.names)}; {_BRACES}",
             )
@@ -515,7 +515,8 @@ class _Processes:
             if f"{{{wrong}}}" not in drawn:
                 a_value = wrong in input.domains or wrong in input.settings
                 raise TargetError(
-                    f"{{{wrong}}} in the command of {input.label} is not a node",
+                    f"the placeholder {{{wrong}}} in the command of {input.label} is not the name of"
+                    " a node",
                     where=place,
                     remedy='to insert a value, use an f-string, as in f"put {value}"'
                     if a_value

@@ -192,8 +192,8 @@ class Transition(PropertyInvariant):
                 continue
             if before is now and not Freezer().immutable(now):
                 raise TargetError(
-                    f"the transition {self.name} sees the same mutable object of "
-                    f"{view.names[node]} before and after a step",
+                    f"the transition {self.name} cannot compare the state of {view.names[node]}"
+                    " before and after a step, because both are the same mutable object",
                     where=self.judge.place,
                     remedy="let observe return a new value, for example a NamedTuple",
                 )

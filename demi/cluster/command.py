@@ -251,9 +251,9 @@ class Remote:
         if other := differences(there, self.versions):
             status = command("cluster", "status", self.address)
             raise UsageError(
-                f"the worker on {platform.node()} has other versions: {other}",
+                f"the worker on {platform.node()} has other versions of some packages: {other}",
                 where="--on",
-                remedy=f"install the same on each machine; {status} shows all workers",
+                remedy=f"install the same versions on each machine; {status} shows all workers",
             )
         require(target.hash_seed)
         return lambda: make_subject(target, dict(self.config))

@@ -102,7 +102,11 @@ def unused_weight_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
     """Warn of weights for events that never occurred: often a typo, or a timer without its `!`."""
     names = {f"!{name}" if kind == TIMER else name for kind, name in result.activity.possible}
     return [
-        Line("weights", f"name {name!r}, which never occurred; {nearest(name, names)}", "warn")
+        Line(
+            "weights",
+            f"the target gives a weight to {name!r}, but no such event occurred; {nearest(name, names)}",
+            "warn",
+        )
         for name in plan.profile.weights
         if names and name not in names and name not in LATE  # demi adds those weights itself
     ]

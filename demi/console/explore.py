@@ -238,7 +238,10 @@ class ExplorationSummary:
         if result.sound:
             unit = _UNITS.get(result.algorithm, "class")
             return Line("result", f"no violation {scope}: every {unit} was explored", "good")
-        return Line("result", f"no violation {scope}, in one run of each class (see the notes)")
+        return Line(
+            "result",
+            f"no violation {scope}, with one run for each set of equivalent orders (see the notes)",
+        )
 
 
 def _extend_command_line(*more: object) -> str:

@@ -101,7 +101,8 @@ def _read_recording(text: str) -> _RequestRecording:
             )
     if not parts:
         raise TraceError(
-            f"{unanswered} was never answered, and nothing ended before it",
+            f"{unanswered} got no response, and no request was completed before it, so there is"
+            " nothing to check",
             remedy="keep recording until the responses have arrived",
         )
     return _RequestRecording(parts, begun, unanswered)

@@ -213,10 +213,8 @@ def violation_message(
         lines.append(
             Line(
                 "remedy",
-                (
-                    "the violation occurs before any event, so correct the nodes' initial state"
-                    " or the invariant"
-                ),
+                "the violation occurs before any event, so correct the nodes' initial state"
+                " or the invariant",
             )
         )
     if finding is not None:

@@ -169,7 +169,10 @@ class External:
         if not isinstance(self.kind, Kind) or not _are_names(self.nodes):
             raise _wrong_type(self)
         if self.kind not in EXTERNAL_KINDS:
-            raise UsageError(f"{self.kind.name.lower()} is not an external event")
+            raise UsageError(
+                f"an event of the kind {self.kind.name.lower()} is neither an input nor a"
+                " fault, so a target cannot inject it"
+            )
         if self.one_way and self.kind not in (Kind.CUT, Kind.HEAL):
             raise UsageError(f"{self.kind.name.lower()} cannot be one-way; only cut and heal can")
         if self.label in _FAULT_KINDS:

@@ -384,7 +384,10 @@ class View:
     def run_facts(self) -> RunFacts:
         """Return the facts of the run. They change with every step, so every step is then checked."""
         if not hasattr(self, "_run_facts"):
-            raise TargetError("this view belongs to no run, so it has no time, faults or output")
+            raise TargetError(
+                "time, faults and printed output are available only while an invariant is"
+                " checked during a run"
+            )
         self.ask_every_step()
         return self._run_facts
 

@@ -101,7 +101,7 @@ class WatchSet:
         """Build the UsageError for a watched name that is neither a field of the trace nor has a value."""
         why = f", and it has no value: {error}" if error else ""
         return UsageError(
-            f"the trace shows no {word!r}{why}",
+            f"the trace records no node or field called {word!r}{why}",
             where=self._where,
             remedy=nearest(word, self._shown)
             + ("" if error else "; a variable of a program that is not Python needs --node"),

@@ -105,7 +105,7 @@ def require_code(file: str, line: int, place: str, with_top_level: bool = False)
     if line not in lines:
         close = min(sorted(lines), key=lambda other: abs(other - line), default=0)
         raise UsageError(
-            f"{place} has no code that runs", remedy=f"the nearest line that has is {close}"
+            f"{place} has no code that runs", remedy=f"the nearest line with such code is {close}"
         )
 
 
@@ -115,7 +115,9 @@ def split_breakpoint(place: str) -> tuple[str, int]:
     nth = parts.pop() if len(parts) > 2 else "1"
     if not (nth.isascii() and nth.isdigit() and int(nth[:9])):
         remedy = "write it as server.py:33:2, for the second visit"
-        raise UsageError(f"{place!r} does not end in a count", where="--break", remedy=remedy)
+        raise UsageError(
+            f"{place!r} does not end in the number of a visit", where="--break", remedy=remedy
+        )
     return ":".join(parts), int(nth[:9])
 
 

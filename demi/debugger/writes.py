@@ -112,7 +112,7 @@ def _unresolved_variable_error(text: str, variable: str, node: str) -> UsageErro
     lines = [line for line in text.splitlines() if line.startswith(_REFUSED)]
     if WITHOUT_SYMBOLS in text:
         return UsageError(
-            f"the program of {node} {WITHOUT_SYMBOLS}, like {variable!r}",
+            f"the program of {node} {WITHOUT_SYMBOLS}, such as {variable!r}",
             remedy=f"{GET_SYMBOLS}; or name 0xADDRESS:SIZE",
         )
     why = lines[0].rstrip(".") if lines else text.strip().splitlines()[-1]

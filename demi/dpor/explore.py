@@ -175,8 +175,7 @@ def explore(
     bounds = bounds or Bounds()
     if bounds.delays is not None and algorithm not in ("auto", "delays"):
         raise UsageError(
-            f"a bound on delays applies to single schedules, but {algorithm} explores "
-            "equivalence classes",
+            f"a bound on delays cannot be combined with {algorithm}, which skips equivalent orders",
             remedy='use the algorithm "auto"',
         )
     if bounds.interruptions is not None and algorithm == STATEFUL:

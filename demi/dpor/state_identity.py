@@ -230,7 +230,10 @@ class ActorKey:
                 "the target declares its nodes interchangeable, but "
                 f"{self._world.names[node]} draws from its own ctx.random",
                 where=f"portrait of {self._space.setup.subject.target.name}",
-                remedy="return None from the target's portrait",
+                remedy=(
+                    "remove that declaration by returning None from the target's `portrait`"
+                    " function"
+                ),
             )
         durable = dict(context.durable) if len(context.durable) else ()
         shown = None if actor is None else self._portrait(actor)

@@ -345,11 +345,9 @@ class HookCheck:
             return  # Both send on one channel, so they count as dependent anyway.
         if digest != digest_too or sent != sent_too:
             raise ContractError(
-                (
-                    f"the target's `commutes` function is wrong:"
-                    f" {labels[1]} and {labels[0]} at {world.names[a[1]]}"
-                    " do not commute"
-                ),
+                f"the target's `commutes` function is wrong:"
+                f" {labels[1]} and {labels[0]} at {world.names[a[1]]}"
+                " do not commute",
                 where=f"after {len(self._space.history)} steps of an execution",
                 remedy="they must lead to the same state and send the same messages in both orders",
             )

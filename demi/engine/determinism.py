@@ -225,7 +225,7 @@ def _wait_for_stderr(process: subprocess.Popen[str], request: str, target: str) 
                     else f"computed for {used:.0f} s"
                 )
                 raise TargetError(
-                    f"a process {did} and did not end",
+                    f"the check was stopped, because one of its processes {did} and did not end",
                     where=target,
                     remedy="check whether a handler loops or blocks, or use fewer --steps",
                 ) from None

@@ -196,16 +196,14 @@ class Procedure:
             )
         if self.is_parallel and self.max_executions:
             raise UsageError(
-                "only a search in one process can count its executions",
+                "--max-executions works only in an exploration with a single process",
                 where="--max-executions",
                 remedy=f"leave out {option}, or use --max-time",
             )
         if deepening is not None and (resume is not None or self.max_executions):
             raise UsageError(
-                (
-                    "a bound that is given as a range cannot be combined with --resume or"
-                    " --max-executions"
-                ),
+                "a bound that is given as a range cannot be combined with --resume or"
+                " --max-executions",
                 where=f"--bound {deepening.name}={deepening.low}..{deepening.high}",
                 remedy=f"give one value, such as --bound {deepening.name}={deepening.high}",
             )

@@ -210,10 +210,8 @@ class Configuration:
         """
         if profile and profile not in self.profiles:
             raise UsageError(
-                (
-                    f"there is no profile {profile!r}, because pyproject.toml has no table"
-                    f" [tool.demi.profiles.{profile}]"
-                ),
+                f"there is no profile {profile!r}, because pyproject.toml has no table"
+                f" [tool.demi.profiles.{profile}]",
                 where="--profile",
                 remedy=nearest(profile, self.profiles) if self.profiles else "none is configured",
             )

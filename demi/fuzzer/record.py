@@ -98,7 +98,8 @@ def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
             return trace
     shown = seen.fingerprint if seen else "no violation"
     raise DivergenceError(
-        f"the run does not repeat: it showed {found.violation.fingerprint}, then {shown}",
+        f"the run does not repeat: during the search it showed {found.violation.fingerprint}, but"
+        f" when demi repeated it, it showed {shown}",
         where=f"seed {found.seed}, step {found.violation.step + 1}",
         remedy=usual_causes(subject.world),
     )
@@ -124,7 +125,8 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
         process.join()
     if len(lines) % 2 or not lines:
         raise DivergenceError(
-            f"the run does not repeat: {found.violation.detail.text}, and not when it was recorded",
+            f"the run does not repeat: during the search {found.violation.detail.text}, but the"
+            " process survived when demi repeated the run to record it",
             where=f"seed {found.seed}",
             remedy=(
                 "check whether it runs out of memory, or whether something else on this machine "

@@ -51,8 +51,8 @@ def workload_of(operations: Sequence[Operation]) -> str:
     if used <= {WRITE, READ}:
         return RW_REGISTER
     raise UsageError(
-        f"no workload has transactions that mix these steps: {', '.join(sorted(used))}",
-        remedy=f"{LIST_APPEND}: {APPEND}, {READ}; {RW_REGISTER}: {READ}, {WRITE}",
+        f"demi cannot check transactions that mix these operations: {', '.join(sorted(used))}",
+        remedy=f"use {APPEND} and {READ} for {LIST_APPEND}, or {WRITE} and {READ} for {RW_REGISTER}",
     )
 
 

@@ -150,7 +150,10 @@ class Journal:
         if any(pending.process == process for pending in self._open):
             raise ContractError(
                 f"client {process or 'of this node'} began {f!r} before its last operation ended",
-                remedy="call ok, fail or info first, or give each concurrent client a process name",
+                remedy=(
+                    "end that operation with the journal's ok, fail or info first, or give each"
+                    " concurrent client a process name"
+                ),
             )
         event = ClientEvent(process, INVOKE, f, hashable(value), hashable(key))
         self.events += (event,)
@@ -179,7 +182,7 @@ class Journal:
         if begun is None:
             raise ContractError(
                 f"client {process or 'of this node'} ended an operation that it had not begun",
-                remedy="call invoke first",
+                remedy="begin the operation with the journal's invoke first",
             )
         self.events += (ClientEvent(process, kind, begun.f, hashable(value), begun.key),)
         self._open = tuple(pending for pending in self._open if pending is not begun)

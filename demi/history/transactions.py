@@ -60,9 +60,12 @@ def steps_of(operation: Operation) -> tuple[Step, ...]:
         isinstance(step, tuple) and len(step) == 3 and isinstance(step[0], str) for step in steps
     ):
         raise UsageError(
-            f"{operation.process}: not a transaction: {brief(steps)}",
+            f"{operation.process}: {brief(steps)} is not a valid transaction",
             where=f"line {operation.at}" if operation.at else "",
-            remedy='as in [["append", "x", 1], ["r", "x", [1]]] or [["w", "x", 1], ["r", "x", 1]]',
+            remedy=(
+                'write a list of operations, as in [["append", "x", 1], ["r", "x", [1]]] or'
+                ' [["w", "x", 1], ["r", "x", 1]]'
+            ),
         )
     return steps
 

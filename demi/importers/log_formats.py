@@ -250,7 +250,7 @@ def _messages(text: str, notes: Notes) -> Iterator[tuple[int, bool, Message]]:
         try:
             [(_, message)] = read_forms(found[0], 1)
             if not isinstance(message["body"], dict):
-                raise TraceError("it has no body")
+                raise TraceError("the message has no body")
         except (TraceError, KeyError, TypeError, ValueError) as error:
             notes.add(f"line {number} is left out: {getattr(error, 'what', error)}")
         else:

@@ -52,7 +52,8 @@ def read_openapi(path: Path, text: str) -> Api | None:
     api = _Document(content, path).read()
     if not api.routes:
         raise TraceError(
-            "none of its routes has a response", where="; ".join(api.notes) or str(path)
+            "the OpenAPI document describes no response for any route",
+            where="; ".join(api.notes) or str(path),
         )
     return api
 

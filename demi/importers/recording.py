@@ -99,7 +99,9 @@ class Notes(list[str]):
     def nothing(self, what: str, remedy: str = "") -> TraceError:
         """Return the error for a file that contains no readable `what`, with the first notes as reasons."""
         first = "; ".join(self.told[:3])
-        return TraceError(f"there is no {what} in it{f': {first}' if first else ''}", remedy=remedy)
+        return TraceError(
+            f"the file contains no {what}{f': {first}' if first else ''}", remedy=remedy
+        )
 
     @property
     def told(self) -> list[str]:

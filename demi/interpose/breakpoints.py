@@ -54,10 +54,16 @@ def check_interrupt(interrupt: External) -> None:
     turns_of(interrupt)
     turns_of(interrupt, VISIT)
     if has_argument(interrupt, AT_PLACE) and not isinstance(interrupt.args[AT_PLACE], str):
-        raise TargetError(f"interrupt needs {{{AT_PLACE!r}: a string}}", where=interrupt.id)
+        raise TargetError(
+            f"the argument {AT_PLACE!r} of an interrupt must be a string", where=interrupt.id
+        )
     if has_argument(interrupt, FUNCTION) and not isinstance(interrupt.args[FUNCTION], str):
-        raise TargetError(f"interrupt needs {{{FUNCTION!r}: a string}}", where=interrupt.id)
+        raise TargetError(
+            f"the argument {FUNCTION!r} of an interrupt must be a string", where=interrupt.id
+        )
     if has_argument(interrupt, SECONDS) or has_argument(interrupt, FUNCTION):
         seconds = interrupt.args.get(SECONDS)
         if type(seconds) not in (int, float) or not 0 <= seconds < 1e9:
-            raise TargetError(f"interrupt needs {{{SECONDS!r}: a number}}", where=interrupt.id)
+            raise TargetError(
+                f"the argument {SECONDS!r} of an interrupt must be a number", where=interrupt.id
+            )

@@ -67,10 +67,8 @@ class CachingView(View):
             seen = self._cache[node]
         except IndexError:
             raise ContractError(
-                (
-                    f"an invariant or selector reads node number {node}, but there are only {len(self.names)}"
-                    " nodes"
-                ),
+                f"an invariant or selector reads node number {node}, but there are only {len(self.names)}"
+                " nodes",
                 remedy="use range(len(view.names))",
             ) from None
         if seen is UNREAD:

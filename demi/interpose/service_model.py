@@ -125,7 +125,7 @@ class ServiceModel:
             raise TargetError(
                 f"the model of {call.server} has no handler for {call.label}",
                 where=_place(self._handlers[0][1]) if self._handlers else "",
-                remedy=f'add a function with @....answers("{call.label}")',
+                remedy=f'add a function with the decorator @model.answers("{call.label}")',
             )
         return found
 

@@ -256,10 +256,8 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
         trace.violation.fingerprint, violation.fingerprint
     ):
         raise DivergenceError(
-            (
-                f"the trace was recorded with the violation {trace.violation.fingerprint}, but its"
-                f" replay ends in {violation.fingerprint}"
-            ),
+            f"the trace was recorded with the violation {trace.violation.fingerprint}, but its"
+            f" replay ends in {violation.fingerprint}",
             remedy="run demi replay to see where the runs differ",
         )
     return ShorterRun(tuple(planner.plan), violation, tuple(planner.causes))

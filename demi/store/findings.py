@@ -469,7 +469,10 @@ def merge(store: Store, number: int, others: Sequence[int]) -> Finding:
     """Merge other findings into the finding `number`, and return it."""
     targets = {finding(store, member).target for member in (number, *others)}
     if len(targets) > 1:
-        raise UsageError(f"findings of {' and '.join(sorted(targets))} cannot be merged")
+        raise UsageError(
+            f"findings of {' and '.join(sorted(targets))} cannot be merged, because they"
+            " belong to different targets"
+        )
     if number in others or not others:
         raise UsageError("merging needs two findings", remedy="for example demi findings merge 1 2")
     with store.change() as change:
@@ -487,7 +490,10 @@ def split(store: Store, number: int) -> list[Finding]:
     separated = [int(row["id"]) for row in own or rows if row["same_as"] is not None]
     if not separated:
         finding(store, number)
-        raise UsageError(f"nothing was merged into finding {number}", remedy="demi findings")
+        raise UsageError(
+            f"nothing was merged into finding {number}",
+            remedy="list all findings with demi findings",
+        )
     with store.change() as change:
         for member in separated:
             change.execute("UPDATE findings SET same_as = NULL WHERE id = ?", (member,))

@@ -95,7 +95,9 @@ def _read_entry(table: Mapping[str, Any], location: str) -> AcceptedEntry:
 
     def refuse(what: str, remedy: str) -> UsageError:
         """Return the error for a problem with this entry."""
-        return UsageError(f"this accepted entry {what}", where=location, remedy=remedy)
+        return UsageError(
+            f"this entry in the list of accepted anomalies {what}", where=location, remedy=remedy
+        )
 
     def strings(key: str, example: str) -> tuple[str, ...]:
         """Return the entry's value for `key` as a tuple of strings; a single string is allowed."""

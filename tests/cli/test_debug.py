@@ -232,8 +232,8 @@ def test_what_it_says_at_the_end(demi, words, code, said):
 @pytest.mark.parametrize(
     ("place", "said"),
     [
-        ("node.py:75", "the nearest line that has is 76"),
-        ("node.py:80:0", "'node.py:80:0' does not end in a count"),
+        ("node.py:75", "the nearest line with such code is 76"),
+        ("node.py:80:0", "'node.py:80:0' does not end in the number of a visit"),
         ("node.py", "'node.py' is not a line of a file"),
     ],
 )

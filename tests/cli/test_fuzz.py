@@ -532,7 +532,9 @@ def test_a_weight_for_what_never_came_up_is_named() -> None:
     seen = RunStats(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
     lines = verdict_lines(plan, replace(NOTHING, runs=2, activity=seen))
     (said,) = [line.text for line in lines if line.head == "weights"]
-    assert said == "name 'retry', which never occurred; did you mean '!retry'? known: !retry, Vote"
+    assert said.endswith(
+        "'retry', but no such event occurred; did you mean '!retry'? known: !retry, Vote"
+    )
 
 
 CRASHING = """

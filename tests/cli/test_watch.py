@@ -98,7 +98,7 @@ def test_a_line_is_told_whenever_it_is_reached(demi: Demi, words, rows) -> None:
         ((RAFT, "n1.nothing.more"), "AttributeError: 'RaftNode' object has no attribute"),
         ((RAFT, "--line", "nothing.py:82"), "the program has no file 'nothing.py'"),
         ((RAFT, "--line", "node.py"), "'node.py' is not a line of a file"),
-        ((RAFT, "--line", "node.py:9999"), "the nearest line that has is"),
+        ((RAFT, "--line", "node.py:9999"), "the nearest line with such code is"),
         pytest.param(
             (ROOT / "traces/processes/etcd.min.jsonl.gz", "len(n1.x)"),
             "etcd runs processes",

@@ -44,7 +44,13 @@ def bisect(
     ] = False,
     between: Annotated[
         str,
-        typer.Option(help="The two ends, such as 0.3.10..0.3.17 or v1.2.. [all].", metavar="A..B"),
+        typer.Option(
+            help=(
+                "The range of versions or commits to search, such as 0.3.10..0.3.17 or v1.2.."
+                " [all]."
+            ),
+            metavar="A..B",
+        ),
     ] = "",
     build: Annotated[
         str,

@@ -42,7 +42,14 @@ def check(
     bug: Bug = "",
     set_: Sets = None,
     runs: Annotated[
-        int, typer.Option("--runs", "-n", help="The number of schedules.", min=1, max=1000)
+        int,
+        typer.Option(
+            "--runs",
+            "-n",
+            help="The number of random schedules that are run twice and compared.",
+            min=1,
+            max=1000,
+        ),
     ] = 1,
     seed: Annotated[
         int, typer.Option(help="The seed of the first schedule.", min=0)
@@ -51,7 +58,7 @@ def check(
         int, typer.Option(help="The largest number of events in a schedule.", min=1)
     ] = DEFAULT_STEPS,
     hash_seeds: Annotated[
-        int, typer.Option(help="The number of values of PYTHONHASHSEED.", min=1, max=64)
+        int, typer.Option(help="How many values of PYTHONHASHSEED to compare.", min=1, max=64)
     ] = 3,
 ) -> int:
     """Check that a target is deterministic, by running one schedule in several processes.

@@ -28,7 +28,10 @@ def config(
     context: typer.Context,
     target: Annotated[
         str,
-        typer.Argument(help="The target [settings for all targets].", autocompletion=target_names),
+        typer.Argument(
+            help="Show the settings for this target [those for all targets].",
+            autocompletion=target_names,
+        ),
     ] = "",
 ) -> int:
     """Show every setting with its value and where the value was set.

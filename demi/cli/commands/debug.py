@@ -60,13 +60,17 @@ def debug(
     do: Annotated[
         list[str] | None,
         typer.Option(
-            help="Enter this at the prompt; repeatable. The debugger exits after the last."
+            help="Run this debugger command; repeatable. The debugger exits after the last one."
         ),
     ] = None,
     lenient: Annotated[
         bool,
         typer.Option(
-            "--lenient", help="Skip events that cannot happen, as with another release or setting."
+            "--lenient",
+            help=(
+                "Skip recorded events that can no longer happen, for example because the code"
+                " has changed."
+            ),
         ),
     ] = False,
     gdb: Annotated[
@@ -115,7 +119,7 @@ def debug(
             raise UsageError(
                 "an editor can debug only Python code that runs inside demi's own process",
                 where="--listen",
-                remedy="leave it out, and demi opens pdb or gdb",
+                remedy="leave out --listen, and demi opens pdb or gdb",
             )
         if nodes is None and not gdb and not any(map(_GDB_COMMAND.match, do or ())):
             code = _debug_python_process(job, visit, do, break_, has_step=bool(at), node=node)
@@ -160,7 +164,7 @@ def _debug_request(
 
     if has_other_options:
         raise UsageError(
-            "--break, --listen and --lenient do not work on the requests of tests",
+            "--break, --listen and --lenient do not work on a finding of pytest --demi-races",
             remedy="choose a statement with --at or --node, and set breakpoints at the prompt",
         )
     step = step or step_to_debug(job.trace, node)

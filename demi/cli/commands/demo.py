@@ -62,7 +62,10 @@ def demo(
     context: typer.Context,
     system: Annotated[
         str,
-        typer.Argument(help="library, services, network, processes or raft.", metavar="[SYSTEM]"),
+        typer.Argument(
+            help="The demonstration to run: library, services, network, processes or raft.",
+            metavar="[SYSTEM]",
+        ),
     ] = "library",
     seed: Annotated[
         int | None, typer.Option(help="The seed of the first run.", min=0, show_default=False)

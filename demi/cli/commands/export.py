@@ -37,7 +37,9 @@ def export(
         str,
         typer.Option(
             "--to",
-            help="shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit or sarif.",
+            help=(
+                "The format: shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit or sarif."
+            ),
             autocompletion=complete_export_format,
         ),
     ],
@@ -126,7 +128,8 @@ def report(
     brief: Annotated[
         bool,
         typer.Option(
-            "--brief", help="Write a summary for a CI job's page; a directory may be empty."
+            "--brief",
+            help="Write a short summary for the page of a CI job, even if no trace was found.",
         ),
     ] = False,
     out: Annotated[

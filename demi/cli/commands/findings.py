@@ -46,7 +46,7 @@ def findings(
         ),
     ] = "",
     unknown: Annotated[
-        bool, typer.Option("--unknown", help="With mark: remove the mark again.")
+        bool, typer.Option("--unknown", help="For the action mark: remove the finding's mark.")
     ] = False,
 ) -> int:
     """List what searches have found in this project, or change how it is grouped and marked.

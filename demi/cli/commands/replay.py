@@ -74,7 +74,11 @@ def replay(
     lenient: Annotated[
         bool,
         typer.Option(
-            "--lenient", help="Skip events that cannot happen, as with another release or setting."
+            "--lenient",
+            help=(
+                "Skip recorded events that can no longer happen, for example because the code"
+                " has changed."
+            ),
         ),
     ] = False,
     orders: Annotated[
@@ -89,7 +93,9 @@ def replay(
     expect: Annotated[
         str,
         typer.Option(
-            help="Exit with code 0 if this violation appears, by its fingerprint, else with 1."
+            help=(
+                "Exit with code 0 if the violation with this fingerprint appears, and else with 1."
+            )
         ),
     ] = "",
     max_time: Annotated[
@@ -175,7 +181,8 @@ def python_nodes(job: ReplayJob) -> Inside:
     found = inside(job.subject.world)
     if found is None:
         raise UsageError(
-            f"{job.subject.target.name} runs processes, but expressions need Python nodes",
+            f"{job.subject.target.name} runs processes, but expressions can be evaluated only on"
+            " nodes inside demi's own Python process",
             remedy="watch a field that the trace shows, or a variable with `demi watch --node`",
         )
     return found
@@ -191,7 +198,7 @@ def reject_side_effects(job: ReplayJob, watching: WatchSet, found: Divergence | 
     if alone is None or alone.step > found.step:
         word = watching.find_diverging_expression(job.subject, python_nodes(job)) or "all together"
         raise UsageError(
-            f"{word!r} changes the program: {found.title}",
+            f"evaluating {word!r} has changed the program's state: {found.title}",
             remedy="use an expression without side effects, or try the change in `demi debug`",
         )
 
@@ -269,7 +276,12 @@ def _replay_strictly(
     text += "as recorded" if result.new else "identical"
     lines = [Line("replayed", text)]
     if result.new:
-        lines.append(Line("new", f"since it was recorded: {', '.join(result.new)}"))
+        lines.append(
+            Line(
+                "new",
+                f"the current code exposes more than the trace recorded: {', '.join(result.new)}",
+            )
+        )
     data = {"steps": steps, "times": times, "lenient": False, "new": list(result.new)}
     job.session.writer.emit(Message("replay", data, tuple(lines)))
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen

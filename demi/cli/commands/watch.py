@@ -103,7 +103,8 @@ def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
     if inside(job.subject.world) is not None:
         remedy = command("watch", *job.arguments, f"{node}.{variables[0]}")
         raise UsageError(
-            f"{node} is written in Python, so its name is part of the expression", remedy=remedy
+            f"--node is not needed for the Python node {node}; put its name into the expression",
+            remedy=remedy,
         )
     for variable in variables:
         for write in list_writes(job.subject, job.trace, node, variable):

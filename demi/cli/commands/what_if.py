@@ -20,13 +20,17 @@ def what_if(
     context: typer.Context,
     trace: TraceFile = None,
     event: Annotated[
-        str, typer.Argument(help="The id of an event; without one, list those that could happen.")
+        str,
+        typer.Argument(
+            help=("The id of the event to run instead; without one, list those that could happen.")
+        ),
     ] = "",
     at: Annotated[
         str, typer.Option(help="The step to replace: its number or its event id [the last].")
     ] = "",
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", help="Save the other run.", metavar="FILE")
+        Path | None,
+        typer.Option("--out", "-o", help="Save the changed run as a trace.", metavar="FILE"),
     ] = None,
     set_: Sets = None,
     target: TargetOption = "",

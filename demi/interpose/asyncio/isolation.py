@@ -217,8 +217,8 @@ class Modules:
         if not entry or not met:
             return None
         return TargetError(
-            f"{entry} is loaded twice, by an import at the top and by isolate, and its two copies met:"
-            f" {type(error).__name__}: {error}",
+            f"{entry} is loaded twice, by the target file's own import and once more for the node"
+            f" (isolate), and objects of the two copies were mixed: {type(error).__name__}: {error}",
             where=where,
             remedy=_USE_OWN_COPY.format(entry),
         )

@@ -315,10 +315,8 @@ def bound_deeper(roots: Iterable[str]) -> None:
         module, where = found[0]
         more = f", and {len(found) - 1} more" if len(found) > 1 else ""
         raise EscapeError(
-            (
-                f"{where} refers to a real clock or random generator{more}, because the reference"
-                " was taken before demi could patch it"
-            ),
+            f"{where} refers to a real clock or random generator{more}, because the reference"
+            " was taken before demi could patch it",
             where=module.removeprefix("demi_target_"),
             remedy=(
                 "look it up where it is used, or give the program's name as a string"

@@ -318,7 +318,8 @@ def turns_of(external: External, key: str = "turns") -> int:
     given = external.args.get(key, 1) if isinstance(external.args, dict) else 1
     if type(given) is not int or not 0 < given <= TURNS_MAX:
         raise TargetError(
-            f"interrupt needs {{{key!r}: a number from 1 to {TURNS_MAX}}}", where=external.id
+            f"the argument {key!r} of an interrupt must be a number from 1 to {TURNS_MAX}",
+            where=external.id,
         )
     return given
 

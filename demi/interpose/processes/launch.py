@@ -123,7 +123,10 @@ def launch(command: Command, memory_of: Callable[[int], int], page: int = -1) ->
         return launch(less, memory_of, page)
     code = -made[8 * failed + 7] if failed is not None else 0
     why = _WHY.get(code) or os.strerror(code) if code else "it was killed"
-    raise TargetError(f"{command.argv[0]} cannot be started: {why}", remedy="start it by hand")
+    raise TargetError(
+        f"{command.argv[0]} cannot be started: {why}",
+        remedy="check that the command runs without demi",
+    )
 
 
 def make_space(command: Command, begins: Callable[[int], None]) -> None:

@@ -249,7 +249,7 @@ def here() -> ThreadHost:
     host = CURRENT.host
     if host is None:
         raise ContractError(
-            "the program was called outside a step",
+            "the program's code was called while none of its simulated threads was running",
             where=call_site(2),
             remedy="call it from a thread of a node",
         )

@@ -255,7 +255,7 @@ class Kernel:
             raise self._refuse_to_wait(waits)
         if task is None:
             raise ContractError(
-                f"a call outside any thread would wait forever for {waits or 'something'}",
+                f"a call outside the node's simulated threads would wait forever for {waits or 'something'}",
                 where=call_site(2),
                 remedy="do not block while a module is being imported or in `observe`",
             )

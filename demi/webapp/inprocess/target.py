@@ -250,7 +250,9 @@ class ApplicationBuilder(TargetBuilder):
             request_restart(Restart(f"--{options[0]} needs that"))
             raise TargetError(
                 f"--{options[0]} needs the application to run as a process",
-                remedy=f'say so: demi.application("{self._look.place}", servers=[...])',
+                remedy=(
+                    f'name its servers, as in demi.application("{self._look.place}", servers=[...])'
+                ),
             )
 
     def _describe_start(self, config: Config) -> list[str]:
@@ -361,6 +363,6 @@ def application(
         raise TargetError(
             f"{place} keeps its data in a database server",
             where=user_line(),
-            remedy=f'say so: demi.application("{place}", servers={json.dumps(kinds)})',
+            remedy=f'name its servers, as in demi.application("{place}", servers={json.dumps(kinds)})',
         )
     return ApplicationBuilder(look, name, options, prepare)

@@ -29,7 +29,9 @@ def served_by(command: str, folder: Path) -> Target:
     """Return the target of the application that a command starts in a folder."""
     words = split_command(command)
     if not words:
-        raise TargetError("a command without a program", remedy='as in "gunicorn shop:app"')
+        raise TargetError(
+            "the command is empty", remedy='name a program, as in "gunicorn shop:app"'
+        )
     folders = [Path(python).parent for python in (own_python(folder), sys.executable) if python]
     if words[0].isalpha() and not (
         installed(words[0]) or any((path / words[0]).exists() for path in folders)

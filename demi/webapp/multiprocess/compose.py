@@ -290,7 +290,10 @@ def _with_options(deployment: Deployment, config: Mapping[str, object]) -> Deplo
         raise TargetError(
             "with a Compose file, --setup takes only SQL files",
             where=f"--setup {hook}",
-            remedy=f"run it in a service of the file on which {deployment.service} depends",
+            remedy=(
+                f"run other set-up commands in a Compose service on which {deployment.service}"
+                " depends"
+            ),
         )
     return with_workers_and_hooks(deployment, lines_of_setting(config, WORKER), hooks)
 

@@ -413,7 +413,8 @@ def _sql_command(deployment: Deployment, file: str) -> list[str]:
                 *chunks,
             ]
     raise TargetError(
-        "there is no SQL server on which to run it",
+        "the SQL file of --setup cannot be run, because demi starts no SQL server for this"
+        " application",
         where=f"--setup {file}",
         remedy=f"name one with --with postgres, or give a command: --setup 'sqlite3 FILE < {file}'",
     )

@@ -133,7 +133,9 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
                 remedy="go to the folder in which the tests ran",
             )
     if any(test.startswith(("-", "@")) for test in selection):
-        raise TargetError("the trace names an option instead of a test")
+        raise TargetError(
+            "the trace is invalid: the name of its test looks like an option of pytest"
+        )
     if config.manage_py:
         return [
             sys.executable,

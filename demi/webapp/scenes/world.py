@@ -187,7 +187,9 @@ class SceneWorld(View):
     def offer(self, externals: Sequence[External]) -> list[Event]:
         """Accept an empty list only. Raise TargetError for any input or fault."""
         if externals:
-            raise TargetError("the requests of a test take no inputs and no faults")
+            raise TargetError(
+                "inputs and faults cannot be added to a race that pytest --demi-races has found"
+            )
         return []
 
     def withdraw(self, event: Event) -> None:

@@ -289,10 +289,8 @@ class _Reader:
         links = [[a, b] for a, _, b, _ in topology.links]
         raise self._error(
             f"the middlebox {name} is placed on {on!r}, which is not a link",
-            (
-                "'on' must name two linked switches, or a host and its switch; links include "
-                f"{links[:4]}"
-            ),
+            "'on' must name two linked switches, or a host and its switch; links include "
+            f"{links[:4]}",
         )
 
     # ---- the policy

@@ -100,8 +100,8 @@ class Saturation:
             done += 1
             if done > PACKETS_MAX:
                 raise TargetError(
-                    f"more than {PACKETS_MAX} distinct packets; the middleboxes may be "
-                    "rewriting packets endlessly",
+                    f"the network produces more than {PACKETS_MAX} distinct packets; the"
+                    " middleboxes may be rewriting packets endlessly",
                     where=self.plan.topology.name,
                 )
 

@@ -174,7 +174,7 @@ def _check_connected(path: Path, names: list[str], links: Links) -> None:
         raise TargetError(
             f"no links lead from {names[0]} to {', '.join(apart)}",
             where=str(path),
-            remedy='is a name misspelt? {"switches": {"s1": 0, ...}} names all that are meant',
+            remedy="add the missing link, or correct a misspelt switch name",
         )
 
 

@@ -54,8 +54,11 @@ def resilience(
         str,
         typer.Option(
             "--kind",
-            help="groups: one list of ports per port of entry, as in OpenFlow's fast failover;"
-            " tables: any function of the port of entry and the links that are up.",
+            help=(
+                "What a switch may use: groups (OpenFlow's fast failover, a list of output ports"
+                " for each input port) or tables (any rule on the input port and the working"
+                " links)."
+            ),
         ),
     ] = GROUPS,
     out: Annotated[
@@ -84,7 +87,11 @@ def resilience(
             remedy=nearest(kind, list(_KINDS)),
         )
     if out is not None and kind != GROUPS:
-        raise UsageError("only groups can be written", where="--out", remedy=f"--kind {GROUPS}")
+        raise UsageError(
+            "only a solution with fast-failover groups can be written to a file",
+            where="--out",
+            remedy=f"--kind {GROUPS}",
+        )
     network = find_topology(topology)
     graph, most = question(network, to, _number(failures))
     asked = Asked(network, to, graph, most, kind)
@@ -202,7 +209,8 @@ def _report_impossible(
     lines.append(
         Line(
             "because",
-            f"none survive all of these {len(certificate)} cases; without any one of them, some do:",
+            f"no configuration handles all of these {len(certificate)} cases, although one exists"
+            " if any single case is left out:",
         )
     )
     shown = certificate if session.verbose else certificate[:ROWS_MAX]

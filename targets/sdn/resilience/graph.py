@@ -113,12 +113,10 @@ def question(topology: Topology, host: str, failures: int | None) -> tuple[Graph
         cases += comb(len(links), possible)
     if possible < most:
         raise TargetError(
-            (
-                f"{len(links)} links can fail in more ways than demi can check ({FAILURES_MAX // 1000}"
-                " 000)"
-            ),
+            f"{len(links)} links can fail in more ways than demi can check ({FAILURES_MAX // 1000}"
+            " 000)",
             where=topology.name,
-            remedy=f"--failures {possible} can be decided",
+            remedy=f"use --failures {possible} or fewer",
         )
     return graph, most
 

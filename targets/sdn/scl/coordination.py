@@ -32,7 +32,10 @@ def check_coordination(config: Config) -> None:
     """Raise TargetError if the coordination options are unknown or inconsistent."""
     way, flaw = config["coordination"], config["flaw"]
     if way not in WAYS:
-        raise TargetError(f"there is no coordination {way!r}", remedy=nearest(way, WAYS))
+        raise TargetError(
+            f"there is no kind of coordination between controllers called {way!r}",
+            remedy=nearest(way, WAYS),
+        )
     if flaw and flaw not in FLAWS:
         raise TargetError(f"SCL has no flaw {flaw!r}", remedy=nearest(flaw, FLAWS))
     if flaw and way != "scl":

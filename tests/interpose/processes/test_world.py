@@ -285,7 +285,7 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
             "exited while starting: exit 1",
             r"^bad: settings: Inappropriate ioctl for device$",
         ),
-        ("forks", "programs of n1 are more than 8 processes", "^$"),
+        ("forks", "n1 has started more than 8 processes", "^$"),
         ("exit", "exited while starting: exit 3", r"^bad: no configuration$"),
         (
             "background",

@@ -527,7 +527,10 @@ def main():
 def test_programs_that_cannot_be_held_are_refused(tmp_path: Path) -> None:
     for text, error in (
         ("import no_such_module", "ModuleNotFoundError"),
-        ("import threading; l = threading.Lock(); l.acquire(); l.acquire()", "outside any thread"),
+        (
+            "import threading; l = threading.Lock(); l.acquire(); l.acquire()",
+            "outside the node's simulated threads",
+        ),
         ("main = 3", "no function 'main'"),
     ):
         with pytest.raises(Exception, match=error):
