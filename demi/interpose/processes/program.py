@@ -38,8 +38,11 @@ _ENVIRONMENT = {
     "GOMAXPROCS": "1",
 }
 _ERLANG_COMMAND = re.compile(r"\b(erl|escript|elixir|iex|rabbitmq-server)\b")
-_ERLANG_ENVIRONMENT = {"ERL_AFLAGS": "+IOs false"}
-"""Erlang's schedulers then leave polling to its poll thread, which halves the system calls of a start."""
+_ERLANG_ENVIRONMENT = {"ERL_AFLAGS": "+sbwt none +sbwtdcpu none +sbwtdio none"}
+"""Switches off the busy waiting of Erlang's schedulers, which is useless while one thread runs at a time.
+
+`+IOs false` would save more calls, but RabbitMQ's scheduler then can spin without any system call.
+"""
 
 
 @dataclass(frozen=True, slots=True)
