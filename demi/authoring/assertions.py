@@ -41,7 +41,7 @@ class Assertions:
 
 
 def is_set_up(view: View) -> bool:
-    """Tell whether a program has called `setup_complete`."""
+    """Return whether a program has called `setup_complete`."""
     return _status_of(view).is_set_up
 
 
@@ -62,19 +62,19 @@ def files_of(server: Server, beside: Path) -> list[Path]:
 
 
 def uses_sdk(server: Server, files: Sequence[Path]) -> bool:
-    """Tell whether a server's environment asks for the SDK's output, or one of its files has the SDK."""
+    """Return whether a server's environment asks for the SDK's output, or one of its files has the SDK."""
     markers = OUTPUT_VARIABLE.encode(), b"import antithesis", b"from antithesis"
     return OUTPUT_VARIABLE in server.environment or any(_contains(file, *markers) for file in files)
 
 
 def announces_setup(files: Iterable[Path]) -> bool:
-    """Tell whether a script calls `setup_complete`, or a compiled program still has that function."""
+    """Return whether a script calls `setup_complete`, or a compiled program still has that function."""
     return any(_contains(file, b"setup_complete(", b"antithesis_setup") for file in files)
 
 
 @cache
 def _contains(file: Path, *markers: bytes) -> bool:
-    """Tell whether a file contains any of the byte strings. An unreadable file does not."""
+    """Return whether a file contains any of the byte strings. An unreadable file does not."""
     try:
         with file.open("rb") as opened, mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ) as data:
             return any(data.find(marker) >= 0 for marker in markers)

@@ -221,7 +221,7 @@ def _running_commands(histories: Iterable[Sequence[ClientEvent]]) -> list[str]:
 
 
 def _is_idle(view: View) -> bool:
-    """Tell whether no input is waiting, no fault is in force, and no test command is running."""
+    """Return whether no input is waiting, no fault is in force, and no test command is running."""
     is_offered = any(event[0] >= FIRST_EXTERNAL for event in view.run_facts().enabled())
     return not (
         is_offered or view.faults or _running_commands(view[client].history for client in CLIENTS)

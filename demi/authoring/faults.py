@@ -208,7 +208,7 @@ def interrupt(node: str, turns: int = 1, *, workers: int = 0) -> External:
 def stall(node: str, function: str = "", *, seconds: float) -> External:
     """Make the first thread or goroutine that enters a function within some seconds wait until they end.
 
-    The rest of the process goes on. This works for native processes with symbols, and for Go.
+    The rest of the process continues. This works for native processes with symbols, and for Go.
 
     Args:
         node: The node whose program is stalled.

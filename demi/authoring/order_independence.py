@@ -158,7 +158,11 @@ def one_swap(
 
 
 def _other_orders(senders: Sequence[Hashable], most: int, random: Random) -> list[Order]:
-    """Return up to `most` other allowed orders: first with the senders reversed, then random ones."""
+    """Return up to `most` permutations of some messages that keep the order of each sender's own.
+
+    `senders` has the sender of each message. The original order is left out; the first result has the
+    senders reversed, and the rest are random.
+    """
     rows: dict[Hashable, list[int]] = {}
     for index, sender in enumerate(senders):
         rows.setdefault(sender, []).append(index)

@@ -390,7 +390,7 @@ class _Processes:
         self._observers.update(dict.fromkeys(nodes, call))
 
     def is_cluster(self) -> bool:
-        """Tell whether enough nodes run a program, and all of them can be intercepted."""
+        """Return whether enough nodes run a program, and all of them can be intercepted."""
         programs = [
             main
             for main in self._nodes.values()
@@ -410,7 +410,7 @@ class _Processes:
         }
 
     def announces_setup(self, config: Config) -> bool:
-        """Tell whether a program says when the system is ready."""
+        """Return whether a program says when the system is ready."""
         return any(map(announces_setup, self.sdk_files(config).values()))
 
     def _servers(self, config: Config) -> dict[str, Server]:

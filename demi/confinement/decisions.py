@@ -225,7 +225,7 @@ def _protocol(descriptor: str) -> str:
 
 
 def _is_udp(descriptor: str) -> bool:
-    """Tell whether the socket at a `/proc/PID/fd` path is a UDP socket."""
+    """Return whether the socket at a `/proc/PID/fd` path is a UDP socket."""
     return _protocol(descriptor).startswith("UDP")
 
 

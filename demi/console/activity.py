@@ -44,7 +44,7 @@ _ENDINGS = {
 
 
 def was_cut_off(result: HuntResult) -> bool:
-    """Tell whether every run ended at its step limit."""
+    """Return whether every run ended at its step limit."""
     return [*result.ends] == [ExitReason.STEPS.value]
 
 

@@ -256,7 +256,7 @@ def _next_commands(
 
 
 def _should_suggest_strategy(prepared: PreparedHunt, finished: HuntFinished) -> bool:
-    """Tell whether to suggest another strategy: the runs worked, so only other schedules can help."""
+    """Return whether to suggest another strategy: the runs worked, so only other schedules can help."""
     result = finished.result
     was_hindered = result.refused or _ignore_options(result) or finished.too_many_known
     was_hindered = was_hindered or bool(_missing_options(prepared, finished))
@@ -347,7 +347,7 @@ def _suggest_inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:
 
 
 def _is_setting_unset(prepared: PreparedHunt, setting: str) -> bool:
-    """Tell whether the target has this setting, and the user has not chosen it."""
+    """Return whether the target has this setting, and the user has not chosen it."""
     target = prepared.loaded.target
     exists = setting in target.defaults or setting in target.unlisted
     return exists and not any(word.startswith(f"{setting}=") for word in prepared.options)

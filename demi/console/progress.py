@@ -77,7 +77,7 @@ class ProgressLine:
             self._status_file.remove()
 
     def _uses_color(self) -> bool:
-        """Tell whether the progress line on standard error is coloured."""
+        """Return whether the progress line on standard error is coloured."""
         return wants_color(self._color, sys.stderr)
 
     @property

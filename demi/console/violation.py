@@ -82,7 +82,7 @@ def next_commands(
 
 
 def _has_python_frames(trace: Trace) -> bool:
-    """Tell whether the cause of a trace's violation points to a line of Python source."""
+    """Return whether the cause of a trace's violation points to a line of Python source."""
     from demi.render.cause import find_cause
 
     sites = find_cause(trace).sites

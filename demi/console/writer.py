@@ -206,7 +206,7 @@ def wants_color(color: str, stream: IO[str]) -> bool:
 
 
 def has_screen() -> bool:
-    """Tell whether there is an interactive terminal that is large enough for a full screen."""
+    """Return whether there is an interactive terminal that is large enough for a full screen."""
     size = shutil.get_terminal_size((WIDTH, 24))
     return (
         sys.stdin.isatty()

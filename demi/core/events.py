@@ -220,7 +220,10 @@ def _wrong_type(external: External) -> UsageError:
 def parse_external(
     event_id: str, args: object = None, group: str = "", drawn: Drawn | None = None
 ) -> External:
-    """The inverse of `External.id`.  Raises TraceError when the id is not an external's."""
+    """Parse the id of an input or fault; the inverse of `External.id`.
+
+    Raises TraceError when the id is not an external's.
+    """
     match = _EXTERNAL_ID.fullmatch(event_id)
     if match is None or not event_id.isprintable():
         raise TraceError(f"{event_id[:80]!r} is not the id of an input or fault")

@@ -39,7 +39,7 @@ class Severity(StrEnum):
     """Is intended, as the user has declared. It is only counted, even in strict mode."""
 
     def fails(self, strict: bool = False) -> bool:
-        """Tell whether a violation of this severity ends a search and makes it fail."""
+        """Return whether a violation of this severity ends a search and makes it fail."""
         return self is Severity.FAILURE or (strict and self is not Severity.ACCEPTED)
 
     @property
@@ -192,7 +192,7 @@ def violation_to_json(violation: Violation) -> dict[str, object]:
 
 
 def violation_from_json(data: Mapping[str, Any]) -> Violation:
-    """The inverse of `violation_to_json`."""
+    """Rebuild a violation from the JSON form that `violation_to_json` returns."""
     detail = Detail(
         tuple(data["nodes"]),
         str(data["text"]),

@@ -48,7 +48,7 @@ def mask_setting(name: str, value: Value) -> Value | str:
 
 
 def is_masked(name: str, value: object) -> bool:
-    """Tell whether a setting was copied from demi's output without putting its secret back."""
+    """Return whether a setting was copied from demi's output without putting its secret back."""
     return isinstance(value, str) and any(
         secret == MASK for _, secret in _split_credentials(name, value)
     )

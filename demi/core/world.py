@@ -362,7 +362,7 @@ class SupportsFunctions(Protocol):
         """
 
     def has_stalled_thread(self, node: str) -> bool:
-        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
+        """Return whether a thread or goroutine of a node is waiting for the end of a stall."""
 
 
 @runtime_checkable

@@ -63,7 +63,7 @@ def _parse(data: bytes) -> HTTPResponse:
 
 
 def _is_complete(data: bytes) -> bool:
-    """Tell whether the bytes hold a whole response that states its own length."""
+    """Return whether the bytes hold a whole response that states its own length."""
     if b"\r\n\r\n" not in data:
         return False
     try:

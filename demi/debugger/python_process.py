@@ -452,7 +452,7 @@ _FLAG_MARK = b"\xfe demi\xfe"
 
 
 def _has_flag_at(process: Process, address: int) -> bool:
-    """Tell whether a process's memory has the agent's flag at this address."""
+    """Return whether a process's memory has the agent's flag at this address."""
     with suppress(OSError):
         return process.read(address + 1, len(_FLAG_MARK)) == _FLAG_MARK
     return False

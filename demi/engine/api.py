@@ -288,7 +288,7 @@ def replay(
 
 
 def is_vacuous_replay(trace: Trace, again: Replay) -> bool:
-    """Tell whether a lenient replay missed the violation and also most of the events."""
+    """Return whether a lenient replay missed the violation and also most of the events."""
     from demi.engine.recheck import MIN_EVENT_SHARE
 
     return again.violation is None and len(trace) - len(again.absent) < MIN_EVENT_SHARE * len(trace)

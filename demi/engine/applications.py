@@ -33,7 +33,7 @@ _IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
 
 
 def is_server_command(spec: str) -> bool:
-    """Tell whether a target name is a command line, such as `uvicorn app.main:app` or `./server`."""
+    """Return whether a target name is a command line, such as `uvicorn app.main:app` or `./server`."""
     is_program = spec.startswith(("./", "/")) and Path(spec).is_file() and os.access(spec, os.X_OK)
     if is_program and not spec.lower().endswith((".py", ".toml", ".yaml", ".yml")):
         return True
@@ -94,7 +94,7 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     """Build the target of a web application, or return None if the name is not one.
 
     Only a module that imports demi is imported directly. Any other module is imported on a
-    simulated host in a confined child, so that its side effects stay there. That child goes on with
+    simulated host in a confined child, so that its side effects stay there. That child continues with
     the operation, unless the application turns out to need a database server.
 
     Args:

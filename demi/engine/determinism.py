@@ -146,7 +146,7 @@ def compare_processes(
 
 
 def _has_same_first_run(schedule: Schedule, double: Sequence[ProcessVariant], trace: Trace) -> bool:
-    """Tell whether the first run of an equal process is the same."""
+    """Return whether the first run of an equal process is the same."""
     from demi.scheduler.replay import first_divergence
 
     return all(

@@ -182,4 +182,4 @@ Listener: TypeAlias = Callable[[HuntEvent], None]
 
 
 def ignore_event(event: HuntEvent) -> None:
-    """A listener for callers that need only the result."""
+    """Ignore an event; this is the listener for callers that need only the result."""

@@ -69,12 +69,12 @@ def known_targets(configuration: Configuration) -> dict[str, str]:
 
 
 def is_installed(spec: str, configuration: Configuration) -> bool:
-    """Tell whether a name is that of an installed target, which any code can import."""
+    """Return whether a name is that of an installed target, which any code can import."""
     return not is_code(spec) and spec not in configuration.paths and spec in installed_targets()
 
 
 def is_code(spec: str) -> bool:
-    """Tell whether a name refers to a file or a module, rather than to an installed target."""
+    """Return whether a name refers to a file or a module, rather than to an installed target."""
     return ":" in spec or spec.lower().endswith((".py", ".toml", *COMPOSE_SUFFIXES))
 
 

@@ -125,7 +125,7 @@ class ResultFile:
         return path
 
     def _has_same_origin(self, trace: Trace) -> bool:
-        """Tell whether the file holds a trace of the same original and the same violation."""
+        """Return whether the file holds a trace of the same original and the same violation."""
         previous = self.previous
         if previous is None or previous.violation is None or trace.violation is None:
             return False

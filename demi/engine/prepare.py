@@ -227,5 +227,5 @@ def worker_count(settings: Settings) -> int:
 
 
 def matches_expected(expected: str, fingerprint: str) -> bool:
-    """Tell whether a fingerprint is the expected one, or any violation of the expected invariant."""
+    """Return whether a fingerprint is the expected one, or any violation of the expected invariant."""
     return same_bug(expected, fingerprint) or fingerprint.startswith(expected + "/")

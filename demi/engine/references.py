@@ -55,7 +55,7 @@ def open_findings(folder: Path | None) -> Store:
 
 
 def is_finding_number(argument: str) -> bool:
-    """Tell whether an argument is a finding's number. A file or directory of that name wins."""
+    """Return whether an argument is a finding's number. A file or directory of that name wins."""
     return argument.isascii() and argument.isdigit() and not os.path.exists(argument)
 
 

@@ -86,7 +86,7 @@ def _source_files(target: Target) -> list[Path]:
 
 
 def _is_target_or_builder(value: object, target: Target) -> bool:
-    """Tell whether an object is this target or its builder, which makes a new one each time."""
+    """Return whether an object is this target or its builder, which makes a new one each time."""
     found = as_target(value) if hasattr(type(value), "__demi_target__") else value
     return isinstance(found, Target) and found.make == target.make
 

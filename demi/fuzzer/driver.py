@@ -101,7 +101,7 @@ class SearchDriver(Protocol):
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
     ) -> str:
-        """Say what a search without a finding has tried, or return "" if the counts say it all."""
+        """Describe what a search without a finding has tried, or return "" if the run count suffices."""
 
     def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
         """Return why a search could not have found anything, if only this driver can tell."""
@@ -183,7 +183,7 @@ class DefaultDriver:
 
 
 def is_same_violation(recorded: Violation | None, seen: Violation | None) -> bool:
-    """Tell whether `seen` is the recorded violation. If none was recorded, any violation is."""
+    """Return whether `seen` is the recorded violation. If none was recorded, any violation is."""
     return seen is not None and (
         recorded is None or same_bug(recorded.fingerprint, seen.fingerprint)
     )

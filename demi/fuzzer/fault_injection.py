@@ -248,7 +248,7 @@ def inject(
             progress(len(tried), len(waiting))
         if trial.violation is not None or len(faults) >= most:
             continue
-        for more in _next(trial):
+        for more in _next_faults(trial):
             key = (more.call.alike, more.word)
             if key in known:
                 tally.alike += 1
@@ -258,7 +258,7 @@ def inject(
     return tried, tally
 
 
-def _next(run: FaultTrial) -> Iterator[Fault]:
+def _next_faults(run: FaultTrial) -> Iterator[Fault]:
     """Yield the faults that can be added to a run: those at calls after its last fault."""
     last = run.faults[-1].call.path if run.faults else None
     paths = [call.path for call in run.calls]

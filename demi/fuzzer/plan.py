@@ -154,7 +154,7 @@ def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subje
 
 
 def runs_in_episodes(subject: Subject, plan: FuzzPlan, number: int) -> bool:
-    """Tell whether a run draws its inputs and faults in episodes. Raises UsageError without a clock."""
+    """Return whether a run draws its inputs and faults in episodes. Raises UsageError without a clock."""
     if plan.strategy != EPISODES:
         return False
     if not supports(subject.world, SupportsSharedClock):

@@ -212,12 +212,12 @@ def _run_in_workers(
                     fitting = int((block.done - block.first) / block.seconds * pool.task_seconds)
                     runs = max(BLOCK_RUNS, min(fitting, GROWTH * runs))
                 if not block.settled and len(block.found) < campaign.keep:
-                    todo += _rest(block, alone=isinstance(answer, Killed))
+                    todo += _remaining_spans(block, alone=isinstance(answer, Killed))
                     todo.sort()
             yield campaign.so_far()
 
 
-def _rest(block: Block, alone: bool) -> list[tuple[int, int]]:
+def _remaining_spans(block: Block, alone: bool) -> list[tuple[int, int]]:
     """Return the runs that a block has left: singly if `alone`, to find the one that kills its
     process.
     """
@@ -430,7 +430,7 @@ def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool
 
 
 def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
-    """Tell whether a violation is reported at once: a failure, or the first of a possible one."""
+    """Return whether a violation is reported at once: a failure, or the first of a possible one."""
     if violation.severity.fails(plan.strict):
         return True
     is_new = violation.fingerprint not in plan.reported

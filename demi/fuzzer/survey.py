@@ -29,7 +29,7 @@ PATIENCE_RUNS = 6
 
 
 def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None) -> RunShape:
-    """Return the shape of the subject's runs, which is empty for a world that needs none.
+    """Return the statistics of the subject's fault-free runs, which are empty for a world that needs none.
 
     Args:
         observer: Sees the survey's runs, and may end them by raising an exception.
@@ -43,7 +43,7 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
 
 
 def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
-    """Make a few fault-free runs until they show nothing new, and return their shape."""
+    """Make fault-free runs until they show nothing new, and return their steps and preemption points."""
     world, shape = subject.world, RunShape()
     in_processes = world.capabilities.turns == CALLS
     max_runs = MAX_THREAD_RUNS

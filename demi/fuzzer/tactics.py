@@ -87,7 +87,7 @@ _PROCESS_ROTATION = (
 
 
 def needs_shape(world: World) -> bool:
-    """Return whether the runs of a search in this world are aimed with a `RunShape`."""
+    """Return whether a search in this world uses the statistics of a `RunShape` to place preemptions."""
     return world.capabilities.turns not in ("", LOOP)
 
 
@@ -165,7 +165,7 @@ class _Tactician:
         self._conflicts = [place for place in self._places if place.conflicts] or self._places
 
     def wrap(self, strategy: Strategy) -> Strategy:
-        """Return the strategy with the tactic whose turn it is."""
+        """Wrap a strategy in this run's tactic; consecutive seeds rotate through the usable tactics."""
         if self._in_processes:
             strategy = self._place_faults(strategy)
         tactics = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
@@ -223,7 +223,10 @@ class _Tactician:
         return Delayer(strategy, anchor, self._max_delay, self._overrides_policy, draws, numbers)
 
     def _preempt(self, strategy: Strategy, places: Sequence[PlaceStats]) -> Strategy:
-        """Aim at the place whose turn it is, and in half of the runs at further ones."""
+        """Wrap a strategy so that it preempts threads at some of these code locations.
+
+        One location comes from a rotation over the runs; a random number of others is added.
+        """
         draws, numbers = self._draws, self._numbers
         chosen = [self._next_of(places)]
         chosen += [draws.choice(places) for _ in range(draws.below(self._max_places))]
@@ -234,7 +237,7 @@ class _Tactician:
         return strategy
 
     def _aim_at(self, place: PlaceStats) -> Aim:
-        """Stop the first thread that reaches a place, every thread, or a later one."""
+        """Choose which thread to preempt at a code location: the first to reach it, all, or a later one."""
         draws = self._draws
         which = draws.choice(("first", "every", "every", "later", "later"))
         kind = draws.choice([*place.kinds])
@@ -263,12 +266,12 @@ class _Tactician:
         return FaultPlacer(strategy, step, is_fault)
 
     def _anchor(self, kind: StepKind, below: Callable[[int], int] | None = None) -> Anchor:
-        """Draw one of the steps of a kind. The first is the likeliest, as some runs have no other."""
+        """Choose at random before which step of a kind to act; the first such step is the likeliest."""
         below = below or self._draws.below
         return Anchor(kind, below(self._shape.kinds[kind].count) if below(3) else 0)
 
     def _next_of(self, items: Sequence[_Item]) -> _Item:
-        """Return the item whose turn it is. Each pass over the items has another order."""
+        """Return this run's item in a rotation over the items, which is reshuffled for each pass."""
         passes, index = divmod(self._turn, len(items))
         unit = Random(passes).random
         order = sorted(range(len(items)), key=lambda _: unit())

@@ -97,14 +97,14 @@ def move_faults_to_links(
 
 def _at_link(fault: External, links: Collection[Link]) -> External:
     """Return a link fault moved to one of the links that carry messages, if there is any."""
-    ways = _ways(fault.among, fault.kind in (Kind.CUT, Kind.HEAL) and not fault.one_way)
+    ways = _link_indexes(fault.among, fault.kind in (Kind.CUT, Kind.HEAL) and not fault.one_way)
     used = [way for way in ways if way in links or way[::-1] in links]
     nodes = used[ways[fault.nodes] * len(used) // len(ways)] if used else fault.nodes
     return replace(fault, nodes=nodes, among=())
 
 
 @lru_cache(maxsize=64)
-def _ways(among: tuple[str, ...], both: bool) -> dict[tuple[str, ...], int]:
+def _link_indexes(among: tuple[str, ...], both: bool) -> dict[tuple[str, ...], int]:
     """Return the index of each link between some nodes. With `both`, the two directions are one link."""
     pairs = combinations(among, 2) if both else permutations(among, 2)
     return {pair: index for index, pair in enumerate(pairs)}

@@ -158,7 +158,7 @@ class _ReadinessWatch:
             self.calls_until_last_new = self._meter.count_system_calls()
 
     def may_be_starting(self, steps_of_a_run: int) -> bool:
-        """Return whether the trial should go on. That of a cheap system is no longer than a run."""
+        """Return whether the trial should continue. That of a cheap system is no longer than a run."""
         is_expensive = self.calls_until_last_new >= EXPENSIVE_START_CALLS
         if self._steps >= (MAX_WARM_UP_STEPS if is_expensive else steps_of_a_run):
             return False

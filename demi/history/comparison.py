@@ -123,7 +123,7 @@ class Comparison:
         ]
 
     def has_same_shape(self, name: str, ordered: bool = False) -> bool:
-        """Tell whether a part is equal when all new ids and tokens are masked."""
+        """Return whether a part is equal when all new ids and tokens are masked."""
         seen, expected = (
             self._render(tree[name], {}, ordered) if name in tree else None for tree in self._trees
         )
@@ -392,7 +392,7 @@ def collect_ids(document: Document) -> dict[str, set[int]]:
 
 
 def is_own_id(part: str, column: str) -> bool:
-    """Tell whether a column holds the id of its own record, as `id` and `orders.order_id` do."""
+    """Return whether a column holds the id of its own record, as `id` and `orders.order_id` do."""
     if column in _OWN_ID_FIELDS:
         return True
     table = part.removeprefix(TABLE).lower()
@@ -400,12 +400,12 @@ def is_own_id(part: str, column: str) -> bool:
 
 
 def is_web_token(value: object) -> bool:
-    """Tell whether a value is a JSON web token. Two of them are equal if made in the same second."""
+    """Return whether a value is a JSON web token. Two of them are equal if made in the same second."""
     return isinstance(value, str) and value.startswith("eyJ")
 
 
 def _is_number(text: str) -> bool:
-    """Tell whether a text is a decimal integer of fewer than 20 digits."""
+    """Return whether a text is a decimal integer of fewer than 20 digits."""
     return text.isdecimal() and len(text) < 20
 
 

@@ -44,11 +44,11 @@ class GeneratedValues:
     """The paths of dictionaries whose keys are generated."""
 
     def is_map(self, value: Mapping[str, object], path: str) -> bool:
-        """Tell whether the keys of a dictionary are data rather than field names."""
+        """Return whether the keys of a dictionary are data rather than field names."""
         return path in self.maps or (bool(value) and all(str(key).isdecimal() for key in value))
 
     def affects(self, path: str) -> bool:
-        """Tell whether anything at or below a path is generated beyond demi's control."""
+        """Return whether anything at or below a path is generated beyond demi's control."""
         return any(other.startswith(path) for other in self.uncontrolled)
 
 

@@ -110,7 +110,7 @@ class GradedChecker:
             self.ignored |= {re.sub(r" #\d+|\[\]", "", path) for path in self._latest.ignored_paths}
 
     def is_unsteady(self, scenario: Scenario) -> bool:
-        """Tell whether a scenario was left unchecked because its statuses depend on randomness or time."""
+        """Return whether a scenario was left unchecked because its statuses depend on randomness or time."""
         return bool(self.unsteady) and program_key(scenario) in self.unsteady
 
     def evidence(self, scenario: Scenario) -> dict[str, object]:
@@ -187,7 +187,7 @@ class _RunGrader:
     # ---- which requests may be left out of an order
 
     def _may_have_done_nothing(self, position: int) -> bool:
-        """Tell whether a request was refused in some way. The state then decides whether that is true.
+        """Return whether a request was refused in some way. The state then decides whether that is true.
 
         A request that reports its usual success is never left out: that would excuse a lost update.
         """
@@ -212,7 +212,7 @@ class _RunGrader:
         return any(entry.changed and written_tables(entry.sql) for entry in own)
 
     def _takes_effect(self, position: int, order: Order) -> bool:
-        """Tell whether a request changes the state at its place in a sequential order."""
+        """Return whether a request changes the state at its place in a sequential order."""
         index = order.index(position)
         return self._runs.changes_state(order[:index], order[: index + 1])
 
@@ -362,7 +362,7 @@ class _RunGrader:
         return any(result is not None and result.is_error for result in results)
 
     def _is_exclusive(self, position: int) -> bool:
-        """Tell whether it matters that a request succeeds too often: it writes, and is no deletion."""
+        """Return whether it matters that a request succeeds too often: it writes, and is no deletion."""
         request = self._scenario.at_once[position]
         if _DELETION.search(request["operation"]):
             return False

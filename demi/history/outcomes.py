@@ -88,7 +88,7 @@ class ScenarioRuns:
         return Comparison(first, second, allowances)
 
     def changes_state(self, before: Order, after: Order) -> bool:
-        """Tell whether two sequential runs end in different states."""
+        """Return whether two sequential runs end in different states."""
         if (before, after) not in self._state_changes:
             first, second = self.get(before), self.get(after)
             names = [*state_names(first, second), *read_names(self.scenario)]

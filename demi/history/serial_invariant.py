@@ -49,7 +49,7 @@ class Serial:
         return self.judge is None
 
     def premise(self, view: View) -> bool:
-        """Tell whether the run has ended, so that there is something to check."""
+        """Return whether the run has ended, so that there is something to check."""
         return view.quiescent() and self.told(view) is not None
 
     def start(self) -> None:

@@ -265,7 +265,7 @@ def _is_number(value: object) -> bool:
 
 
 def _is_python_pattern(pattern: str) -> bool:
-    """Patterns are ECMAScript; those that Python cannot read, such as `\\p{L}`, are ignored."""
+    """Return whether Python can compile a schema's ECMAScript pattern; Unicode properties fail."""
     try:
         with warnings.catch_warnings(action="ignore"):
             re.compile(pattern)

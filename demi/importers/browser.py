@@ -40,7 +40,7 @@ _FREE_TEXT = re.compile(r"title|desc|text|body|note|comment|content|about|^name$
 
 @dataclass(slots=True)
 class Browser:
-    """What one user's client keeps between requests."""
+    """The cookies, tokens and pages that one user's client keeps between requests."""
 
     _headers: dict[str, str] = field(default_factory=dict)
     _query: str = ""
@@ -235,7 +235,7 @@ def find_token(content: Any, headers: Mapping[str, str]) -> str:
 
 
 def _older_token(content: Any) -> str:
-    """The narrower rule with which traces that have `"login": true` were recorded."""
+    """Find the access token in a login response by the narrower rule of traces with `"login": true`."""
     if isinstance(content, str):
         return content if re.fullmatch(r"[\w.~+/=-]{16,}", content) else ""
     for name, value in content.items() if isinstance(content, dict) else ():

@@ -280,7 +280,7 @@ class _MadeUp:
         for path, value in leaves(parts):
             there = [] if isinstance(value, bool) else words(str(value))
             for nth, word in enumerate(there):
-                place = self._place(word, _thing(path, there, nth), sent)
+                place = self._place(word, _object_kind(path, there, nth), sent)
                 if place is not None:
                     found.append([[*path, nth], place])
             self._asked.update(there)
@@ -314,14 +314,14 @@ class _MadeUp:
                 elif (
                     word.isdecimal() and request["method"] == "POST" and NAMED.search(str(path[-1]))
                 ):
-                    thing = _thing(path, [], 0) or (_stem(asked[-1]) if asked else "")
+                    thing = _object_kind(path, [], 0) or (_stem(asked[-1]) if asked else "")
                     self._numbers.setdefault((thing, word), []).append((answered, place))
 
 
 LONG = 8  # letters and digits, from which on a word is no name that people give
 
 
-def _thing(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
+def _object_kind(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
     """Return the kind of object that a number identifies: `item` for `/items/3` or `{"item_id": 3}`."""
     if path == ("path",):
         before = there[nth - 1] if nth else ""

@@ -59,7 +59,7 @@ def read_shiviz(text: str) -> ImportedRecording:
     logged = list(made(lines, first, notes))
     if not logged:
         raise notes.nothing("event with a vector clock", 'as in alice {"alice": 1}')
-    return ImportedRecording(_caused(logged, notes), notes.told)
+    return ImportedRecording(_derive_causes(logged, notes), notes.told)
 
 
 def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
@@ -124,7 +124,7 @@ def _from_json(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
             notes.add(f"line {line_index + 1} is left out: {reason(error)}")
 
 
-def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
+def _derive_causes(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
     """Derive senders and causes from vector clocks, and return the events in causal order."""
     places: dict[Place, _Logged] = {}
     for log_event in logged:
@@ -221,7 +221,7 @@ def read_maelstrom(text: str) -> ImportedRecording:
     received = any(arrived for _, arrived, _ in lines)
     arriving = [line for line in lines if line[1] or not received]
     if received:
-        _tell_lost(lines, notes)
+        _note_lost_messages(lines, notes)
     events: list[SeenMessage] = []
     last: dict[str, int] = {}
     asked: dict[tuple[str, Any], Message] = {}
@@ -257,7 +257,7 @@ def _messages(text: str, notes: Notes) -> Iterator[tuple[int, bool, Message]]:
             yield number, _RECEIVED.search(line) is not None, message
 
 
-def _tell_lost(lines: list[tuple[int, bool, Message]], notes: Notes) -> None:
+def _note_lost_messages(lines: list[tuple[int, bool, Message]], notes: Notes) -> None:
     """Add a note with the number of messages that were sent but never delivered."""
     arrived = {message.get("id") for _, received, message in lines if received}
     sent = [message for _, received, message in lines if not received]

@@ -413,7 +413,7 @@ class _CycleSafeSerializer:
 
 
 def fields_of(value: object) -> list[tuple[str, object]]:
-    """The instance fields of an object by name, sorted: `__dict__` and slots."""
+    """Return the instance fields of an object, from `__dict__` and slots, sorted by name."""
     found = dict(getattr(value, "__dict__", {}))
     for name in slots_of(type(value)):
         if hasattr(value, name):

@@ -312,7 +312,7 @@ class CandidateCache:
         self._ends: dict[Key, End] = {}
 
     def is_known(self, asked: CandidateKey, lenient_only: bool) -> bool:
-        """Tell whether the result of a plan is known.
+        """Return whether the result of a plan is known.
 
         With `lenient_only`, the result may also be inferred from the replay of a larger plan.
         """
@@ -376,7 +376,7 @@ class SandwichCache:
             self._failed.append((asked, self._bits_of([plan[position] for position in used]), ways))
 
     def implies_pass(self, plan: Sequence[RequestedEvent], way: Match) -> bool:
-        """Tell whether a replay of the plan under this matching mode is known to show no violation."""
+        """Return whether a replay of the plan under this matching mode is known to show no violation."""
         if not self._failed:
             return False
         asked = self._bits_of(plan)
@@ -398,7 +398,7 @@ class SandwichCache:
 
 
 def is_rejection(error: Exception) -> bool:
-    """Tell whether an exception means that the target cannot run a candidate.
+    """Return whether an exception means that the target cannot run a candidate.
 
     Inputs and invariants are written for runs that can really happen. An exception that they raise in a
     shortened run is neither a violation nor the user's mistake.

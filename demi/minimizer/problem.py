@@ -293,7 +293,7 @@ class Problem:
         return Trial(None, None, (), self.refusal)
 
     def _can_run_best(self) -> bool:
-        """Tell whether the target can still execute the best run, after it has refused many candidates."""
+        """Return whether the target can still execute the best run, after it has refused many candidates."""
         choices = [want.choice for want in self.best.plan]
         self._spending.replay()
         try:
@@ -334,7 +334,7 @@ def observed_states(world: World) -> States:
 
 
 def has_whole_groups(problem: Problem, plan: Sequence[RequestedEvent]) -> bool:
-    """Tell whether the plan contains every atomic group of external events either whole or not at all."""
+    """Return whether the plan contains every atomic group of external events either whole or not at all."""
     groups = [w.external.group for w in plan if w.external is not None and w.external.group]
     first = [w.external.group for w in problem.first.plan if w.external is not None]
     return all(groups.count(group) == first.count(group) for group in groups)

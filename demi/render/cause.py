@@ -331,7 +331,7 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
 
 
 def _is_in_project(file: str) -> bool:
-    """Tell whether a recorded file name is a relative path that stays inside the project."""
+    """Return whether a recorded file name is a relative path that stays inside the project."""
     path = PurePosixPath(file)
     return not path.is_absolute() and ".." not in path.parts
 

@@ -191,7 +191,7 @@ def short_names(names: Sequence[str], rooms: Sequence[int], more: str) -> list[s
 
 
 def _fits(name: str, room: int) -> bool:
-    """Tell whether a name fits into `room` terminal cells."""
+    """Return whether a name fits into `room` terminal cells."""
     return width(name) <= room
 
 

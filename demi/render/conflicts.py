@@ -54,7 +54,7 @@ def data_access(entry: Entry) -> DataAccess:
 
 
 def _ends_transaction(entry: Entry) -> bool:
-    """Tell whether a step delivers a SQL statement that ends a transaction."""
+    """Return whether a step delivers a SQL statement that ends a transaction."""
     return sql_of(entry.msg).strip().upper() in _TRANSACTION_ENDS
 
 
@@ -91,7 +91,7 @@ class Conversations:
 
     @staticmethod
     def _is_reply(entry: Entry, request: Entry) -> bool:
-        """Tell whether a step delivers a message in the opposite direction to `request`."""
+        """Return whether a step delivers a message in the opposite direction to `request`."""
         ours, theirs = entry.name, request.name
         is_opposite = (ours.peer, ours.node) == (theirs.node, theirs.peer)
         return ours.kind == theirs.kind == Kind.DELIVER and is_opposite

@@ -498,7 +498,7 @@ class Story(Generic[Source]):
         return "future" if self._happens_before(step, other) else "concurrent"
 
     def _happens_before(self, step: int, other: int) -> bool:
-        """Tell whether the first step happens before the second, according to their vector clocks."""
+        """Return whether the first step happens before the second, according to their vector clocks."""
         home = self._home[step - 1]
         if home < 0:
             return False

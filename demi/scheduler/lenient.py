@@ -315,7 +315,7 @@ class Lenient:
 
 
 def _is_enabled(event: Event, enabled: Sequence[Event]) -> bool:
-    """Tell whether an event is in the sorted sequence of enabled events."""
+    """Return whether an event is in the sorted sequence of enabled events."""
     index = bisect_left(enabled, event)
     return index < len(enabled) and enabled[index] == event
 

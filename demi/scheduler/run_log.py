@@ -81,7 +81,7 @@ class RunLog:
         return [fault for fault in faults if fault.until > now and self._has_effect(fault)]
 
     def _has_effect(self, fault: Fault) -> bool:
-        """Tell whether a fault affects the run. A stall does so only while it holds a thread."""
+        """Return whether a fault affects the run. A stall does so only while it holds a thread."""
         # A stall disturbs nothing until some thread has entered its function.
         world = self._world
         is_stall = fault.kind == STALL and supports(world, SupportsFunctions)

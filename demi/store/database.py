@@ -95,7 +95,7 @@ class Store:
 
 
 def exists(folder: Path) -> bool:
-    """Tell whether a directory has a database."""
+    """Return whether a directory has a database."""
     return (folder / FILE).is_file()
 
 

@@ -127,7 +127,7 @@ def event_types(trace: Trace) -> tuple[frozenset[str], frozenset[str]]:
 
 
 def _is_same_bug(first: Trace, second: Trace) -> bool:
-    """Tell whether two minimized traces show the same bug."""
+    """Return whether two minimized traces show the same bug."""
     if not first.header.parent or not second.header.parent:  # they could not be minimized
         return False
     (inputs, messages), (other_inputs, other_messages) = event_types(first), event_types(second)

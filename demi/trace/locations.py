@@ -98,7 +98,7 @@ class SourceFiles:
         return suspension._replace(stack=tuple(stack))
 
     def _is_plumbing(self, point: CodePoint) -> bool:
-        """Tell whether a frame belongs to a well-known web framework or client library."""
+        """Return whether a frame belongs to a well-known web framework or client library."""
         name, external = self._name(point.path)
         # The name of a Go function begins with the path of its module.
         return external and bool(_PLUMBING.match(point.function if name.endswith(".go") else name))
@@ -160,7 +160,7 @@ class SourceFiles:
 
 
 def _has_open_bracket(text: str) -> bool:
-    """Tell whether a text opens more parentheses and square brackets than it closes."""
+    """Return whether a text opens more parentheses and square brackets than it closes."""
     return text.count("(") + text.count("[") > text.count(")") + text.count("]")
 
 

@@ -368,7 +368,7 @@ def _depth_exceeds(value: object, limit: int) -> bool:
 
 
 def _is_string_list(value: object) -> bool:
-    """Tell whether a value is a list that contains only strings."""
+    """Return whether a value is a list that contains only strings."""
     return isinstance(value, list) and all(isinstance(part, str) for part in value)
 
 

@@ -32,7 +32,7 @@ class AcceptedEntry:
     """The file and line of the entry."""
 
     def covers(self, difference: Difference, operations: Sequence[str]) -> bool:
-        """Tell whether this entry accepts a difference between concurrent requests of some operations."""
+        """Return whether this entry accepts a difference between concurrent requests of some operations."""
         return (
             difference.grade <= self.grade
             and (difference.place in self.places or difference.part in self.places)
@@ -56,7 +56,7 @@ class AcceptedList:
         return cls(tuple(_read_entry(table, location) for table, location in tables))
 
     def accepts(self, difference: Difference, operations: Sequence[str]) -> bool:
-        """Tell whether any entry covers a difference. This is what `GradedChecker` takes as `accepts`."""
+        """Return whether any entry covers a difference. This is what `GradedChecker` takes as `accepts`."""
         return any(entry.covers(difference, operations) for entry in self.entries)
 
     def used_by(self, anomaly: Anomaly) -> list[AcceptedEntry]:

@@ -43,7 +43,7 @@ class Observation:
 
 
 class Backend(Protocol):
-    """Runs requests one after the other. Every call begins with the application's initial state."""
+    """Runs requests sequentially. Every call begins with the application's initial state."""
 
     def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
         """Run a scenario with its concurrent requests in the given order; this is a `SerialRun`."""

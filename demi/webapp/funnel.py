@@ -145,7 +145,7 @@ def record_unchecked(operations: str) -> RunStats:
 
 
 class FunnelRecorder:
-    """Turns what a worker has learned into counts that the search merges and stores.
+    """Counts how far each API operation got in one worker, for the search to merge and store.
 
     The keys of `RunStats.funnel` are JSON lists that begin with a stage, so that merging the counts of
     several workers leaves one key for each operation and each pair.
@@ -193,7 +193,7 @@ class FunnelRecorder:
 
 @dataclass(frozen=True, slots=True)
 class Funnel:
-    """The merged facts of a search."""
+    """The merged counts of a search: which operations were tried, accepted, wrote and were raced."""
 
     wrote: list[str]
     accepted: list[str]
@@ -229,7 +229,7 @@ class Funnel:
         )
 
     def describe_coverage(self) -> str:
-        """Say in one line which pairs were raced, and name the routes that were left out."""
+        """Describe in one line which pairs were raced, and name the routes that were left out."""
         text = f"{self.pairs} {'pair' if self.pairs == 1 else 'pairs'} of operations"
         text += (
             ", which is every pair with a write that succeeds"

@@ -38,7 +38,7 @@ VARIANTS_PER_PASS = 6
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """One scenario in the order."""
+    """One entry in the sequence of scenarios that a search tests."""
 
     pair: Pair
     variant: int
@@ -60,7 +60,7 @@ class Ordering:
         self._sequence = self._generate()
 
     def visit(self, index: int) -> Visit:
-        """Return the n-th visit."""
+        """Return the n-th entry in the sequence of scenarios to test."""
         while len(self._visits) <= index:
             visit = next(self._sequence)
             if not {visit.pair.first.name, visit.pair.second.name}.isdisjoint(
@@ -102,7 +102,10 @@ class Ordering:
         catalog = self.catalog
 
         def cost(writer: ApiOperation) -> tuple[bool, int, bool]:
-            """Pages take more requests than an API, and a POST to a list is often only its search form."""
+            """Return the sort key that puts cheap writing operations first.
+
+            Pages take more requests than an API, and a POST to a list is often only its search form.
+            """
             is_page = catalog.is_page(writer)
             return (
                 is_page,

@@ -45,7 +45,7 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The best attempt at an operation."""
+    """The best result of sending one API operation alone."""
 
     outcome: Outcome
     response: HttpResult
@@ -59,7 +59,7 @@ class Probe:
 
 @dataclass(frozen=True, slots=True)
 class LoginResult:
-    """The method that works, or else the response to the likeliest one."""
+    """The login method that works, or else the response to the likeliest one."""
 
     method: LoginMethod | None
     refusal: HttpResult | None = None
@@ -67,7 +67,7 @@ class LoginResult:
 
 
 class Prober:
-    """Probes the operations of a catalog, and stores in it the login and the styles that work."""
+    """Sends each API operation alone, and stores in the catalog the login and request styles that work."""
 
     def __init__(self, catalog: Catalog, backend: Backend) -> None:
         self.catalog, self.backend = catalog, backend
@@ -280,7 +280,10 @@ class Prober:
         return table not in self._bookkeeping and _SESSION_TABLE.match(table) is None
 
     def _is_enough(self, operation: ApiOperation, probe: Probe) -> bool:
-        """A form that is shown again has status 200, so for pages only a write counts."""
+        """Return whether a probe shows that its operation works.
+
+        A form that is shown again has status 200, so for pages only a write counts.
+        """
         if probe.outcome != Outcome.ACCEPTED:
             return probe.outcome == Outcome.WROTE
         return operation.method == "GET" or not (probe.accesses and self.catalog.has_tables)

@@ -68,7 +68,12 @@ def find_applications(outer: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _wrapped_by(wrapper: Any) -> Iterator[tuple[str, Any]]:
-    """Only types are tested, since `isinstance` and `getattr` would wake lazy proxies."""
+    """Yield the objects that a wrapper or middleware holds, each after its mount path.
+
+    Only types are tested, since `isinstance` and `getattr` would wake lazy proxies.
+
+    Only types are tested, since `isinstance` and `getattr` would wake lazy proxies.
+    """
     values = list(closure_values(wrapper))
     if type(wrapper) is MethodType:
         values.append(wrapper.__self__)
@@ -109,13 +114,13 @@ def mounted_in(app: Any) -> Iterator[tuple[str, str, Any]]:
 
 
 def _angled(rule: str) -> tuple[str, dict[str, Mapping[str, str]]]:
-    """Convert a path with `<int:id>`."""
+    """Convert a route's path with parameters like `<int:id>` to OpenAPI's form, with their schemas."""
     known = {name: _CONVERTERS[kind] for kind, name in _ANGLED.findall(rule) if kind in _CONVERTERS}
     return _ANGLED.sub(r"{\2}", rule), dict(known)
 
 
 def _braced(rule: str) -> tuple[str, dict[str, Mapping[str, str]]]:
-    """Convert a path with `{id:int}`."""
+    """Convert a route's path with parameters like `{id:int}` to OpenAPI's form, with their schemas."""
     known = {name: _CONVERTERS[kind] for name, kind in _BRACED.findall(rule) if kind in _CONVERTERS}
     return _BRACED.sub(r"{\1}", rule), dict(known)
 
@@ -150,7 +155,7 @@ def _aiohttp(app: Any) -> Iterator[Route]:
 
 
 def _starlette(app: Any) -> Iterator[Route]:
-    """Yield the routes of a Starlette application that FastAPI's own document does not cover."""
+    """Yield the routes of a Starlette application that FastAPI's OpenAPI document does not cover."""
     for route in app.routes:
         path, schemas = _braced(getattr(route, "path", ""))
         if inspect.isclass(getattr(route, "endpoint", None)):

@@ -45,7 +45,7 @@ MOUNTS_MAX = 50
 
 
 def document_of(app: Any) -> dict[str, Any]:
-    """Return the document of an application, its middleware and its mounts. It may have no paths.
+    """Return the API document of an application, its middleware and its mounts. It may have no paths.
 
     What cannot be read is listed under `LEFT_OUT`; no exception leaves this function.
     """
@@ -163,7 +163,7 @@ def _own_documents(app: Any) -> Iterator[Mapping[str, Any]]:
 
 
 def _hidden_routes(routes: Iterable[Any]) -> Iterator[Any]:
-    """Yield copies of the FastAPI routes that are left out of the application's own document."""
+    """Yield copies of the FastAPI routes that are left out of the application's OpenAPI document."""
     for route in routes:
         if hasattr(route, "dependant") and getattr(route, "include_in_schema", True) is False:
             shown = copy.copy(route)

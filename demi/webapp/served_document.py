@@ -35,7 +35,7 @@ _DOCUMENT_ROUTE = re.compile(r"/(openapi|swagger|apispec\w*|api-docs|schema|__ap
 def complete_document(
     inferred: Mapping[str, Any] | None, backend: Backend
 ) -> Mapping[str, Any] | None:
-    """Return the document of an application's routes, improved by one that the application serves.
+    """Return the API document of an application's routes, improved by one that the application serves.
 
     Without readable routes, the usual paths are tried. None means that there is no document at all.
     """
@@ -55,7 +55,7 @@ def complete_document(
 
 
 def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping[str, Any]:
-    """Drop a document's base path if it belongs to a proxy, so that the paths work only without it."""
+    """Drop an API document's base path if it belongs to a proxy, so that the paths work only without it."""
     base = base_of(document, usual=True)
     plain = next((path for path in document["paths"] if "{" not in path), None)
     if base and plain and backend.get(base + plain).status == 404 != backend.get(plain).status:

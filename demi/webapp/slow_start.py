@@ -64,7 +64,7 @@ def limiting_starts(seconds: float) -> Iterator[None]:
 
 @contextmanager
 def reporting_start() -> Iterator[None]:
-    """Surround the start of an application."""
+    """Return a context around an application's start that reports its progress to the listeners."""
     is_main_thread = threading.current_thread() is threading.main_thread()
     is_signal_free = signal.getsignal(signal.SIGVTALRM) == signal.SIG_DFL  # A profiler may use it.
     if not (_listeners and is_main_thread and is_signal_free):

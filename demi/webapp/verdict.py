@@ -105,7 +105,7 @@ class WebChecker:
         return self._checker.runs.get(scenario, order, variant)
 
     def is_unsteady(self, scenario: Scenario) -> bool:
-        """Tell whether a scenario was left unchecked because its statuses depend on chance or time."""
+        """Return whether a scenario was left unchecked because its statuses depend on chance or time."""
         return self._checker.is_unsteady(scenario)
 
     def evidence(self, scenario: Scenario) -> dict[str, Any]:

@@ -81,7 +81,7 @@ class Agent:
             sys.settrace(self._trace)
 
     def _is_goal_file(self, file: str) -> bool:
-        """Tell whether a file is the requested one or, without a request, part of the program itself."""
+        """Return whether a file is the requested one or, without a request, part of the program itself."""
         if self._file:
             # A node's folder holds copies, whose paths end like the originals' but begin otherwise.
             name = file[len(self._folder) :] if file.startswith(self._folder) else file
@@ -90,11 +90,11 @@ class Agent:
         return not (file.startswith(("<", _STANDARD_LIBRARY)) or "-packages/" in file)
 
     def _is_goal(self, frame: FrameType) -> bool:
-        """Tell whether a frame is at the file and line where the user wants to stop."""
+        """Return whether a frame is at the file and line where the user wants to stop."""
         return self._line in (0, frame.f_lineno) and self._is_goal_file(frame.f_code.co_filename)
 
     def _has_stops(self, frame: FrameType) -> bool:
-        """Tell whether a frame's file contains the requested line or a pdb breakpoint."""
+        """Return whether a frame's file contains the requested line or a pdb breakpoint."""
         file, pdb = frame.f_code.co_filename, self._pdb
         return self._is_goal_file(file) or (pdb is not None and pdb.canonic(file) in pdb.breaks)
 

@@ -101,7 +101,10 @@ async def _run_in_thread(
     limiter: Any,
     claim: Callable[[Any], AbstractContextManager[object]],
 ) -> object:
-    """Do what anyio does. claim(cancel scope) marks the running thread as one of anyio's workers."""
+    """Implement `anyio.to_thread.run_sync` with a simulated thread, honouring the capacity limiter.
+
+    `claim(cancel_scope)` marks the running thread as one of anyio's workers.
+    """
     threads = host.loop.threads
     if threads is None:
         return contextvars.copy_context().run(function, *args)

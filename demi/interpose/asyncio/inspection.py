@@ -64,7 +64,7 @@ def _cancel_and_locate(task: asyncio.Task[Any], msg: object = None) -> bool:
 
 
 def _is_connecting(task: asyncio.Task[Any]) -> bool:
-    """Tell whether anyio is opening a connection: it races attempts, and always cancels the rest."""
+    """Return whether anyio is opening a connection: it races attempts, and always cancels the rest."""
     return any(frame.f_code.co_name in _CONNECTING for frame in _awaited_frames(task.get_coro()))
 
 

@@ -475,7 +475,7 @@ def _retry_while_locked(
     call: Callable[..., object],
     *args: object,
 ) -> Any:
-    """Do what SQLite's busy handler does, in virtual time."""
+    """Retry a call while the database is locked, until the busy timeout passes in virtual time."""
     pauses, seconds_left = iter(RETRY_SECONDS), connection._busy_seconds
     while True:
         try:

@@ -236,7 +236,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return self.current
 
     def continue_in_fork(self) -> None:
-        """Prepare a forked copy of this process to go on with the current run."""
+        """Prepare a forked copy of this process to continue with the current run."""
         self._watch.start_after_fork()
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
@@ -292,7 +292,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return self.timers.runnable
 
     def qualify(self, violation: Violation) -> Violation:
-        """See `SupportsConditions`."""
+        """Return the violation with the assumption about timers under which it occurred, if any."""
         if not self.timers.condition:
             return violation
         known = filter(None, (violation.detail.condition, self.timers.condition))

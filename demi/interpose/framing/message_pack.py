@@ -189,7 +189,7 @@ def _guess_values(data: bytes) -> object:
 
 
 def _has_named_map(value: object) -> bool:
-    """Tell whether a value is, or directly contains, a map whose keys all look like field names."""
+    """Return whether a value is, or directly contains, a map whose keys all look like field names."""
     return any(
         isinstance(item, dict) and item and all(len(key) > 1 and key[0].isalpha() for key in item)
         for item in (value if isinstance(value, list) else [value])

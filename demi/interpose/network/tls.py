@@ -205,7 +205,7 @@ def _alert_label(alert: bytes) -> str:
 
 
 def _is_verbatim(part: bytes | WirePacket | None) -> bool:
-    """Tell whether a part is a TLS record that is forwarded without being decrypted."""
+    """Return whether a part is a TLS record that is forwarded without being decrypted."""
     return isinstance(part, WirePacket) and part.record_type == VERBATIM
 
 

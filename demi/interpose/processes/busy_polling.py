@@ -38,7 +38,7 @@ def end_turn(node: ProcessNode, thread: Thread, extra_calls: int) -> bool:
 
 
 def _reads_empty_connection(thread: Thread) -> bool:
-    """Tell whether a thread's trapped call reads from a connection that has no data."""
+    """Return whether a thread's trapped call reads from a connection that has no data."""
     registers = thread.machine.regs
     opened = thread.process.files.get(registers[RDI]) if registers[NR] in _READS else None
     return (

@@ -42,7 +42,9 @@ def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
 
 
 def time_monitors(node: ProcessNode) -> bool:
-    """Set when the sleeping Go monitors of an idle node wake; return True if one must wake now after all.
+    """Set when the sleeping Go monitors of an idle node wake; return True if a delayed one must wake now.
+
+    A monitor that is the node's only sleeper is not delayed, because its sleep is an event.
 
     A monitor that is the node's only sleeper is not delayed, because its sleep is an event.
     """

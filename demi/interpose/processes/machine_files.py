@@ -73,7 +73,7 @@ class RandomDevice(Pollable):
 
 
 def is_stable(path: str) -> bool:
-    """Tell whether two runs read the same from a file in `/proc`."""
+    """Return whether two runs read the same from a file in `/proc`."""
     return _STABLE.match(path) is not None
 
 
@@ -87,7 +87,7 @@ def is_jvm_counter_file(node: ProcessNode, path: str) -> bool:
 
 
 def is_hidden(node: ProcessNode, path: str) -> bool:
-    """Tell whether a file of the host, for which a node has no replacement, must seem not to exist."""
+    """Return whether a file of the host, for which a node has no replacement, must seem not to exist."""
     if path.startswith("/dev/"):  # Patroni, for example, would arm the host's watchdog
         return _DEVICES.match(path) is None
     if is_jvm_counter_file(node, path):

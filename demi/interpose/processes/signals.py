@@ -161,7 +161,10 @@ def is_there(thread: Thread) -> bool:
 
 
 def end_call(node: ProcessNode, thread: Thread) -> int:
-    """Interrupt a thread's blocked call so that its signal handler runs; return its next stop."""
+    """Interrupt a thread's blocked system call so that its signal handler runs.
+
+    Returns the wait status with which the thread next stops under ptrace.
+    """
     machine, regs = thread.machine, thread.machine.regs
     node.gives_up(thread)
     if thread.moved:  # A partial read or write returns its count.

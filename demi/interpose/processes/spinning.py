@@ -81,7 +81,10 @@ def _save_loop(path: str, place: int) -> None:
 
 
 def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
-    """Preempt a spinning thread so that others can run; return its next stop if it makes a call after all."""
+    """Preempt a spinning thread so that others can run.
+
+    If it makes a system call first, return the wait status of that ptrace stop.
+    """
     machine, process = thread.machine, thread.process
     seen: list[tuple[int, int]] = []
     place = 0, 0
@@ -162,7 +165,10 @@ def is_at_loop(thread: Thread) -> bool:
 
 
 def at_loop(node: ProcessNode, thread: Thread) -> int | None:
-    """Handle a spin loop's breakpoint; return the thread's next stop, or None if it is preempted."""
+    """Handle a spin loop's breakpoint.
+
+    Returns the wait status of the thread's next ptrace stop, or None if the thread is preempted.
+    """
     machine, process = thread.machine, thread.process
     address = machine.regs[RIP] = machine.regs[RIP] - 1
     machine.put()
@@ -181,7 +187,10 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
 
 
 def go_on(thread: Thread) -> int:
-    """Resume a thread, stepping over a spin loop's breakpoint if it is at one; return its next stop."""
+    """Resume a thread, stepping over a spin loop's breakpoint if it is at one.
+
+    Returns the wait status of its next ptrace stop.
+    """
     machine, process = thread.machine, thread.process
     address = machine.regs[RIP]
     if address not in process.loops:

@@ -378,7 +378,7 @@ class ProcessWorld(ProcessInspection):
         return dict(self.kernel.hosts[node].recent_functions)
 
     def has_stalled_thread(self, node: str) -> bool:
-        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
+        """Return whether a thread or goroutine of a node is waiting for the end of a stall."""
         stalls = self.kernel.hosts[self.index[node]].stalled
         return any(end > self.kernel.clock.now for end, _ in stalls)
 
@@ -567,7 +567,7 @@ class ProcessWorld(ProcessInspection):
             due = following
 
     def _needs_monitor(self, node: int) -> bool:
-        """Return whether a Go monitor thread must wake after all, and schedule it; see `time_monitors`."""
+        """Return whether a delayed Go monitor thread of an idle node must wake now; if so, schedule it."""
         host = self.kernel.hosts[node]
         if needed := time_monitors(host):
             self.wakes_at(node, host.earliest())

@@ -164,7 +164,7 @@ class RequestSites:
 
 
 def _is_step(frame: FrameType) -> bool:
-    """Tell whether a frame is a world's `take` method, below which one step runs."""
+    """Return whether a frame is a world's `take` method, below which one step runs."""
     return frame.f_code.co_name == "take" and not is_user_file(frame.f_code.co_filename)
 
 

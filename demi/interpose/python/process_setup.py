@@ -163,7 +163,7 @@ def _set_zone(name: str | None) -> None:
 
 
 def should_collect_garbage() -> bool:
-    """Tell whether more than `MAX_YOUNG_OBJECTS` objects have piled up since the last sweep."""
+    """Return whether more than `MAX_YOUNG_OBJECTS` objects have piled up since the last sweep."""
     return _survivors[0] + gc.get_count()[0] > MAX_YOUNG_OBJECTS
 
 

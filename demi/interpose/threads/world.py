@@ -285,7 +285,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return step
 
     def _wake(self, event: Event) -> None:
-        """Run the thread whose turn it is to resume, or whose timeout has expired."""
+        """Run the thread that an event resumes, or whose timeout it expires."""
         _, node, slot, _ = event
         task = self._resumes.pop(event, None) if self._resumes else None
         if task is not None or self._free:

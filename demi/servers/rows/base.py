@@ -46,7 +46,7 @@ def shown(rows: StoredRows, ask: Ask) -> dict[str, Any]:
 
 
 def is_error_line(line: str) -> bool:
-    """Tell whether a client's output line reports an error. Data is always printed as JSON."""
+    """Return whether a client's output line reports an error. Data is always printed as JSON."""
     return "ERR" in line and not line.startswith(("{", "["))
 
 

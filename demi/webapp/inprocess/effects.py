@@ -34,7 +34,10 @@ Otherwise virtual time would stand still, and values that depend on elapsed time
 
 @dataclass(slots=True)
 class GradedRun:
-    """What a run has in addition under the graded rules. It is the `outside` of the run's loop."""
+    """The extra state of a run under the graded rules, such as its stub for external services.
+
+    It is the `outside` of the run's loop.
+    """
 
     api: Host
     stub: Stub

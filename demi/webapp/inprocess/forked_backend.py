@@ -18,7 +18,10 @@ _Question = tuple[Scenario, tuple[int, ...], int]
 
 
 class ForkedBackend(InProcessBackend):
-    """Uses the world of the search as its template if it can, which saves an import, or else its own."""
+    """A backend that makes each run in a fork of an already started application, the template.
+
+    It uses the world of the search as its template if it can, which saves an import.
+    """
 
     def __init__(self, make: Callable[[Callable[[], float]], Any], place: str) -> None:
         super().__init__(make)

@@ -126,7 +126,7 @@ class Template:
             os._exit(0)
 
     def started_subject(self, subject: Subject) -> Subject:
-        """Return, for use in a fork, a subject whose next run goes on from the template's state."""
+        """Return, for use in a fork, a subject whose next run continues from the template's state."""
         started = _StartedSubject.__new__(_StartedSubject)
         started.target, started.config, started.invariants = (
             subject.target,
@@ -186,7 +186,7 @@ class _Continuation:
         self._recorder = recorder
 
     def began(self, boot: Step) -> None:
-        """The recorder has seen the real start."""
+        """Ignore the start of the run, because the recorder has already seen the real one."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Pass the event that is about to run on to the recorder."""

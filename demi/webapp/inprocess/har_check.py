@@ -20,7 +20,7 @@ from demi.importers.http_session import WORD, word_at
 from demi.webapp.inprocess.discovery import run_until_quiescent
 
 
-class _InItsWords:
+class _RecordedIdsRun:
     """A `SerialRun` that replaces the identifiers the service generates with those of the recording."""
 
     def __init__(self, run: SerialRun) -> None:
@@ -71,7 +71,7 @@ def repeats(target: Target, spec: str) -> SerialRun:
             and invariant.judge is not None
             and invariant.judge.run is not None
         ):
-            return _InItsWords(invariant.judge.run)
+            return _RecordedIdsRun(invariant.judge.run)
     what = (
         "its data is in a database server, so it cannot be restarted for each order"
         if target.started is not None

@@ -23,14 +23,14 @@ from demi.webapp.ordering import SEED_PERIOD, Ordering
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplicationScope(Scope):
-    """What the search needs from the target of an in-process application, for each configuration."""
+    """The callbacks that a search needs from the target of an in-process application."""
 
     ordering: Callable[[Config], Ordering]
     backend: Callable[[Config], InProcessBackend]
 
 
 class InProcessSearch:
-    """Fills blocks of runs, and adds to them how far each operation came."""
+    """A worker that makes blocks of runs, and records how far each API operation got."""
 
     def __init__(self, shared: Subject, scope: ApplicationScope, plan: FuzzPlan, keep: int) -> None:
         backend = scope.backend(shared.config)

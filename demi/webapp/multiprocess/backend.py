@@ -386,7 +386,7 @@ class ProcessBackend:
     # ---- background jobs
 
     def _is_job_statement(self, event: Event) -> bool:
-        """Tell whether an event is a worker's use of the application's data, or of an outside service."""
+        """Return whether an event is a worker's use of the application's data, or of an outside service."""
         if event[0] != Kind.DELIVER or self.world.names[event[2]] not in self.deployment.workers:
             return False
         receiver = self.world.names[event[1]]
@@ -431,7 +431,7 @@ class ProcessBackend:
     def _switch_with_jobs(
         self, session: HttpSession, scenario: Scenario, switch: Switch
     ) -> list[PendingRequest]:
-        """Do what `Switch` does for requests, where at least one of two participants is a job.
+        """Race two participants, of which at least one is a job, with one context switch between them.
 
         Only statements count toward the switch, since a worker exchanges dozens of messages with its broker.
         """

@@ -26,7 +26,7 @@ Rule = TypeVar("Rule", bound=Callable[..., Any])
 
 @dataclass(frozen=True, slots=True)
 class StoredData:
-    """What an invariant of such an application sees."""
+    """The stored tables that an invariant of an application with database servers sees."""
 
     tables: Tables
     """The rows of each table, as dictionaries."""
@@ -96,7 +96,7 @@ class DeploymentBuilder:
         self._checks_serial = False
 
     def check(self, *invariants: Invariant) -> None:
-        """Add `demi.Serial()`, the comparison with sequential runs."""
+        """Turn on the comparison with sequential runs; raise TargetError for anything but `demi.Serial()`."""
         if not all(getattr(invariant, "of_application", False) for invariant in invariants):
             raise TargetError(
                 "with database servers, check() takes only demi.Serial()",

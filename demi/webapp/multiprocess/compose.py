@@ -273,7 +273,10 @@ class _Compose:
 
 
 def _is_worker(name: str, words: Sequence[str]) -> bool:
-    """Schedulers and dashboards are no workers: they act by the clock, not because of a request."""
+    """Return whether a service's name or command marks it as a background worker.
+
+    Schedulers and dashboards are no workers: they act by the clock, not because of a request.
+    """
     text = " ".join([name, *words]).lower()
     is_periodic = re.search(r"flower|dashboard|cron|(?<!-)\b(beat|scheduler)\b", text) is not None
     return (

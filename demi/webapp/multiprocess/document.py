@@ -15,7 +15,7 @@ from demi.webapp.served_document import complete_document, without_wrong_base
 
 
 def find_document(backend: ProcessBackend, deployment: Deployment) -> Mapping[str, Any]:
-    """Return the document that the user gave, or else what the application's routes and own document say.
+    """Return the OpenAPI document that the user gave, or else one built from the running application.
 
     Raises TargetError if there is none.
     """

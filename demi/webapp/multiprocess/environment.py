@@ -102,7 +102,7 @@ class AppEnvironment:
 
 
 def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
-    """Return what the folder of an application says. `wanted` names servers that it needs in any case."""
+    """Find the variables and database addresses in a project; `wanted` names servers to add anyway."""
     text = texts_of(folder)
     names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - _OF_SHELLS
     names |= {"PYTHONPATH"}  # without it, a project with a src layout may not be found

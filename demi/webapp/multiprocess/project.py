@@ -99,7 +99,10 @@ def _find_migration(words: Sequence[str], folder: Path) -> str:
         return ""  # the command does it itself
 
     def beside(program: str) -> str:
-        """A path of a Compose file may exist only inside its container."""
+        """Return the path of a program next to the command's own, if it exists, or else its bare name.
+
+        A path of a Compose file may exist only inside its container.
+        """
         path = Path(words[0]).with_name(program)
         return shlex.quote(str(path)) if path.is_absolute() and path.exists() else program
 

@@ -273,7 +273,7 @@ class ServiceHunt:
         return True
 
     def _report(self, suspects: Iterable[Suspect], number: int, block: Block) -> bool:
-        """Enter the worst failure that is confirmed, and all notes. Return whether there was any."""
+        """Record the worst confirmed failure and all notes in the results; return whether there was any."""
         plan, is_violated, has_failed = self._plan, False, False
         for suspect in sorted(suspects, key=lambda suspect: -suspect.detail.rank):
             # Confirming costs several starts, so a note that does not fail the search is only listed.

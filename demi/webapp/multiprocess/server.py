@@ -41,7 +41,7 @@ def load(place: str) -> Any:
 
 
 def print_document(place: str) -> None:
-    """Print the document of an application that another server runs."""
+    """Print the API document of an application that another server runs."""
     sys.stdout.write(json.dumps(document_of(load(place))) + "\n")
 
 
@@ -109,7 +109,7 @@ class _QuietHandler(WSGIRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Requests are events of the trace already."""
+        """Log nothing, because requests are already events of the trace."""
 
 
 def _serve_wsgi(app: Any, port: int, document: Callable[[], bytes]) -> None:

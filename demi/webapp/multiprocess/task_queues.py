@@ -10,12 +10,12 @@ _TAKES_JOB = re.compile(r"B?[LR]POP\w*|B?LMOVE|B?[LZ]MPOP|B?ZPOPM(IN|AX)|XREAD(G
 
 
 def is_queue_key(key: str) -> bool:
-    """Tell whether a Redis key belongs to a task queue."""
+    """Return whether a Redis key belongs to a task queue."""
     return _QUEUE_KEY.match(key) is not None
 
 
 def is_bookkeeping_key(key: str) -> bool:
-    """Tell whether a key holds a queue's heartbeats, statistics or results, which depend on timing.
+    """Return whether a key holds a queue's heartbeats, statistics or results, which depend on timing.
 
     The lists of waiting jobs are not among them: a job that is enqueued twice is a difference.
     """
@@ -23,5 +23,5 @@ def is_bookkeeping_key(key: str) -> bool:
 
 
 def is_taking_job(command: str) -> bool:
-    """Tell whether a worker's Redis command asks a queue for the next job, whatever the queue is called."""
+    """Return whether a worker's Redis command asks a queue for the next job, whatever the queue is called."""
     return _TAKES_JOB.fullmatch(command) is not None

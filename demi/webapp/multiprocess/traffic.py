@@ -38,7 +38,7 @@ class PreparedStatements:
 
 
 def is_write(message: Mapping[str, Any]) -> bool:
-    """Tell whether a message asks a database to change or commit something."""
+    """Return whether a message asks a database to change or commit something."""
     sql, words = str(message.get("sql", "")), message.get("data")
     accesses = (
         redis_accesses([*map(str, words)]) if isinstance(words, list) else sql_accesses(sql, True)
@@ -49,7 +49,7 @@ def is_write(message: Mapping[str, Any]) -> bool:
 
 
 def is_job_statement(message: Mapping[str, Any]) -> bool:
-    """Tell whether a worker's message to Redis concerns the application's data, and not a task queue."""
+    """Return whether a worker's message to Redis concerns the application's data, and not a task queue."""
     words = message.get("data")
     if not isinstance(words, list) or not words or is_taking_job(str(words[0])):
         return False

@@ -92,8 +92,8 @@ def _is_address(name: str) -> bool:
     return True
 
 
-class _Handshaken:
-    """What clients ask about a TLS session, for one that never took place."""
+class _FakeTlsSession:
+    """Answers a client's queries about a TLS session that never took place."""
 
     server_hostname = ""
     server_side = False
@@ -125,23 +125,23 @@ class _Handshaken:
     compression = selected_alpn_protocol = shared_ciphers = get_channel_binding = _nothing
 
 
-class _PlainSocket(_Handshaken, socket.socket):
-    """Takes the place of `ssl.SSLSocket`."""
+class _PlainSocket(_FakeTlsSession, socket.socket):
+    """A replacement for `ssl.SSLSocket` that does not encrypt."""
 
     def __init__(self, sock: socket.socket, hostname: str) -> None:
         timeout = sock.gettimeout()
         super().__init__(sock.family, sock.type, sock.proto, sock.detach())
         self.settimeout(timeout)
         self.server_hostname = hostname
-        self._sslobj = _Handshaken()  # httpx asks it for the negotiated protocol
+        self._sslobj = _FakeTlsSession()  # httpx asks it for the negotiated protocol
 
     def unwrap(self) -> socket.socket:
         """Return the socket itself, which has no TLS layer to remove."""
         return self
 
 
-class _PlainObject(_Handshaken):
-    """Takes the place of `ssl.SSLObject`, which asyncio and anyio use."""
+class _PlainObject(_FakeTlsSession):
+    """A replacement for `ssl.SSLObject`, which asyncio and anyio use, that does not encrypt."""
 
     def __init__(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, hostname: str) -> None:
         self._incoming, self._outgoing = incoming, outgoing

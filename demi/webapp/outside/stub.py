@@ -59,13 +59,13 @@ class StubRule:
     """The file, and where known the line, that defines the rule."""
 
     def matches(self, method: str, host: str, path: str) -> bool:
-        """Tell whether this rule answers a request."""
+        """Return whether this rule answers a request."""
         pairs = (method, self.method), (host, self.host), (path, self.path)
         return all(fnmatchcase(value, pattern) for value, pattern in pairs)
 
 
 class Stub:
-    """The outside world of one run.
+    """Stands for all external HTTP and mail services of one run, and records what they receive.
 
     Args:
         rules: The configured responses, of which the first that matches is used.

@@ -26,7 +26,7 @@ _UUID = r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}"
 
 @dataclass(frozen=True)
 class RequestStyle:
-    """The choices that a document leaves open for the requests of one operation."""
+    """The choices that an API document leaves open for the requests of one operation."""
 
     optionals: Optionals = Optionals.ALL
     number_examples: bool = False
@@ -50,7 +50,7 @@ class RequestStyle:
 
 
 class Catalog:
-    """The operations of a document, divided into writers, readers and those that are left out.
+    """The operations of an API document, divided into writers, readers and those that are left out.
 
     `skip` is a pattern for the names of operations that must not be sent. Raises TargetError if none is left.
     """

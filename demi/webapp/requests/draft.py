@@ -360,7 +360,10 @@ class _RequestBuilder:
         return request | {key: value for key, value in optional.items() if value} | self._body()
 
     def _sends(self, parameter: Schema) -> bool:
-        """Optional parameters of reads are mostly filters, which would hide the rows that matter."""
+        """Return whether the request includes a parameter.
+
+        Optional parameters of reads are mostly filters, which would hide the rows that matter.
+        """
         if self._style.fill in ("all", "required") and not self._operation.documented:
             return False  # the form says what is sent
         if parameter.get("required") is True:

@@ -99,7 +99,7 @@ class LoginMethod:
 
 
 class Authentication:
-    """What a document, `--login` and `--header` say about logging in."""
+    """What an API document, `--login` and `--header` say about logging in."""
 
     def __init__(
         self,
@@ -157,7 +157,7 @@ class Authentication:
         return [replace(method, placement=index) for index in indexes if index != method.placement]
 
     def describe_unsupported(self) -> str:
-        """Name the document's schemes that need a person or a certificate, if it has any."""
+        """Name the API document's schemes that need a person or a certificate, if it has any."""
         names = [
             str(scheme.get("scheme") or scheme.get("type"))
             for scheme in self._schemes
@@ -193,7 +193,7 @@ class Authentication:
         }
 
     def _token_operation(self, flow: str) -> Iterator[ApiOperation]:
-        """Yield the token endpoints of an OAuth flow, which the document need not list as operations."""
+        """Yield the token endpoints of an OAuth flow, which the API document need not list as operations."""
         for url in filter(None, (self._token_urls(scheme).get(flow) for scheme in self._schemes)):
             path = "/" + re.sub(r"^(\w+://[^/]*)?[./]*", "", url)
             listed = [

@@ -78,7 +78,7 @@ def list_operations(document: Schema) -> list[ApiOperation]:
 def _operation(
     document: Schema, path: str, method: str, item: Schema, spec: Schema
 ) -> ApiOperation:
-    """Build an `ApiOperation` from an operation's entry in the document and its path item."""
+    """Build an `ApiOperation` from an operation's entry in the API document and its path item."""
     given = [
         resolve(document, entry) for owner in (item, spec) for entry in owner.get("parameters", ())
     ]

@@ -30,7 +30,7 @@ def path_shape(path: str) -> str:
 
 
 class Producers:
-    """Finds producers among the operations of one document."""
+    """Finds the producers in an API document: the operations that create what another request needs."""
 
     def __init__(self, writers: Sequence[ApiOperation], readers: Sequence[ApiOperation]) -> None:
         self._writers = writers
@@ -122,7 +122,12 @@ class Producers:
         collections = {known.partition("/{" + name)[0] for known in self._paths} if found else set()
 
         def rank(post: ApiOperation) -> tuple[bool, int, int]:
-            """A key is the first field of its own resource, and a later one of other resources."""
+            """Rank how likely a POST creates the resource that the field names; lower is likelier.
+
+            A key is the first field of its own resource, and a later one of other resources.
+
+            A key is the first field of its own resource, and a later one of other resources.
+            """
             fields = post.request_fields or post.response_fields
             position = fields.index(name) if name in fields else 0
             return post.path not in collections, post.path.count("{"), position

@@ -61,7 +61,7 @@ def replace_identifiers(value: Any, replacement: Callable[[Identifier], Any]) ->
 
 
 def find_schema_error(document: Schema, schema: Any, value: Any) -> str:
-    """Return why a value does not fit a schema of the document, or "" if it fits."""
+    """Return why a value does not fit a schema of the API document, or "" if it fits."""
     from jsonschema import Draft202012Validator  # takes 60 ms to import
 
     plain = replace_identifiers(value, lambda identifier: identifier.stand_in)
@@ -79,7 +79,7 @@ _REFERABLE = ("components", "definitions", "$defs", "paths", "parameters", "x-fi
 
 
 def _local_registry() -> Any:
-    """An empty registry, since by default the library downloads remote references."""
+    """Return an empty schema registry, since by default the library downloads remote references."""
     from referencing import Registry
 
     return Registry()
@@ -103,7 +103,7 @@ class ValueGenerator:
     _size: int = 0
 
     def draw(self, schema: Any, name: str, example: Any = None) -> Any:
-        """Return a value for a field. `example` is one that the document gives beside the schema."""
+        """Return a value for a field. `example` is one that the API document gives beside the schema."""
         self._size = 0
         return self._draw(schema, name, example, 0)
 

@@ -27,7 +27,7 @@ def debug_request(
 ) -> Replayed | None:
     """Replay a trace with pdb in the request of one step. Return None if the user quits.
 
-    The other request goes on in the recorded order whenever the debugged one sends a statement.
+    The other request continues in the recorded order whenever the debugged one sends a statement.
     """
     world = subject.world
     assert isinstance(world, SceneWorld)

@@ -78,7 +78,7 @@ class Execution:
         self._advance(worker)
 
     def can_proceed(self, index: int) -> bool:
-        """Tell whether a request has a statement that is not waiting for a lock."""
+        """Return whether a request has a statement that is not waiting for a lock."""
         worker = self.workers[index]
         return worker.pending is not None and (worker.can_resume or not worker.is_blocked)
 

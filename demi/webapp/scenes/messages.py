@@ -286,7 +286,7 @@ class Response(Struct, tag=True):
 
 
 class WorkerFailure(Struct, tag=True):
-    """A worker or fork cannot go on, for a reason that is not a result of the request."""
+    """A worker or fork cannot continue, for a reason that is not a result of the request."""
 
     reason: str
 

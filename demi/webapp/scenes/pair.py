@@ -109,7 +109,7 @@ class Pair:
         return SceneWorld(self.scene, self.start, self.requests, set(config["tables"]) or None)
 
     def sequential(self, order: tuple[int, ...], variant: int = 0) -> RunRecord:
-        """Run the requests of `order` one after the other. Each such run is made once."""
+        """Run the requests of `order` sequentially. Each such run is made once."""
         if (order, variant) not in self._sequential:
             with closing(
                 Execution(self.scene, self.start, self.requests, (), variant)

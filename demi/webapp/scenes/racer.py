@@ -118,7 +118,7 @@ class Racer:
             raise SceneError("on the copy it writes nothing")
 
     def _race_itself(self, pair: Pair, twice: RunRecord) -> Pair | None:
-        """Race the request against itself. Return the pair of the state from which to go on.
+        """Race the request against itself. Return the pair of the state from which to continue.
 
         A row that is created on first use races in every request, and would hide all other races. Once that
         has been found, the row is there from the start.

@@ -64,7 +64,7 @@ class PairSearch:
         return Subject(pair.target, replace(pair.config, tables=sorted(tables)).as_settings())
 
     def run(self, schedule: Schedule) -> None:
-        """Run a schedule, and enter its violation in `found`."""
+        """Run a schedule, and record its violation in `found`."""
         with self._subject(self._contested) as subject:
             violation = execute(subject, Preemptions(*schedule), 0).violation
             assert isinstance(subject.world, SceneWorld)

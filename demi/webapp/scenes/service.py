@@ -26,7 +26,10 @@ _MAIN = (
 
 
 class SchedulerProcess:
-    """The process ends, and removes its copies, when `channel` is closed or the test process dies."""
+    """The child process that races the requests which the test process captures.
+
+    It ends, and removes its database copies, when `channel` is closed or the test process dies.
+    """
 
     def __init__(self, options: RaceOptions) -> None:
         self.channel, theirs = Channel.pair()

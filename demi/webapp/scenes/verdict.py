@@ -87,7 +87,7 @@ class PairChecker:
         return ""
 
     def _run_sequentially(self, order: tuple[int, ...], variant: int) -> ServiceRun:
-        """Run the requests one after the other in this order, or mirror the other order's run if
+        """Run the requests sequentially in this order, or mirror the other order's run if
         they are equal.
         """
         if not order:
@@ -257,7 +257,7 @@ def _racing_accesses(anomaly: Anomaly, record: RunRecord, failed: Sequence[int])
 
 
 def _stale_write(racing: Sequence[Access], record: RunRecord) -> Access | None:
-    """Return the first write of the overtaken request that rests on a read which has become outdated.
+    """Return the first write of the preempted request that rests on a read which has become outdated.
 
     It names the defect, whichever request happens to be the other one.
     """

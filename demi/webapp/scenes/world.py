@@ -158,7 +158,7 @@ class SceneWorld(View):
         return {"request": self._requests[node].operation, "status": status}
 
     def quiescent(self) -> bool:
-        """Whether no request can proceed."""
+        """Return whether no request can proceed."""
         return not self._enabled
 
     def digest(self) -> bytes:

@@ -585,7 +585,7 @@ class BranchingWorld:
         return self._ask("recent_functions", node)  # type: ignore[no-any-return]
 
     def has_stalled_thread(self, node: str) -> bool:
-        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
+        """Return whether a thread or goroutine of a node is waiting for the end of a stall."""
         return self._ask("has_stalled_thread", node)  # type: ignore[no-any-return]
 
     def assertion_status(self) -> AssertionStatus:

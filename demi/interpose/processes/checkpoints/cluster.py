@@ -25,7 +25,7 @@ class ClusterCheckpoint:
     """The processes, files and simulated machines of a world between two steps.
 
     Creating this only inspects the world. `freeze` then takes the checkpoint and ends the world's processes,
-    so the run goes on with `restore`. The frozen processes are traced, and the kernel kills them with demi.
+    so the run continues with `restore`. The frozen processes are traced, and the kernel kills them with demi.
 
     Attributes:
         size: The bytes of memory that it keeps at most.

@@ -129,7 +129,7 @@ class RestoredProcess:
     remapped_inodes: dict[int, int] = field(default_factory=dict)
 
     def kill(self) -> None:
-        """End it, if it is not needed after all."""
+        """Kill the restored process and its threads, because it will not be used."""
         kill_threads(self.pid, [thread.machine.tid for thread in self.threads], self.memory)
 
 
@@ -173,7 +173,7 @@ class FrozenProcess:
         self._parent_death_signal = process.parent_death_signal
 
     def freeze(self) -> None:
-        """Save the threads and make the fork. Afterwards the process cannot go on, and must be killed."""
+        """Save the threads and make the fork. Afterwards the process cannot continue, and must be killed."""
         process = self.process
         threads = sorted(process.threads.values(), key=lambda each: each.machine.tid != process.pid)
         self._order = [threads.index(thread) for thread in process.threads.values()]

@@ -72,7 +72,7 @@ class _Layout(NamedTuple):
 
 
 def _is_written_in_python(kind: type) -> bool:
-    """Tell whether a class was defined in Python, and so has no hidden state in C."""
+    """Return whether a class was defined in Python, and so has no hidden state in C."""
     has_methods_in_c = any(
         type(member) is types.MethodDescriptorType and member.__objclass__ is kind
         for member in vars(kind).values()

@@ -131,7 +131,7 @@ def thread_module() -> StubModule:
 
 
 def _set_tstate_lock(self: Any) -> None:
-    """Do what `threading` does, without making the interpreter wait for the thread at exit."""
+    """Create and acquire the lock that `join` waits on, without making the interpreter wait at exit."""
     self._tstate_lock = _set_sentinel()
     self._tstate_lock.acquire()
 

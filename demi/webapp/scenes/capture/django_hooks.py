@@ -42,7 +42,7 @@ def _configured_address(database: Any) -> Address:
 
 
 def hook_cursors(module: Any) -> None:
-    """Hook `django.db.backends.utils`."""
+    """Patch the cursors of `django.db.backends.utils` so that their statements are reported."""
 
     def wrap(real: Any) -> Any:
         """Wrap a cursor method so that each statement is reported before it runs."""

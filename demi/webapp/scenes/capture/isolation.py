@@ -29,7 +29,7 @@ _COMPILED_DRIVERS = ("psycopg", "psycopg2", "MySQLdb", "mariadb")
 
 @dataclass
 class _PrivateFiles:
-    """What a worker writes stays in its memory, on top of the real files, and ends with it."""
+    """The files that a worker has written, kept in its memory on top of the real files."""
 
     disk: Disk = field(default_factory=lambda: Disk(time.time))
     random: random.Random = field(default_factory=random.Random)
@@ -39,7 +39,7 @@ _files = _PrivateFiles()
 
 
 def isolate_scene(scene: PrepareScene, channel: Channel) -> None:
-    """Restrict this process and its forks to the copies.
+    """Confine this process and its forks to the scene's folder and its private database copies.
 
     The kernel enforces that where it can. The checks in Python also hold on other platforms.
     """

@@ -31,7 +31,7 @@ class RedisSource(Source):
 
 
 def hook_connections(module: Any) -> None:
-    """Hook `redis.connection` or `redis.asyncio.connection`."""
+    """Patch `redis.connection` or `redis.asyncio.connection` so that its commands are reported."""
     # Only these classes talk to a server; fakeredis derives its own from them.
     kinds = module.Connection, module.SSLConnection, module.UnixDomainSocketConnection
     base = getattr(module, "AbstractConnection", module.Connection)

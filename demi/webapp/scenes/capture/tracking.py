@@ -66,7 +66,7 @@ TRACKER = Tracker()
 
 
 def is_local(address: Address) -> bool:
-    """Tell whether a database is on this machine, judging by its address alone."""
+    """Return whether a database is on this machine, judging by its address alone."""
     try:
         return ip_address(address.host).is_loopback or ip_address(address.host).is_unspecified
     except ValueError:

@@ -114,10 +114,10 @@ class Link(ABC):
 
     @abstractmethod
     def settle(self) -> bool:
-        """Return whether a statement that waited can now go on."""
+        """Return whether a statement that waited can now continue."""
 
     def resume(self) -> None:  # noqa: B027 - a server goes on by itself
-        """Go on with a statement that waited."""
+        """Continue a statement that waited."""
 
     def abort(self) -> bool:
         """Fail the waiting statement to break a deadlock. Return False if the server does so itself."""
@@ -141,7 +141,7 @@ class ProxyLink(Link):
 
     @abstractmethod
     def from_client(self, data: bytes) -> None:
-        """Append the complete messages to the queue."""
+        """Take bytes from the worker, and append the complete messages to the queue."""
 
     @abstractmethod
     def from_server(self, data: bytes) -> None:

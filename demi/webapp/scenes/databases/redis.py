@@ -67,7 +67,7 @@ def _dump(address: Address, client: Any) -> Snapshot:
 
 
 class RedisCopy(ServerCopy):
-    """Redis cannot create a database, so the copy lives in a server process of its own."""
+    """A private copy of a Redis database, in a server process of its own."""
 
     def __init__(self, snapshot: Snapshot, path: Path) -> None:
         super().__init__(snapshot.address)
@@ -109,11 +109,11 @@ class RedisCopy(ServerCopy):
         return sorted({redis_table(_as_json(key)) for key in self.client.scan_iter()})
 
     def changed_tables(self) -> list[str]:
-        """Return all key groups if anything has been written, and otherwise none."""
+        """Return all key patterns if anything has been written, and otherwise none."""
         return sorted({*self.tables, *self._present_tables()}) if self.written else []
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
-        """Return the keys and values of these key groups as rows."""
+        """Return the keys and values that have these key patterns, as rows."""
         found: dict[str, list[Row]] = {table: [] for table in tables}
         for key in sorted(self.client.keys()):
             rows, kind = found.get(redis_table(_as_json(key))), self.client.type(key)
@@ -126,7 +126,7 @@ class RedisCopy(ServerCopy):
         return found
 
     def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
-        """Return the snapshot `start` with the present keys of these key groups."""
+        """Return the snapshot `start` with the present keys of these key patterns."""
         merged = Snapshot(self.address)
         for source, is_replaced in ((start, False), (_dump(self.address, self.client), True)):
             for key, value in source.tables.items():

@@ -98,7 +98,7 @@ class SqliteCopy(DatabaseCopy):
             merged.close()
 
     def is_locked(self) -> bool:
-        """Does a worker hold the write lock?"""
+        """Return whether a worker holds the write lock."""
         try:
             self._connection.execute("begin immediate")
         except sqlite3.OperationalError:
