@@ -167,7 +167,7 @@ class ProcessBackend:
         try:
             self._await_listening()
             ready = self.world.now + WORKERS_SECONDS
-            self._until(lambda: self.world.now >= ready)
+            self._until(lambda: self.world.now >= ready or not self._candidates())
             self._settle()
         except NoAnswerError as error:
             said = " / ".join(self._lines(self.deployment.service)[-8:]) or "nothing"
