@@ -109,6 +109,7 @@ class Draw:
     __slots__ = ("_below", "node", "nodes", "number")
 
     def __init__(self, below: Below, nodes: Sequence[str], number: int, node: str = "") -> None:
+        """Create the source for one input; `below(n)` returns a random number below n."""
         self._below = below
         self.node = node
         self.nodes = tuple(nodes)

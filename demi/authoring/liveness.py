@@ -71,6 +71,7 @@ class Owed:
     __slots__ = ("_length", "_past")
 
     def __init__(self, past: Past, length: int) -> None:
+        """Refer to the first `length` states of `past`."""
         self._past, self._length = past, length
 
     def extend(self, now: Moment) -> tuple[Owed, int]:

@@ -87,6 +87,7 @@ class Referee:
     """Applies a policy to the calls of the process `root` and its descendants."""
 
     def __init__(self, root: int, writable: Sequence[str], endpoints: Sequence[Endpoint]) -> None:
+        """Allow the process with the pid `root` to write to `writable` and to connect to `endpoints`."""
         self._root = root
         self._writable = writable
         self._endpoints: set[Endpoint] = set()

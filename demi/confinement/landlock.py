@@ -47,6 +47,7 @@ class Ruleset:
     """A set of places where writing is allowed. Raises OSError where the kernel refuses it."""
 
     def __init__(self, abi: int, *, scope_signals: bool = True) -> None:
+        """Create a Landlock ruleset that handles the write accesses which this ABI version knows."""
         self._handled = _WRITE_FILE | _CHANGE_ENTRIES
         self._handled |= _REFER if abi >= ABI_REFER else 0
         self._handled |= _TRUNCATE if abi >= ABI_TRUNCATE else 0

@@ -383,7 +383,7 @@ class CallTree(Calls):
         super().__init__(self._all)
 
     def now(self) -> CallTree:
-        """Process the notes that were added since the last call, and return the tree."""
+        """Bring the tree up to date with the message events that were logged since, and return it."""
         notes = self.notes
         while self.moment < len(notes):
             what, sender, receiver, message = notes[self.moment]

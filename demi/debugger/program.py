@@ -24,6 +24,7 @@ class ProgramFiles:
     """
 
     def __init__(self, target: Target, nodes: Inside, wide: bool = False) -> None:
+        """Find the folders of the target's code; `wide` includes all installed packages."""
         self._target, self._nodes, self.wide = target, nodes, wide
         names = target.code or nodes.packages()
         self._folders = tuple(folder for name in names for folder in _folders(name))

@@ -90,6 +90,7 @@ class StoppedSystem:
     """
 
     def __init__(self, subject: Subject, trace: Trace, step: int) -> None:
+        """Replay a trace up to `step`, and leave its nodes stopped there."""
         self._subject, self._order = subject, list[OrdinaryOrder]()
         done = replay(subject, trace, until=step, before=self._before_step, after=self._after_step)
         if done.divergence is not None:

@@ -73,6 +73,7 @@ class LineTracing:
         running: Callable[[], bool],
         reached: Callable[[FrameType], None],
     ) -> None:
+        """Prepare to call `reached` whenever a node is about to run this line of this file."""
         self._file, self._line = os.path.realpath(file), line
         self._running, self._reached = running, reached
         self._known: dict[CodeType, bool] = {}

@@ -141,6 +141,7 @@ class DelayWalk:
     def __init__(
         self, space: Space, tally: ExecutionTally, delays: int, order: str = "rotating"
     ) -> None:
+        """Prepare a search with at most `delays` delays; raise UsageError for an unknown base `order`."""
         if order not in ORDERS:
             raise UsageError(f"unknown base order {order!r}", remedy="known: " + ", ".join(ORDERS))
         self.space = space

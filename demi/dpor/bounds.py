@@ -73,6 +73,7 @@ class Gate:
     """
 
     def __init__(self, bounds: Bounds, nodes: int) -> None:
+        """Set up the limits of an exploration for a world with this number of nodes."""
         self._limits = {
             kind: (value, name)
             for kind, value, name in (

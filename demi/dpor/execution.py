@@ -19,6 +19,7 @@ class SendOrder:
     """
 
     def __init__(self, nodes: int) -> None:
+        """Start with no sends, for this number of nodes."""
         self._known: list[list[int]] = [
             [0] for _ in range(nodes)
         ]  # The sends that each node knows, after each of its steps.

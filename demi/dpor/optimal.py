@@ -58,6 +58,7 @@ class Sequence:
     __slots__ = ("history", "members", "reads", "where", "writes")
 
     def __init__(self, history: Execution, members: int) -> None:
+        """Select the events of a history whose positions are set in the bit set `members`."""
         self.history = history
         self.members = members
         self.where = {}

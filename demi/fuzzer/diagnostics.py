@@ -463,6 +463,7 @@ class ActivityWatch:
     """Observes the run with a given number, and collects its statistics in `activity`."""
 
     def __init__(self, subject: Subject, program: Program, number: int = 0) -> None:
+        """Prepare to observe the run with this number in its search."""
         self._world, self._label = subject.world, subject.world.label
         self._subject, self._number = subject, number
         self._abstract = subject.target.abstract

@@ -191,6 +191,7 @@ class BlockTally:
         before: HuntResult = NOTHING,
         look: bool = False,
     ) -> None:
+        """Prepare for a search of `runs` runs that collects `keep` violations, continuing from `before`."""
         self.runs = runs
         self._look = look and not before.runs
         self._blind = False

@@ -303,6 +303,7 @@ class _Deadline:
     """An observer that abandons a run at its first event after a wall-clock deadline."""
 
     def __init__(self, until: float) -> None:
+        """Set the wall-clock time after which the run is abandoned."""
         self._until = until
 
     def began(self, boot: Step) -> None:

@@ -30,6 +30,7 @@ class Graph(Generic[E]):
     """A directed multigraph on the nodes 0 to size - 1. Parallel edges keep their insertion order."""
 
     def __init__(self, size: int) -> None:
+        """Create a graph with `size` nodes and no edges."""
         self.edges: list[dict[int, list[E]]] = [{} for _ in range(size)]
 
     def add(self, source: int, target: int, edge: E) -> None:

@@ -55,6 +55,7 @@ class VisitedStates:
     """
 
     def __init__(self, kinds: int) -> None:
+        """Start with no states, for this number of kinds of operations with an unknown outcome."""
         self._guards = sum(1 << FIELD_BITS * kind + FIELD_BITS - 1 for kind in range(kinds))
         self._least: dict[Hashable, list[int]] = {}
 

@@ -49,6 +49,7 @@ class ScenarioRuns:
     """The sequential runs of one scenario, and what they show about generated values."""
 
     def __init__(self, runs: SequentialRuns, scenario: Scenario, seeded: bool) -> None:
+        """Prepare for a scenario; if `seeded`, a request has the same random stream in every run."""
         self.scenario = scenario
         self._runs = runs
         self._seeded = seeded

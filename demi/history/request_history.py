@@ -96,6 +96,7 @@ class _CachedSequentialRuns:
     """
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
+        """Wrap a function that makes sequential runs, with a budget of `requests_max` requests."""
         self._run, self._left = run, requests_max
         self._known: dict[tuple[tuple[int, ...], int], tuple[HttpResult, ...]] = {}
 
@@ -120,6 +121,7 @@ class HistoryJudge:
     """Checks a recording against sequential runs of the service, sending at most `requests_max` requests."""
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
+        """Create a checker whose sequential runs send at most `requests_max` requests in total."""
         self._run = _CachedSequentialRuns(run, requests_max)
         self._judge = SerialChecker(self._run)
 

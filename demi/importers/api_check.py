@@ -49,6 +49,7 @@ class _Checker:
     """Walks an API document, validating and normalizing each object once."""
 
     def __init__(self, document: _Object, strict: bool) -> None:
+        """Prepare to check an API document; if `strict`, an invalid field is an error and not dropped."""
         self._document, self._strict = document, strict
         self._seen: set[tuple[int, str]] = set()
         # A work list instead of recursion, since chains of references can be of any length.

@@ -80,6 +80,7 @@ class File:
     __slots__ = ("changed", "data", "lock", "number", "since", "synced")
 
     def __init__(self, number: int = 0, changed: float = 0.0) -> None:
+        """Create an empty file with the inode number `number` and the modification time `changed`."""
         self.data = bytearray()
         self.synced = bytearray()
         self.since: list[Write] = []
@@ -364,6 +365,7 @@ class OpenFile:
     __slots__ = ("at", "descriptors", "lock")
 
     def __init__(self, lock: FileLock, offset: int = 0) -> None:
+        """Start at the file position `offset`, with no descriptors yet."""
         self.lock, self.at, self.descriptors = lock, offset, 0
 
     def closed_once(self) -> None:

@@ -30,6 +30,7 @@ class Pipe:
     __slots__ = ("began", "ends", "filled", "pages", "taken")
 
     def __init__(self, pages: int = 16) -> None:
+        """Create an empty pipe with a capacity of `pages` pages."""
         self.pages = pages
         self.filled: deque[bytearray] = deque()
         self.taken = 0  # bytes of the first page
@@ -69,6 +70,7 @@ class PipeEnd:
     __slots__ = ("pipe", "reads", "seen", "writes")
 
     def __init__(self, pipe: Pipe, *, reads: bool, writes: bool) -> None:
+        """Open an end of a pipe for reading, writing or both."""
         self.pipe, self.reads, self.writes = pipe, reads, writes
         self.seen = -1 if pipe.has(writes=True) else pipe.began[1]
         pipe.ends.append(self)

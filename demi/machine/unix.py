@@ -120,6 +120,7 @@ class UnixSocket:
     )
 
     def __init__(self, names: dict[str, UnixSocket], kind: int) -> None:
+        """Create an unbound socket of the type `kind` on the machine whose bound sockets are `names`."""
         self.names, self.kind = names, kind
         self.state = CLOSED
         self.shut = self.error = self.used = 0

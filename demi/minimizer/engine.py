@@ -131,6 +131,7 @@ class Engine:
     """Runs the passes of one minimization, using `workers` processes if replays are slow."""
 
     def __init__(self, problem: Problem, workers: int = 1) -> None:
+        """Prepare a minimization, with a pool for replays if `workers` is more than 1."""
         self.problem = problem
         self._yields = [RemovalRate() for _ in WAYS]
         self._replayers: Replayers | None = None

@@ -51,6 +51,7 @@ class Replayers:
     """A pool of worker processes that replay upcoming candidates in advance."""
 
     def __init__(self, problem: Problem, workers: int) -> None:
+        """Prepare a pool of `workers` processes, which are not started yet."""
         self._problem = problem
         self._count = workers
         self._subject = problem.subject

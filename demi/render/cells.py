@@ -358,6 +358,7 @@ class Strip:
     __slots__ = ("_cells", "_styles")
 
     def __init__(self, cells: int) -> None:
+        """Create a blank line that is `cells` columns wide."""
         self._cells = [" "] * cells
         self._styles = [""] * cells
 

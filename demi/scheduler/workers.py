@@ -110,6 +110,7 @@ class Workers(Generic[Task, Answer]):
     def __init__(
         self, count: int, begin: Callable[[], Callable[[Task], Answer]], method: str = "fork"
     ) -> None:
+        """Start `count` worker processes, each of which calls `begin` to get its task function."""
         self.slots = count
         self._begin = begin
         self._method = method

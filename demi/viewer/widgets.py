@@ -184,6 +184,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         """The Textual message that reports a click on a row."""
 
         def __init__(self, row: int) -> None:
+            """Store the index of the row that was clicked."""
             super().__init__()
             self.row = row
 

@@ -203,7 +203,7 @@ class Head(Node):
             ctx.set_timer("deadline", after=1.0)
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        """Answer the open query at its deadline, with the halves received so far."""
+        """Answer the open query at its deadline, from those halves of the sample that have arrived."""
         self.answer()
 
     def answer(self) -> None:

@@ -117,6 +117,7 @@ class Timers:
     )
 
     def __init__(self, policy: TimerPolicy, life: float, hosts: int) -> None:
+        """Start with no timers on any of the `hosts`; none fires after `life` virtual seconds."""
         self._policy = policy
         self._life = life
         self._due: list[list[Due]] = [[] for _ in range(hosts)]
@@ -415,6 +416,7 @@ class Turns:
     )
 
     def __init__(self, host: Any, budget: int = -1) -> None:
+        """Allow the host to be preempted `budget` times."""
         self._host = host
         self.budget = budget
         self.stops: list[int] = []

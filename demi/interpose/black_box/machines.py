@@ -69,6 +69,7 @@ class BoxProgram:
     """A running program. `number` identifies its output, and `ended` is its wait status once it exits."""
 
     def __init__(self, child: subprocess.Popen[bytes], number: int, keeper: Keeper) -> None:
+        """Wrap a started child process, and have the keeper watch it."""
         self.child, self.number, self._keeper = child, number, keeper
         self.ended: int | None = None
         self.outputs: dict[int, IO[bytes] | None] = {1: child.stdout, 2: child.stderr}

@@ -54,6 +54,7 @@ class Patience:
     """A timeout for process trees that does not count their time waiting for a CPU."""
 
     def __init__(self, seconds: float, *leaders: int) -> None:
+        """Start a timeout of `seconds` for the process trees below `leaders`."""
         self._leaders = leaders
         self._end = time.monotonic() + seconds
         self._late = self._end - 0.9 * seconds  # until then nothing is read: most waiting is short

@@ -279,6 +279,7 @@ class _ConnectionState:
     """
 
     def __init__(self, as_version_2: bool) -> None:
+        """Start before the start-up message; `as_version_2` keeps the labels of machine version 2."""
         self.begun, self.offers, self.as_version_2 = False, 0, as_version_2
 
 
@@ -292,6 +293,7 @@ class _Direction(Buffered):
     """The decoder for one direction of a PostgreSQL connection."""
 
     def __init__(self, talk: _ConnectionState, answers: bool) -> None:
+        """Create the decoder for the server's messages if `answers`, and otherwise for the client's."""
         super().__init__(self._messages)
         self._talk, self._answers = talk, answers
 

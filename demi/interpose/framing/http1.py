@@ -79,6 +79,7 @@ class Direction:
     """
 
     def __init__(self, exchange: Exchange, responses: bool) -> None:
+        """Create the splitter for the responses of a connection, or for its requests."""
         self._exchange = exchange
         self._responses = responses
         self._buffer = bytearray()

@@ -137,6 +137,7 @@ class Half:
     """
 
     def __init__(self, stream: int, answers: bool, calls: dict[int, Http2Call]) -> None:
+        """Start an empty part of this stream's call: its response if `answers`, else its request."""
         self.stream, self.over = stream, False
         self._answers, self._calls = answers, calls
         self._call = calls.get(stream)
@@ -270,6 +271,7 @@ class _Direction:
     """
 
     def __init__(self, calls: dict[int, Http2Call], answers: bool) -> None:
+        """Create the splitter for the server's frames if `answers`, and otherwise for the client's."""
         self._calls, self._answers = calls, answers
         self._headers: Any = Decompressor() if Decompressor is not None else None
         if self._headers is not None:  # what the other side allows is for the program to check

@@ -49,6 +49,7 @@ class Inflater:
     """
 
     def __init__(self, fresh: bool) -> None:
+        """Create a decompressor; with `fresh`, it is reset after each message."""
         self._fresh, self._compressed = fresh, False
         self._state = zlib.decompressobj(-zlib.MAX_WBITS)
 

@@ -62,6 +62,7 @@ class _ConnectionState:
     """The state that both directions of a MongoDB connection share: commands by request id."""
 
     def __init__(self, as_version_2: bool) -> None:
+        """Start with no open commands; `as_version_2` keeps the labels of machine version 2."""
         self._as_version_2 = as_version_2
         self._asked: dict[int, str] = {}
 

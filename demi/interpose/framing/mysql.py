@@ -98,6 +98,7 @@ class _ConnectionState:
     """The state that both directions of a MySQL connection share: the unanswered requests."""
 
     def __init__(self, as_version_2: bool) -> None:
+        """Start by awaiting the login; `as_version_2` keeps the labels of machine version 2."""
         self._as_version_2 = as_version_2
         self._short: bool | None = None  # None until the client has said what it can
         self._waiting: deque[_Request] = deque([_LOGIN])

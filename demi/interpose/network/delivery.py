@@ -25,6 +25,7 @@ class Causal(Channels):
     __slots__ = ("_before", "_known", "_nodes", "_stamps")
 
     def __init__(self, enabled: list[Event], nodes: int, lossy: bool) -> None:
+        """Create an empty network of `nodes` nodes that keeps the list `enabled` up to date."""
         super().__init__(enabled)
         self._nodes = nodes
         self._known: list[dict[tuple[int, int], int]] = [{} for _ in range(nodes)]
@@ -137,6 +138,7 @@ class Bag(Channels):
     __slots__ = ()
 
     def __init__(self, enabled: list[Event], nodes: int, lossy: bool) -> None:
+        """Create an empty network of `nodes` nodes that keeps the list `enabled` up to date."""
         super().__init__(enabled)
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
@@ -169,6 +171,7 @@ class Mailbox(Channels):
     __slots__ = ("_inbox",)
 
     def __init__(self, enabled: list[Event], nodes: int, lossy: bool) -> None:
+        """Create an empty network of `nodes` nodes that keeps the list `enabled` up to date."""
         super().__init__(enabled)
         self._inbox: list[deque[Event]] = [deque() for _ in range(nodes)]
 

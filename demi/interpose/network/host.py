@@ -26,6 +26,7 @@ class NodeHost:
     """The threads that could run now. A node of processes has none between two steps."""
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
+        """Create the node with this index and name, which reads the clock with the index `clock`."""
         self.index, self.name, self.clock = index, name, clock
         self.address = f"10.0.{index // 250}.{index % 250 + 1}"
         self.epoch = 0

@@ -273,6 +273,7 @@ class Flight:
     __slots__ = ("items", "part", "total")
 
     def __init__(self, items: tuple[tuple[int, Packet], ...], total: int) -> None:
+        """Store the packets in flight on a channel, and how many were ever sent on it."""
         self.items = items
         self.total = total
         self.part: bytes | None = None
@@ -287,6 +288,7 @@ class Fifo:
     __slots__ = ("_enabled", "_kept", "_lossy", "_nodes", "_queues", "_total", "_used")
 
     def __init__(self, enabled: list[Event], nodes: int, lossy: bool) -> None:
+        """Create an empty network of `nodes` nodes that keeps the list `enabled` up to date."""
         self._enabled = enabled
         self._nodes = nodes
         self._lossy = lossy

@@ -74,6 +74,7 @@ class _Counter:
     """The keys of one end of a direction, and the number of its next record."""
 
     def __init__(self, keys: Keys, number: int) -> None:
+        """Store the keys and the sequence number of the next TLS record."""
         self.keys, self.number = keys, number
 
     def advance(self, content_type: int, content: bytes) -> None:
@@ -86,6 +87,7 @@ class TlsDirection:
     """One direction of a TLS connection."""
 
     def __init__(self, session: TlsSession, is_of_server: bool) -> None:
+        """Start the direction in which the server sends, or that in which the client does."""
         self._session, self._is_of_server = session, is_of_server
         self._buffer = bytearray()
         self._has_changed_cipher = False

@@ -224,7 +224,10 @@ def _replaced(
 
 
 def _execute(thread: Thread, program: str, answer: Answer, arguments: Sequence[int]) -> int | None:
-    """Start a program from its physical path. The call does not return, so nothing is restored."""
+    """Answer an `execve` with its path replaced by `program`, the file's real location on the host.
+
+    A successful `execve` replaces the process's memory, so the original argument is not put back.
+    """
     text = os.fsencode(program) + b"\0"
     with thread.holding(text) as address:
         thread.machine.regs[RDI] = address

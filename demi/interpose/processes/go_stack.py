@@ -28,6 +28,7 @@ class _LineTable:
     """The section `.gopclntab`, which maps addresses to functions, files and lines."""
 
     def __init__(self, data: bytes, text_start: int) -> None:
+        """Parse the section's bytes; `text_start` is the address at which the program's code begins."""
         self._data = data
         header = struct.unpack_from("<8Q", data, 8)
         count, _, _, self._names, self._units, self._files, self._values, self._functions = header
@@ -127,6 +128,7 @@ class GoRuntime:
     """The Go program of one process."""
 
     def __init__(self, table: _LineTable, load_bias: int) -> None:
+        """Store a Go program's line table, and the offset at which the program was loaded."""
         self._table, self._load_bias = table, load_bias
 
     @classmethod

@@ -342,6 +342,7 @@ class Registers:
     )
 
     def __init__(self, tid: int) -> None:
+        """Prepare the register buffer and the ptrace calls for the thread with this real id."""
         self.tid = tid
         self._resume, self.at_calls = CONT, False
         self._made = False  # see `is_made`

@@ -67,6 +67,7 @@ class PythonInterpreter:
     """The interpreter of one process."""
 
     def __init__(self, process: Process, minor: int, runtime: int, code_type: int) -> None:
+        """Store Python's minor version, and the addresses of `_PyRuntime` and of the code type."""
         self._process, self._minor = process, minor
         self._runtime, self._code_type = runtime, code_type
 

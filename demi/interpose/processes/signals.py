@@ -229,6 +229,7 @@ class Signals(Pollable):
     __slots__ = ("_process", "mask")
 
     def __init__(self, node: ProcessNode, process: Process, mask: int) -> None:
+        """Create a signalfd for the signals of a process that are in the bit set `mask`."""
         self._process, self.mask = process, mask
         super().__init__(node)
 

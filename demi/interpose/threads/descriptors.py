@@ -30,6 +30,7 @@ class HostPipe(PipeEnd):
     serving = ""
 
     def __init__(self, host: ThreadHost, pipe: Pipe, *, reads: bool) -> None:
+        """Open the reading end of a pipe if `reads`, and otherwise the writing end."""
         self.host = host
         self.watch: list[Task] = []
         self.seats: list[WaitSlot] = []
@@ -48,6 +49,7 @@ class HostPair(UnixSocket):
     serving = ""
 
     def __init__(self, host: ThreadHost, kind: int) -> None:
+        """Create an unconnected Unix socket of the socket type `kind`."""
         super().__init__({}, kind)
         self.host = host
         self.watch: list[Task] = []

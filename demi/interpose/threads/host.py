@@ -62,6 +62,7 @@ class Task:
     def __init__(
         self, host: ThreadHost, ident: int, name: str, func: Any, args: Any, kwargs: Any
     ) -> None:
+        """Create a thread with the id `ident` that will call `func(*args, **kwargs)`."""
         self.host, self.ident, self.name = host, ident, name
         self.func, self.args, self.kwargs = func, args, kwargs
         self.slot = timer_slot(name)
@@ -101,6 +102,7 @@ class ThreadHost(NodeHost):
     """A node that runs a threaded Python program."""
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
+        """Create the node with this index and name, which reads the clock with the index `clock`."""
         self.disk: Disk | None = None  # in memory; None: files are the real ones
         self.streams: Sequence[Any] = ()  # its standard output and standard error
         self.modules: Any = None  # its `ModuleSwitch`

@@ -114,6 +114,7 @@ class Kernel:
     """
 
     def __init__(self, names: Sequence[str], *, shared: bool = True) -> None:
+        """Create one host for each name; with `shared`, they all read the same clock."""
         self.hosts = [ThreadHost(i, name, 0 if shared else i) for i, name in enumerate(names)]
         self._shared = shared
         self.by_address: dict[str, ThreadHost] = {}

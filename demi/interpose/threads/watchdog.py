@@ -53,6 +53,7 @@ class WallBudget:
     __slots__ = ("_calls", "_outer", "_seconds", "_ticks")
 
     def __init__(self, seconds: float = WALL_SECONDS) -> None:
+        """Set the wall-clock seconds that one step may take."""
         self._seconds = seconds
         self._ticks = 0.0
         self._outer: WallBudget | None = None

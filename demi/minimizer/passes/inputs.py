@@ -264,6 +264,7 @@ class _DrawShrinker:
     """Shrinks the random draws behind the inputs that one generated choice contributes to a run."""
 
     def __init__(self, run: ShorterRun, generator: Generator, number: int) -> None:
+        """Find the inputs of a run that come from the generated choice with this number."""
         self._generator = generator
         self._at = [
             index

@@ -65,6 +65,7 @@ class Draws:
     __slots__ = ("unit",)
 
     def __init__(self, seed: int, purpose: int = 0) -> None:
+        """Create the random stream for a seed and the number of one purpose."""
         self.unit: Callable[[], float] = Random(seed * PURPOSES_MAX + purpose).random
 
     def below(self, bound: int) -> int:

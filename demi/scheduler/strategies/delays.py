@@ -31,6 +31,7 @@ class _TimerRacer(Inserter):
     def __init__(
         self, inner: Strategy, max_seconds: float, draws: Draws, numbers: InputNumbers
     ) -> None:
+        """Wrap a strategy; `max_seconds` is the longest delay that is drawn."""
         super().__init__(inner, 1, draws, numbers)
         self._max_seconds = max_seconds
         self._timers: set[Event] = set()
@@ -142,6 +143,7 @@ class ThreadDelayer(Delayer):
     def __init__(
         self, inner: Strategy, max_seconds: float, draws: Draws, numbers: InputNumbers
     ) -> None:
+        """Wrap a strategy, and draw the probability of delaying a thread, by up to `max_seconds`."""
         super().__init__(inner, None, max_seconds, True, draws, numbers)
         self._probability = 0.5 ** draws.below(6)
 
@@ -166,6 +168,7 @@ class LoopStaller(_TimerRacer):
         draws: Draws,
         numbers: InputNumbers,
     ) -> None:
+        """Wrap a strategy to stall the loop iteration `turn` of the anchor's step, by up to `max_seconds`."""
         super().__init__(inner, max_seconds, draws, numbers)
         self._anchor, self._turn = anchor, turn
 

@@ -208,6 +208,7 @@ class Scheduled(Lenient):
     results = (*Lenient.results, "taken", "positions")
 
     def __init__(self, plan: Sequence[Chosen], steps: int) -> None:
+        """Store the planned events, and the limit on the steps of a run."""
         super().__init__(())
         self._events, self._most = plan, steps
         self._waits = {planned.name for planned in plan if planned.external is None}
@@ -304,6 +305,7 @@ class Deviate:
     def __init__(
         self, deviations: int = 3, length: int = 1000, weights: Mapping[str, float] | None = None
     ) -> None:
+        """Allow up to `deviations` deviations within the first `length` steps of a run."""
         self._most, self._length = deviations, length
         self._by_class = weights or {}
 

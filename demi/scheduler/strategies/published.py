@@ -96,6 +96,7 @@ class Pct:
     def __init__(
         self, depth: int = 3, length: int = 1000, weights: Mapping[str, float] | None = None
     ) -> None:
+        """Set the bug depth, the expected number of steps of a run, and the weights of event classes."""
         self._by_class = weights or {}
         self._depth = depth
         self._length = length
@@ -177,6 +178,7 @@ class Pos:
     offers = False
 
     def __init__(self, length: int = 1000, weights: Mapping[str, float] | None = None) -> None:
+        """Set the expected number of steps of a run, and the weights of event classes."""
         self._by_class = weights or {}
         self._length = length
 

@@ -64,6 +64,7 @@ class Swarm(SrcDstFifo):
     name = "swarm"
 
     def __init__(self, by_class: Mapping[str, float], channels: bool) -> None:
+        """Set the base weights of event classes; with `channels`, messages are drawn by channel."""
         super().__init__()
         self._base = by_class
         self._channels = channels

@@ -33,6 +33,7 @@ class Switch:
     offers = False
 
     def __init__(self, after: int = 0, first: int | None = None) -> None:
+        """Switch `after` events behind the input with the index `first`; 0 and None mean at random."""
         self.given = after, first
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:

@@ -42,6 +42,7 @@ class PrefixFirst(Wrapper):
     """
 
     def __init__(self, inner: Strategy, count: int) -> None:
+        """Wrap a strategy so that the first `count` inputs and faults happen before all later ones."""
         super().__init__(inner)
         self._count = count
 
@@ -85,6 +86,7 @@ class Inserter(Wrapper):
     """Inserts up to `budget` inputs before events that the inner strategy has chosen."""
 
     def __init__(self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers) -> None:
+        """Wrap a strategy, and allow up to `budget` inserted inputs in a run."""
         super().__init__(inner)
         self._budget, self._draws, self._numbers = budget, draws, numbers
         self._planned: list[Event] = []  # The next one is last.
@@ -132,6 +134,7 @@ class Anchor:
     """A moment of a run: just before the step of one kind that follows `skip` others of that kind."""
 
     def __init__(self, kind: StepKind, skip: int = 0) -> None:
+        """Select the step of this kind that comes after `skip` others of the same kind."""
         self.kind, self._skip = kind, skip
         self._seen: set[Event] = set()
 

@@ -168,7 +168,7 @@ class _StartedSession(Session):
 
 
 class _StartedSubject(Subject):
-    """A subject whose sessions continue from an already started world."""
+    """A target whose runs continue from an application that is already started, without a reset."""
 
     boot: Step
 

@@ -317,6 +317,7 @@ class Channel:
     """
 
     def __init__(self, descriptor: int) -> None:
+        """Take over the Unix socket with this descriptor, and make it blocking."""
         self._socket = _socket.socket(fileno=descriptor)
         self._socket.setblocking(True)
         self.descriptors: list[int] = []

@@ -22,6 +22,7 @@ class Preemptions:
     offers = False
 
     def __init__(self, first: int, preemptions: Sequence[Preemption]) -> None:
+        """Begin with the request that has the index `first`, and switch at the given preemptions."""
         self._first, self._preemptions = first, preemptions
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:

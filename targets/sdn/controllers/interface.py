@@ -101,7 +101,7 @@ class Controller(Protocol):
         """
 
     def lapse(self, dpid: int) -> None:
-        """Let the controller see the end of that switch's oldest half-open channel."""
+        """Tell the controller that a switch's oldest half-open control connection has closed."""
 
     def feed(self, dpid: int, data: bytes) -> None:
         """Deliver bytes from a switch, if its channel is open. No controller code runs until `quiesce`."""

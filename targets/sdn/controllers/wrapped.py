@@ -41,7 +41,7 @@ class Wrapped:
         return self.inner.leave(dpid)
 
     def lapse(self, dpid: int) -> None:
-        """Let the wrapped controller see the end of a switch's oldest half-open channel."""
+        """Tell the wrapped controller that a switch's oldest half-open control connection has closed."""
         self.inner.lapse(dpid)
 
     def feed(self, dpid: int, data: bytes) -> None:

@@ -30,6 +30,7 @@ class PassedFile:
     """A real file in transit over a Unix socket, held open by a descriptor of this process."""
 
     def __init__(self, pid: int, descriptor: int) -> None:
+        """Duplicate a descriptor of the process `pid` into this process."""
         # Some builds of Python lack `os.pidfd_open`.
         process = int(libc().syscall(NUMBERS["pidfd_open"], pid, 0))
         self.descriptor = int(libc().syscall(NUMBERS["pidfd_getfd"], process, descriptor, 0))

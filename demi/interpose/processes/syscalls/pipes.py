@@ -25,6 +25,7 @@ class NodePipe(PipeEnd):
     __slots__ = ("host", "watch")
 
     def __init__(self, node: ProcessNode, pipe: Pipe, *, reads: bool, writes: bool) -> None:
+        """Open an end of a node's pipe for reading, writing or both."""
         self.host = node
         self.watch: list[Thread] = []
         super().__init__(pipe, reads=reads, writes=writes)

@@ -39,6 +39,7 @@ class Interest:
     __slots__ = ("data", "epoll", "events", "fd", "pollable")
 
     def __init__(self, epoll: Epoll, fd: int, pollable: Any, events: int, data: int) -> None:
+        """Register a descriptor with the `events` mask and user `data` of `epoll_ctl`."""
         self.epoll, self.fd, self.pollable, self.events, self.data = (
             epoll,
             fd,
@@ -328,6 +329,7 @@ class IntervalTimer:
     __slots__ = ("_node", "_process", "_sent", "at", "every")
 
     def __init__(self, node: ProcessNode, process: Process, sent: int) -> None:
+        """Create a disarmed timer that sends the signal with the number `sent` to a process."""
         self._node, self._process, self._sent = node, process, sent
         self.at: int | None = None
         self.every = 0

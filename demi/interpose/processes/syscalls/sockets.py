@@ -129,6 +129,7 @@ class Socket(OpenFileDescription):
     __slots__ = ("family", "form", "kind", "options", "patience")
 
     def __init__(self, pollable: Any, flags: int, family: int, kind: int) -> None:
+        """Wrap a simulated socket with its address family, socket type and non-blocking flag."""
         super().__init__(pollable, 2 | flags & NON_BLOCKING)
         self.family = self.form = family
         self.kind, self.patience = kind, [0, 0]

@@ -41,6 +41,7 @@ class NodeUnix(UnixSocket):
     __slots__ = ("host", "owner", "tells", "watch")
 
     def __init__(self, node: ProcessNode, kind: int, owner: bytes) -> None:
+        """Create a node's Unix socket of the socket type `kind`, with its owner's credentials."""
         super().__init__(node.unix, kind)
         self.host, self.owner, self.tells = node, owner, False
         self.watch: list[Thread] = []

@@ -68,6 +68,7 @@ class Poll:
     """
 
     def __init__(self, units: int = 1000) -> None:
+        """Start with no registered descriptors; `units` is the number of timeout units per second."""
         self._units = units  # of a timeout, in a second
         self._masks: dict[int, int] = {}
         self._known = -1  # the host's `changes` at the last lookup
@@ -200,6 +201,7 @@ class Epoll(Poll):
     """The replacement of `select.epoll`, with timeouts in seconds."""
 
     def __init__(self, sizehint: int = -1, flags: int = 0) -> None:
+        """Start with no registered descriptors. The arguments of `select.epoll` are ignored."""
         super().__init__(1)
         self.closed = False
         self._disabled: set[int] = set()  # one-shot descriptors that have been reported

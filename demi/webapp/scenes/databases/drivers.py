@@ -18,9 +18,13 @@ DRIVERS = {
 
 
 class OwnConnection:
-    """A connection in autocommit mode. Every error of the driver becomes a `SceneError`."""
+    """A database connection that demi itself opens, in autocommit mode.
+
+    Every error of the driver becomes a `SceneError`.
+    """
 
     def __init__(self, address: Address, database: str) -> None:
+        """Connect to a database with the first installed driver; raise SceneError if there is none."""
         self._engine = address.engine
         installed = (name for name in DRIVERS[address.engine] if find_spec(name.partition(".")[0]))
         self._driver = next(installed, "")
