@@ -258,7 +258,9 @@ def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
 
 
 def _certificate(trace: Trace, shown: list[ExportedStep]) -> list[str]:
-    """Return the section that says why each event is needed, if the trace has a certificate."""
+    """Return the section that says what happens without each event of a minimized trace, or [] if the
+    trace does not record that.
+    """
     told = [markdown(step.why) for step in shown[-STEPS_MAX:] if step.why]
     if not told:
         return []

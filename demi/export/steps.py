@@ -202,7 +202,8 @@ RACES_MAX = 8  # told; the nearest runs come first, and the first ones say it
 
 @dataclass(frozen=True, slots=True)
 class Reversal:
-    """A deciding race: with `second` before `first` at `node`, the run ends with `result`.
+    """A race that decides the outcome: if `second` happens before `first` at `node`, the run ends with
+    `result`.
 
     Attributes:
         absent: The number of events that can then no longer happen.
@@ -216,7 +217,9 @@ class Reversal:
 
 
 def reversals(trace: Trace) -> list[Reversal]:
-    """Return the deciding races recorded in a trace, the one nearest to a passing run first."""
+    """Return the outcome-deciding races in a trace's recorded explanation, the one nearest to a passing
+    run first.
+    """
     told = trace.footer.extra.get("explanation") if trace.footer else None
     races = told.get("races") if isinstance(told, dict) else None
     found = [_read(race) for race in races] if isinstance(races, list) else []
@@ -236,5 +239,5 @@ def _read(race: object) -> Reversal | None:
 
 
 def picture(source: Source) -> str:
-    """Return the lane drawing that `demi view` prints, without colour."""
+    """Return the text space-time diagram that `demi view` prints, without colour."""
     return "\n".join(line.rstrip() for line in render(source.trace, CELLS)) + "\n"

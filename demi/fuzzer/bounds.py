@@ -21,7 +21,9 @@ SUGGESTED_HORIZON_SECONDS = 60
 
 
 def describe_bounds(subject: Subject, plan: FuzzPlan) -> str:
-    """Return what no run of a search has exceeded, apart from its step limit."""
+    """Describe for the user the search's limits on preemptions, timer delays and hangs, or return "" if
+    it has none.
+    """
     bounds = [_preemption_bound(subject, plan), _timer_bound(subject, plan)]
     if HANG_LIMIT not in subject.config and any(map(has_no_limit, subject.invariants)):
         bounds.append(f"a hang is {DEFAULT_HANG_SECONDS:g} virtual seconds without progress")
@@ -67,7 +69,9 @@ def _races_timers(plan: FuzzPlan) -> bool:
 
 
 def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[str, str]:
-    """Return the settings without which more runs or longer ones cannot reach a part of the program."""
+    """Return the values of `switches` and `timers` to suggest when the current settings leave code or
+    timers out of the search's reach.
+    """
     capabilities, settings = subject.world.capabilities, {}
     modules = [*uninstrumented_modules(subject)]
     is_tried = not plan.vary and build_instrumented_subject(subject, plan.profile) is not None

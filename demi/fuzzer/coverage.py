@@ -22,7 +22,8 @@ NOTHING = (0,)  # 0, and the length of what is empty, which is unlike any other 
 
 
 class AbstractStates:
-    """Collects the abstract states that one run passes through.
+    """Collects digests of the simplified (abstract) system states that one run passes through, as a
+    measure of coverage.
 
     By default, numbers and lengths are replaced by their rank among the nodes, so terms 7, 7 and 3
     count the same as 90, 90 and 12. This keeps the set finite, and when no new state appears, further
@@ -31,6 +32,9 @@ class AbstractStates:
     """
 
     def __init__(self, view: View, abstract: Callable[[View], object] | None) -> None:
+        """Record the initial state. `abstract` is the target's own function for simplifying a state, if
+        it has one.
+        """
         self._view = view
         self._abstract = abstract
         self._nodes: list[object] = [None] * len(view.names)

@@ -88,12 +88,14 @@ What = tuple[str, str]
 
 
 def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
-    """Return whether a run belongs to the sample that is observed closely."""
+    """Return whether statistics are collected for the run with this number: for all of the first `2 **
+    bits` runs, and then for exponentially fewer.
+    """
     return number % (1 << max(0, number.bit_length() - bits)) == 0
 
 
 class Inconclusive(NamedTuple):
-    """The reason why runs can show nothing, and what to do about it."""
+    """The reason why a search cannot find a bug, such as all requests being rejected, and its remedy."""
 
     why: str
     remedy: str
@@ -193,7 +195,7 @@ class RunStats:
 
     @property
     def inconclusive(self) -> Inconclusive | None:
-        """Why more runs like these would show nothing, or None if they may."""
+        """The reason why more runs like these cannot find a bug, or None if they can."""
         if self.inconclusive_reasons and sum(self.inconclusive_reasons.values()) == self.runs:
             if NONDETERMINISTIC_RESPONSES in self.inconclusive_reasons:
                 return Inconclusive(
@@ -308,7 +310,8 @@ class RunStats:
         return max(self.states.values(), default=-1)
 
     def recent_new_states(self, runs: int) -> tuple[int, int]:
-        """Return in how many runs abstract states were counted, and how many recent ones had a new one.
+        """Return how many of the first `runs` runs were sampled for abstract states, and how many of the
+        last `RECENT` sampled ones reached a new state.
 
         The last new one alone says nothing of the runs to come: few are counted, and far apart.
         """
@@ -353,7 +356,7 @@ class RunStats:
 
     @property
     def never_shown(self) -> tuple[str, ...]:
-        """The names of the services whose state was empty for the invariants in every run."""
+        """The names of the services that exposed no state to the invariants in any run."""
         return tuple(
             sorted(name for name, runs in self.unobserved_nodes.items() if runs == self.runs)
         )
@@ -416,6 +419,7 @@ class LogLineCounter:
     """Counts log lines in `counts`. Lines that differ only in numbers are merged, with # for those."""
 
     def __init__(self, counts: dict[str, int]) -> None:
+        """Continue counting in `counts`, which is updated in place."""
         self._counts = counts
         self._known = {_NUMBER.sub("0", line): line for line in counts}
 
@@ -594,7 +598,7 @@ def coverage_of(diagnostics: RunDiagnostics) -> RunStats:
 
 
 def _startup_wait(prefix: Sequence[Item]) -> float:
-    """Return the seconds that a prefix waits."""
+    """Return the total seconds of the waits among the fixed items that begin each run."""
     return sum(item.seconds for item in prefix if isinstance(item, Wait))
 
 
@@ -615,7 +619,9 @@ def _note_responses(seen: RunStats, world: World, diagnostics: RunDiagnostics) -
 
 
 def unanswered_in(world: World, prefix: Sequence[Item]) -> Inconclusive | None:
-    """Return why a finished run shows nothing, judging by the responses to its requests."""
+    """Return why a finished run could not have found a bug, judging by the responses to its requests, or
+    None if it could.
+    """
     seen = RunStats(1, startup_wait_seconds=_startup_wait(prefix))
     _note_responses(seen, world, diagnostics_of(world))
     return seen.inconclusive

@@ -42,7 +42,7 @@ Action = Sequence[External]
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """The randomly drawn parameters of one episode."""
+    """The randomly drawn parameters of one episode: a short burst of inputs and faults around two nodes."""
 
     focus: str
     """The node that most actions are aimed at."""
@@ -66,6 +66,9 @@ class EpisodeDraws:
     """Draws the episodes of one run, and their actions, from some kinds of inputs and faults."""
 
     def __init__(self, world: World, choices: Sequence[Choice], draws: Draws) -> None:
+        """Sample the kinds of actions in `choices` to learn which are lasting faults and which nodes
+        those can hit.
+        """
         self._world, self._choices, self._draws = world, choices, draws
         self._action_count = 0
         self._lasting_faults: list[Choice] = []
@@ -79,7 +82,9 @@ class EpisodeDraws:
         self._servers = [name for name in world.names if name in disturbed] or world.names
 
     def draw_episode(self, busiest: str) -> Episode:
-        """Draw the next episode, which is usually framed and focused on the busiest node."""
+        """Draw the next burst of inputs and faults. It usually targets the `busiest` node and holds one
+        fault in force throughout.
+        """
         draws, names = self._draws, self._servers
         focus = busiest if busiest in names and draws.below(8) else draws.choice(names)
         partner = draws.choice([name for name in names if name != focus] or names)
@@ -96,6 +101,9 @@ class EpisodeDraws:
         )
 
     def _draw_framed_episode(self, focus: str, partner: str) -> Episode:
+        """Draw an episode that holds one fault (its frame) on `focus` or `partner` throughout, while it
+        repeats one or two actions.
+        """
         draws = self._draws
         least, most = FRAME_SECONDS
         seconds = round(least + draws.unit() * (most - least), 3)
@@ -133,7 +141,9 @@ class EpisodeDraws:
         )
 
     def draw_duration(self, episode: Episode, seconds_left: float) -> float:
-        """Draw how long a fault lasts. Within a frame, it is over before the frame ends."""
+        """Draw how many seconds a fault lasts. If the episode holds another fault throughout, this one
+        ends within `seconds_left`.
+        """
         if episode.frame:
             return seconds_left * (0.2 + 0.7 * self._draws.unit())
         if self._draws.below(2):
@@ -161,7 +171,9 @@ class EpisodeDraws:
         return [replace(event, among=()) for event in min(candidates, key=count_misses)]
 
     def _aim_stalls(self, action: Action, seconds: float, *, is_frame: bool) -> list[Action]:
-        """Turn a stall at any function into stalls at some that its node has entered lately."""
+        """Expand a thread stall that names no function into stalls at functions that its node has
+        recently entered. Any other action is returned as the only element.
+        """
         world = self._world
         if not (action and _is_open_stall(action[0]) and supports(world, SupportsFunctions)):
             return [action]

@@ -53,7 +53,8 @@ _NUMBERS = re.compile(r"\w*\d\w*")
 
 
 class Episodes:
-    """The strategy of one run in episodes. It offers the prefix and the postfix itself.
+    """A strategy that injects inputs and faults in short bursts (episodes), and lets the cluster recover
+    between them. It also injects the fixed events that begin and end the run.
 
     Args:
         session: The run, whose obligations say when the cluster has recovered.
@@ -73,6 +74,7 @@ class Episodes:
         self._has_stalls = any(choice.name == STALL for choice in profile.choices)
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Reset the strategy for a run with this seed, and return True."""
         self._world, self._draws = world, Draws(seed)
         self._order, self._senders = OrdinaryOrder(world, boot), RecentSenders()
         self._line_counts, self._stem_counts = Counter[str](), Counter[str]()
@@ -83,6 +85,9 @@ class Episodes:
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Note the last step's messages and rare log lines, and return the next event, or None when the
+        run is over.
+        """
         if last is not None:
             self._order.note(last)
             self._senders.note(last)
@@ -94,6 +99,7 @@ class Episodes:
         return next(self._events, None)
 
     def draw(self, kind: str, bound: int) -> int:
+        """Return a seeded random integer below `bound` for a random choice of the program."""
         return self._draws.below(bound)
 
     # ---- the parts of a run
@@ -134,7 +140,9 @@ class Episodes:
                 yield event
 
     def _recover(self) -> Iterator[Event]:
-        """Run undisturbed until no obligation is open, and there is traffic to find the busiest node by."""
+        """Yield the default schedule's events until all liveness obligations are met and enough traffic
+        has shown the busiest node, or a time limit passes.
+        """
         session, began, sent = self._session, self._now(), self._senders.count
         if self._has_stalls and supports(self._world, SupportsFunctions):
             self._world.watch_functions()
@@ -187,7 +195,9 @@ class Episodes:
                 skipped += min(moments) - now + STEP_SECONDS
 
     def _begin_action(self, action: Action) -> Generator[Event, None, list[External]]:
-        """Take an action's events, and return its repairs. One that is in force already keeps its own."""
+        """Yield the events that start an input or fault, and return the events that will repair it.
+        Return [] if it could not start, as when the fault is already in force.
+        """
         if len(action) > 1:
             self._group_count += 1
             action = [replace(event, group=f"fault#{self._group_count}") for event in action]
@@ -204,6 +214,9 @@ class Episodes:
     # ---- single events
 
     def _now(self) -> float:
+        """Return the virtual time plus `STEP_SECONDS` per step, so that time passes even if the clock
+        stands still.
+        """
         return now_of(self._world) + STEP_SECONDS * self._session.steps
 
     def _next_in_order(self) -> Event | None:

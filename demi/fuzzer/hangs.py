@@ -35,7 +35,9 @@ MAX_LIMITS_WAITED = 4
 
 @runtime_checkable
 class HangCheck(Protocol):
-    """An invariant that waits for something: an `Obligation` of `demi.authoring`."""
+    """The interface of a liveness invariant, which reports a hang if an expected outcome takes too long.
+    `Obligation` of `demi.authoring` implements it.
+    """
 
     @property
     def limit_seconds(self) -> float:
@@ -96,7 +98,9 @@ def has_no_limit(invariant: Invariant) -> bool:
 def look_for_hang(
     subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
 ) -> Outcome:
-    """Return the outcome of a run that is over, or the hang that it ends in."""
+    """Check a finished run for unmet liveness obligations, continuing it fairly if it hit the step limit.
+    Return an outcome with the violation found, or else the run's own.
+    """
     checks = {
         index: invariant
         for index, invariant in enumerate(session.invariants)

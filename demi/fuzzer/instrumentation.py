@@ -19,13 +19,17 @@ SOURCE_BYTES_MAX = 1_500_000
 
 
 def uninstrumented_modules(subject: Subject) -> Mapping[str, int]:
-    """Return what `switches` could name, with sizes. Other worlds have no diagnostics before a run."""
+    """Return the source size of each module to which the `switches` setting could add preemption points.
+    The result is empty unless the target runs Python threads.
+    """
     has_threads = subject.world.capabilities.turns == STATEMENTS
     return diagnostics_of(subject.world).uninstrumented_modules if has_threads else {}
 
 
 def modules_to_try(subject: Subject, profile: Profile) -> list[str]:
-    """Return the modules that a search instruments by itself, the smallest ones first if not all."""
+    """Return the modules to which a search adds preemption points without being asked, smallest first up
+    to `SOURCE_BYTES_MAX` of source.
+    """
     is_possible = TRY_SWITCHES in subject.target.unlisted and TRY_SWITCHES not in subject.config
     if not (is_possible and profile.interruptions):
         return []
@@ -38,13 +42,17 @@ def modules_to_try(subject: Subject, profile: Profile) -> list[str]:
 
 
 def build_instrumented_subject(subject: Subject, profile: Profile) -> Subject | None:
-    """Return the variant of a subject with those modules instrumented, if there is one."""
+    """Return a variant of the system under test with preemption points in the `modules_to_try`, or None
+    if there are no such modules.
+    """
     modules = modules_to_try(subject, profile)
     return subject.variant({TRY_SWITCHES: ",".join(modules)}) if modules else None
 
 
 def instrumented_for_seed(subject: Subject, profile: Profile, seed: int) -> Subject:
-    """Return the subject in which the run of a seed takes place."""
+    """Return the system under test for a seed. Blocks of seeds alternate between the plain one and its
+    variant with extra preemption points.
+    """
     return (
         build_instrumented_subject(subject, profile) if seed // BLOCK_RUNS % 2 else None
     ) or subject

@@ -141,7 +141,9 @@ def make_plan(
 
 @contextmanager
 def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
-    """Provide the subject and the plan of one run, under the settings that its seed draws."""
+    """Yield, as a context manager, the system under test and the plan for run `number`, with a random
+    value for each setting in `plan.vary`.
+    """
     if not plan.vary:
         yield instrumented_for_seed(subject, plan.profile, plan.seed + number), plan
         return
@@ -184,12 +186,16 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
 
 
 def holds_input(world: World, plan: FuzzPlan, seed: int) -> bool:
-    """Return whether the run of a seed saves an input for a moment inside a step of an event loop."""
+    """Return whether the run with this seed holds an input back, to deliver it in the middle of an event
+    loop's step.
+    """
     return seed // HOLDING_BLOCK_RUNS % 3 == 2 and _may_hold_events(world, plan)
 
 
 def holds_hang_up(world: World, plan: FuzzPlan, seed: int) -> bool:
-    """Return whether the run of a seed saves a hang-up for a moment inside a step of an event loop."""
+    """Return whether the run with this seed holds a disconnect back, to deliver it in the middle of an
+    event loop's step.
+    """
     has_turn = seed // HOLDING_BLOCK_RUNS % 3 == 1 and seed // 2 % 2 == 1
     return has_turn and len(world.names) > 1 and _may_hold_events(world, plan)
 
@@ -215,7 +221,9 @@ def is_request(external: External) -> bool:
 
 
 def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
-    """Draw a program for an exploration, with at least one input, since faults alone do nothing."""
+    """Draw the external events and waits for a systematic exploration, with at least one input if
+    possible, since faults alone do nothing.
+    """
     names, links = subject.world.names, partial(links_of, subject)
     program = generate(profile, names, seed, links=links)
     count = profile.items[0]

@@ -68,7 +68,9 @@ def record_run(
 
 
 def _classes(trace: Trace, program: Program) -> set[str]:
-    """Return the classes of all events that happened or were possible, as weights name them."""
+    """Return the labels of all events that happened or were pending in a trace, spelled as in scheduling
+    weights (`!name` for a timer).
+    """
     ids = {external.id for external in program.externals()}
     ids.update(event_id for entry in trace for event_id in (entry.id, *entry.out, *entry.armed))
     for sent in ("out", "armed"):

@@ -32,7 +32,7 @@ class FoundRun:
 
     @property
     def kind(self) -> tuple[str, Severity]:
-        """The group and severity, by which advisories are grouped."""
+        """The violation's (group, severity), under which non-failing violations are merged in the report."""
         return self.violation.group, self.violation.severity
 
 
@@ -177,7 +177,8 @@ NOTHING = HuntResult(0, 0, (), {})
 
 
 class BlockTally:
-    """Merges the blocks of a search, which arrive in any order, into a result that is independent of it.
+    """Merges the results of batches of runs into one search result that does not depend on the order in
+    which they arrive.
 
     `before` is the result of runs made earlier. With `look`, the search ends after `LOOK_RUNS` runs if
     they show that it cannot find anything. `late` is set if time ran out before all runs were made.

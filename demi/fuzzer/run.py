@@ -431,7 +431,9 @@ def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool
 
 
 def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
-    """Return whether a violation is reported at once: a failure, or the first of a possible one."""
+    """Return whether a violation interrupts the search to be reported: it is a failure, or a not yet
+    reported one of severity `POSSIBLE`.
+    """
     if violation.severity.fails(plan.strict):
         return True
     is_new = violation.fingerprint not in plan.reported
@@ -439,7 +441,9 @@ def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
 
 
 def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:
-    """Return the block for runs that kept killing their process. A single such run is a violation."""
+    """Return the batch result for runs that kept killing their worker process: a crash violation for a
+    single run, and an unfinished batch for several.
+    """
     first, last = span.first, span.last
     if last - first > 1:
         return Block(first, last, first)

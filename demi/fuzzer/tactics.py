@@ -87,7 +87,9 @@ _PROCESS_ROTATION = (
 
 
 def needs_shape(world: World) -> bool:
-    """Return whether a search in this world uses the statistics of a `RunShape` to place preemptions."""
+    """Return whether a search must first survey fault-free runs to place its preemptions, as it must for
+    threads and processes.
+    """
     return world.capabilities.turns not in ("", LOOP)
 
 
@@ -106,7 +108,9 @@ def max_thread_delay(world: World, plan: FuzzPlan) -> float:
 def strategy_for_run(
     world: World, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
 ) -> Strategy:
-    """Return the plan's strategy, wrapped in everything that the run of this seed adds to it."""
+    """Return the scheduling strategy for one run: the plan's strategy, wrapped to add the pauses,
+    preemptions or delays that the seed selects.
+    """
     profile, capabilities = plan.profile, world.capabilities
     if shape.runs:
         profile = replace(profile, steps=min(profile.steps, int(LENGTH_MARGIN * shape.length) + 4))
@@ -138,7 +142,9 @@ def strategy_for_run(
 
 
 def _externals_before_last_wait(items: Sequence[Item]) -> int:
-    """Return how many external events of a prefix must happen before anything that is drawn."""
+    """Return how many external events precede the last wait in a run's fixed opening items. Random inputs
+    and faults must come after them.
+    """
     waits = [index for index, item in enumerate(items) if isinstance(item, Wait)]
     return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
 
@@ -149,11 +155,16 @@ def is_drawn_fault(external: External) -> bool:
 
 
 class _Tactician:
-    """Wraps the strategy of one run of threads or processes."""
+    """Adds one kind of disturbance, such as preemptions or delays, to the strategy of a run of threads or
+    processes.
+    """
 
     def __init__(
         self, world: World, plan: FuzzPlan, seed: int, shape: RunShape, numbers: InputNumbers
     ) -> None:
+        """Derive the code locations worth preempting from the survey `shape`, and the longest delay from
+        the timer policy.
+        """
         self._world, self._seed, self._shape, self._numbers = world, seed, shape, numbers
         self._max_places = plan.profile.interruptions
         self._draws = Draws(seed, _INTERRUPTION_STREAM)

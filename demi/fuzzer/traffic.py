@@ -38,7 +38,9 @@ def is_link_fault(item: Item) -> TypeGuard[External]:
 
 
 def needs_link(item: Item, follow: bool) -> TypeGuard[External]:
-    """Return whether a fault still needs a link. With `follow`, one of a message finds its own."""
+    """Return whether an item is a network fault whose pair of nodes is still to be chosen. With `follow`,
+    faults of single messages are excluded, since they take the link of the message they hit.
+    """
     return (
         isinstance(item, External) and len(item.among) > 2 and (not follow or is_link_fault(item))
     )

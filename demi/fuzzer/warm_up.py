@@ -64,7 +64,9 @@ class Start:
     """The length of a warm-up that the target does not state, and that its step limit does not count."""
 
     def after_warm_up(self, profile: Profile) -> Profile:
-        """Return a profile without the part of its prefix that is over when a strategy begins."""
+        """Return the fuzzing profile without the opening inputs and waits that the shared start-up has
+        already executed.
+        """
         return replace(profile, prefix=profile.prefix[self.prefix_items :])
 
 
@@ -72,7 +74,9 @@ _starts = WeakKeyDictionary[World, Start]()
 
 
 def start_of(subject: Subject, observer: Observer | None = None) -> Start:
-    """Return how the runs of a subject begin. The observer sees the trial run, if one is needed."""
+    """Return the start-up that all runs of a system can share, which may be empty. The first call
+    measures it in a trial run, which `observer` sees.
+    """
     world = subject.world
     if not supports(world, SupportsBranching) or subject.target.machine:
         return Start()
@@ -89,7 +93,7 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
 
 @contextmanager
 def keeping_start_rule(world: World) -> Iterator[None]:
-    """Give a world its current `SharedStart` back after some runs that are not part of a search."""
+    """Restore, when the `with` block ends, the world's setting for sharing a start-up between runs."""
     rule = shared_start_of(world)
     try:
         yield
@@ -158,7 +162,9 @@ class _ReadinessWatch:
             self.calls_until_last_new = self._meter.count_system_calls()
 
     def may_be_starting(self, steps_of_a_run: int) -> bool:
-        """Return whether the trial should continue. That of a cheap system is no longer than a run."""
+        """Return whether the trial run should continue, because the system showed something new recently
+        and steps remain. A system that starts cheaply gets only `steps_of_a_run` steps.
+        """
         is_expensive = self.calls_until_last_new >= EXPENSIVE_START_CALLS
         if self._steps >= (MAX_WARM_UP_STEPS if is_expensive else steps_of_a_run):
             return False
@@ -169,6 +175,7 @@ class _WarmUp:
     """Starts a run, and continues it in the default schedule with every input as early as possible."""
 
     def __init__(self, subject: Subject, session: Session, observer: Observer | None) -> None:
+        """Start the session, and report its start to the observer."""
         self._subject, self.session, self._observer = subject, session, observer
         self._boot = session.start()
         if observer is not None:
@@ -211,7 +218,9 @@ class _WarmUp:
         return True
 
     def summarize(self) -> Step:
-        """Return the run so far as one step that has sent and armed all that is pending, oldest first."""
+        """Return a synthetic boot step that lists all pending messages and timers, oldest first, so that
+        a strategy can take over from here.
+        """
         pending = self._order.pending()
         sent = [event for event in pending if event[0] == Kind.DELIVER]
         armed = [event for event in pending if event[0] == Kind.TIMER]

@@ -83,7 +83,9 @@ class Difference:
 
     @property
     def place(self) -> str:
-        """The part with its field, as in `table posts.likes`. Accepted entries name these."""
+        """The differing table, variable or response with its field, as in `table posts.likes`. Entries of
+        `[[tool.demi.accept]]` use these names.
+        """
         return f"{self.part}.{self.field}" if self.field else self.part
 
 
@@ -138,7 +140,11 @@ class Anomaly:
 
     @property
     def key(self) -> str:
-        """Identifies the race, and is equal under other operations and values."""
+        """The anomaly's fingerprint: its grade and where it occurs, without any request values.
+
+        It names the racing source lines where possible, so that other operations that hit the same race
+        get the same key.
+        """
         worst = self.differences[0]
         title = _TITLES[worst.grade]
         if worst.grade in (Grade.NOTE, Grade.ERROR):
@@ -153,7 +159,8 @@ class Anomaly:
 
     @property
     def operations_key(self) -> str:
-        """The kind of difference and the concurrent operations.
+        """A fingerprint made of the kind of difference and the concurrent operations, as in `wrong state:
+        buy + refund`.
 
         Released versions use this as the fingerprint of a failure, so stored findings and the `--expect`
         options of users contain it.

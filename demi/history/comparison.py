@@ -62,7 +62,7 @@ class Allowances:
 
 
 class _Name(NamedTuple):
-    """An id or token, of which only the pattern of its occurrences matters."""
+    """A generated id or token. Outcomes may differ in its value, as long as it recurs in the same places."""
 
     kind: str
     value: int | str
@@ -96,6 +96,9 @@ class Comparison:
     """Compares the parts of a concurrent outcome with those of a sequential one."""
 
     def __init__(self, seen: Document, expected: Document, allowances: Allowances) -> None:
+        """Parse the concurrent outcome `seen` and the sequential outcome `expected`, marking the ids,
+        tokens and times in which `allowances` lets them differ.
+        """
         self._documents = seen, expected
         self._allowed = allowances
         self._any_new_id = {number for ids in allowances.new_ids.values() for number in ids}
@@ -226,7 +229,9 @@ class Comparison:
         return f"{number:.{SIGNIFICANT_DIGITS}g}"
 
     def _as_new_id(self, number: int, path: str) -> _Name | None:
-        """Return a name for the id of a new row. Ids that existed before are compared exactly."""
+        """Return a `_Name` if the number at `path` is the id of a row that the run created, and otherwise
+        None. Ids that existed before are compared exactly.
+        """
         if number not in self._any_new_id:
             return None
         table = self._table_of_id(path)
@@ -366,7 +371,9 @@ def _visit_names(
     describe: Callable[[_Node], str],
     contexts: defaultdict[_Name, list[str]],
 ) -> None:
-    """Note for each name its path and the description of the innermost record around it."""
+    """Add to `contexts`, for each generated id or token in a tree, its path and a description of the
+    innermost record that contains it.
+    """
     if isinstance(node, _Name):
         contexts[node].append(path + record)
     elif isinstance(node, _Items | _Text):

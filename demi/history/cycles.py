@@ -129,7 +129,8 @@ class Edge:
 def add_missed_writes(
     graph: Graph[Edge], readers: Sequence[int], writers: Sequence[tuple[int, object]], key: object
 ) -> None:
-    """Add an rw dependency from each reader to each other writer, using a linear number of edges.
+    """Add a read-write anti-dependency (rw) from each transaction that read `key` to each other one whose
+    write it missed, using a linear number of edges.
 
     `writers` holds pairs of a transaction and its value. Pure readers are connected to the writers
     through one auxiliary node. That would give a transaction that both read and wrote a false edge
@@ -235,6 +236,9 @@ class _CycleSearch:
     """
 
     def __init__(self, graph: Graph[Edge], members: Sequence[int], name: str) -> None:
+        """Prepare to search the component `members` for cycles of the anomaly `name`, such as `G-single`
+        or `G-single-realtime`.
+        """
         self._edges = graph.edges
         self._members = members
         self._within = set(members)

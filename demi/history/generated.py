@@ -48,7 +48,9 @@ class GeneratedValues:
         return path in self.maps or (bool(value) and all(str(key).isdecimal() for key in value))
 
     def affects(self, path: str) -> bool:
-        """Return whether anything at or below a path is generated beyond demi's control."""
+        """Return whether any value at or below a path varies between equal runs for a reason that demi
+        does not control.
+        """
         return any(other.startswith(path) for other in self.uncontrolled)
 
 
@@ -120,7 +122,9 @@ def split_words(text: str) -> list[str]:
 
 
 def as_unix_time(number: float) -> float | None:
-    """Return the seconds that a number of seconds, milli-, micro- or nanoseconds means, if it can."""
+    """Interpret a number as a Unix timestamp in seconds, milli-, micro- or nanoseconds. Return it in
+    seconds, or None if it is not a plausible date in any of these units.
+    """
     low, high = EPOCH_SECONDS
     scales = 1, 10**3, 10**6, 10**9
     return next((number / scale for scale in scales if low * scale <= number <= high * scale), None)

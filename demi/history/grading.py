@@ -61,7 +61,8 @@ _OUTCOME_FIELDS = "status", "result", "outcome", "message", "msg", "detail", "er
 
 
 class GradedChecker:
-    """Checks concurrent runs of one application.
+    """Compares concurrent runs of one application with its sequential runs, and grades the differences by
+    severity.
 
     Args:
         run: Makes sequential runs. Without it, `recorded` must contain all that are needed.
@@ -119,9 +120,12 @@ class GradedChecker:
 
 
 class _RunGrader:
-    """Grades one concurrent run."""
+    """Finds the sequential order nearest to one concurrent run, and grades the differences by severity."""
 
     def __init__(self, runs: ScenarioRuns, seen: ServiceRun, accepts: Acceptance) -> None:
+        """Prepare to compare the concurrent run `seen` with the sequential `runs`. `accepts` says which
+        differences the user has accepted.
+        """
         self._runs, self._scenario, self._seen = runs, runs.scenario, seen
         self._accepts = accepts
         self._results = {index: result for index, result in enumerate(seen.at_once) if result}
@@ -187,7 +191,8 @@ class _RunGrader:
     # ---- which requests may be left out of an order
 
     def _may_have_done_nothing(self, position: int) -> bool:
-        """Return whether a request was refused in some way. The state then decides whether that is true.
+        """Return whether a request's response suggests that it had no effect, so that a sequential order
+        may omit it. Comparing the final states confirms or refutes that.
 
         A request that reports its usual success is never left out: that would excuse a lost update.
         """
@@ -350,7 +355,9 @@ class _RunGrader:
         )
 
     def _responds_as_if_alone(self, position: int) -> bool:
-        """Return whether a request got the response that it gets alone, when it does take effect."""
+        """Return whether a request, run alone, changes the state and gets a response of the same shape as
+        in the concurrent run.
+        """
         alone = (position,)
         comparison = self._runs.compare(self._seen, self._runs.get(alone), alone)
         is_alike = comparison.has_same_shape(response_name(self._scenario, position))
@@ -362,7 +369,9 @@ class _RunGrader:
         return any(result is not None and result.is_error for result in results)
 
     def _is_exclusive(self, position: int) -> bool:
-        """Return whether it matters that a request succeeds too often: it writes, and is no deletion."""
+        """Return whether an extra success of this request counts as harmful, which holds for writes other
+        than deletions.
+        """
         request = self._scenario.at_once[position]
         if _DELETION.search(request["operation"]):
             return False
@@ -391,7 +400,9 @@ class _RunGrader:
 
 
 def _key_patterns(sides: Sequence[Sequence[Any]]) -> list[str]:
-    """Return the kinds of keys in the rows of a key-value store, which play the part of columns there."""
+    """Return the key patterns, such as `cart:*`, in the rows of a key-value store, or [] for other rows.
+    Reports use them in place of column names.
+    """
     rows = [row for side in sides for row in side]
     if not all(isinstance(row, Mapping) and {"key", "value"} <= row.keys() for row in rows):
         return []
@@ -401,7 +412,9 @@ def _key_patterns(sides: Sequence[Sequence[Any]]) -> list[str]:
 
 
 def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, bool]:
-    """Tell for each identifying field of two successes of one operation whether both have one value."""
+    """Map each id field in the responses at two positions to whether both have the same value. The result
+    is empty unless both are successes of the same operation.
+    """
     result, other = run.at_once[first], run.at_once[second]
     if result is None or other is None or result.operation != other.operation:
         return {}

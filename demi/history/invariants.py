@@ -194,7 +194,9 @@ def history_of(state: object) -> Sequence[ClientEvent]:
 
 
 class _Progress(NamedTuple):
-    """The number of events read from a node's journal, and the number of journals that it has lost."""
+    """How far a node's journal has been read (`read`), and how often a crash or restart has discarded
+    that journal (`life`).
+    """
 
     read: int = 0
     life: int = 0

@@ -30,17 +30,21 @@ COUNT_MASK = (1 << FIELD_BITS - 1) - 1
 
 
 def count_increment(kind: int) -> int:
-    """Return the amount to add to the packed counts for one operation of this kind."""
+    """Return the integer that adds one to the count of `kind`, in an integer that packs one bit field per
+    kind of operation with an unknown outcome.
+    """
     return 1 << FIELD_BITS * kind
 
 
 def count_of(used: int, kind: int) -> int:
-    """Return the count of one kind from the packed counts."""
+    """Return how many unknown-outcome operations of one kind have taken effect, from the bit fields of
+    `used`.
+    """
     return used >> FIELD_BITS * kind & COUNT_MASK
 
 
 def total_count(used: int) -> int:
-    """Return the sum of the packed counts."""
+    """Return how many unknown-outcome operations have taken effect, by summing the bit fields of `used`."""
     found = 0
     while used:
         found += used & COUNT_MASK
@@ -184,7 +188,8 @@ class Sweep:
         return Sweep(self.model, kept, self._pending_without(slot), unknown)
 
     def advance(self, slot: int, result: object, cap: int) -> tuple[Sweep, int]:
-        """Do the work of `after_return`, and also return the number of configurations visited.
+        """Return the checker's state after the operation in `slot` returned `result`, and the number of
+        configurations visited to compute it.
 
         If that would exceed `cap`, the resulting sweep is `lost`. Configurations that have used
         fewer operations with an unknown outcome are advanced first, so that they subsume the

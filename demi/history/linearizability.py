@@ -74,6 +74,9 @@ class _Search:
     """
 
     def __init__(self, model: Model, operations: Sequence[Operation], late: bool) -> None:
+        """Link the calls and returns of the completed operations in time order, and group the operations
+        with an unknown outcome by function and argument.
+        """
         self._model, self._late = model, late
         self._operations = [operation for operation in operations if operation.back is not None]
         ends = [(operation.call, 2 * i + 1) for i, operation in enumerate(self._operations)]

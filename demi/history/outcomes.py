@@ -30,12 +30,14 @@ class UnsteadyScenario(Exception):
 
 
 def response_name(scenario: Scenario, position: int) -> str:
-    """Return the name under which a document holds the response to a concurrent request."""
+    """Return the key, such as `buy #0`, of a concurrent request's response in the dictionary of a run's
+    comparable parts.
+    """
     return f"{scenario.at_once[position]['operation']} #{position}"
 
 
 def read_names(scenario: Scenario) -> list[str]:
-    """Return the names under which a document holds the responses to the final reads."""
+    """Return the keys of the final reads' responses in the dictionary of a run's comparable parts."""
     start = len(scenario.at_once)
     return [f"{read['operation']} #{index}" for index, read in enumerate(scenario.then, start)]
 
@@ -57,12 +59,14 @@ class ScenarioRuns:
         self._state_changes: dict[tuple[Order, Order], bool] = {}
 
     def get(self, order: Order, variant: int = PLAIN) -> ServiceRun:
-        """Return a sequential run."""
+        """Return the run that sends the scenario's concurrent requests one at a time in `order`, making
+        it on first use.
+        """
         return self._runs.get(self.scenario, order, variant)
 
     @property
     def ignored_paths(self) -> set[str]:
-        """The paths whose numbers could not be compared so far."""
+        """The paths whose numbers comparisons skip, because they differ between equal sequential runs."""
         return {path for generated in self._generated.values() for path in generated.ignored}
 
     def compare_exactly(self, seen: ServiceRun, expected: ServiceRun) -> Comparison:
@@ -71,7 +75,9 @@ class ScenarioRuns:
         return Comparison(first, second, Allowances(tolerance=self._tolerance(seen, expected)))
 
     def compare(self, seen: ServiceRun, expected: ServiceRun, *orders: Order) -> Comparison:
-        """Compare two runs, allowing for new ids and for what is generated in the given orders."""
+        """Compare two runs, tolerating the ids of new rows and the values that vary when the sequential
+        `orders` are repeated.
+        """
         first, second, initial = self._documents(seen, expected, self.get(()))
         old_ids, new_ids = collect_ids(initial), dict[str, set[int]]()
         for document in (first, second):

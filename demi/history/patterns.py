@@ -62,7 +62,9 @@ class _Attempt(NamedTuple):
 
 
 def recognize_race(statements: Sequence[tuple[str, str]]) -> Pattern | None:
-    """Return the pattern of conflicting statements, given as (request, SQL) in the order of execution."""
+    """Return the known bug pattern that (request, SQL) pairs in execution order form, or None unless
+    exactly one pattern fits.
+    """
     found = {
         pattern
         for first, second in permutations(_attempts(statements), 2)

@@ -59,6 +59,9 @@ class SerialChecker:
     """
 
     def __init__(self, run: SerialRun | None, known: Mapping[str, object] | None = None) -> None:
+        """Create a checker that makes sequential runs with `run`. `known` holds recorded ones, and must
+        contain all that are needed if `run` is None.
+        """
         self.run = run
         self.runs = SequentialRuns(run, known)
         self._generated: dict[str, set[str]] = {}

@@ -47,6 +47,9 @@ class RunMatcher:
     """
 
     def __init__(self, generated: set[str]) -> None:
+        """Start with no ids renamed. `generated` holds the paths whose values vary between equal
+        sequential runs.
+        """
         self._generated = generated
         self._goals: list[tuple[object, object, str]] = []
         self._there: dict[tuple[str, Hashable], object] = {}

@@ -36,6 +36,9 @@ class SequentialRuns:
     """
 
     def __init__(self, run: SerialRun | None, recorded: Mapping[str, Any] | None = None) -> None:
+        """Create a cache that makes missing runs with `run`, preloaded with the `recorded` runs of an
+        earlier check.
+        """
         self.run = run
         self.count = 0
         """How many runs the backend has made."""
@@ -71,7 +74,9 @@ class SequentialRuns:
         return {key: {name: run.as_data() for name, run in self._runs.get(key, {}).items()}}
 
     def share_rows(self, run: ServiceRun) -> ServiceRun:
-        """Return the run with the shared object in place of each row."""
+        """Return the run with its table rows interned, so that equal rows of all cached runs are one
+        object.
+        """
         return replace(run, then=tuple(map(self._share_state, run.then)))
 
     def _share_state(self, result: HttpResult) -> HttpResult:

@@ -84,6 +84,9 @@ class Writers:
     """
 
     def __init__(self, operations: Sequence[Operation], verb: str) -> None:
+        """Index the values that the transactions wrote in steps of the kind `verb`, which is `APPEND` or
+        `WRITE`.
+        """
         self._operations = operations
         self._past_tense = {APPEND: "appended", WRITE: "wrote"}[verb]
         self.writer: dict[tuple[Hashable, Hashable], int] = {}
@@ -104,7 +107,8 @@ class Writers:
     def fault(
         self, reader: int, key: object, value: object, *, newest: bool = True
     ) -> Anomaly | None:
-        """Return the anomaly that reading this value is in any order of transactions, if there is one.
+        """Return the anomaly if transaction `reader` read a value that is unwritten, aborted (G1a),
+        intermediate (G1b) or its own later write, and otherwise None.
 
         `newest` says that the value was the key's current one, in which case it must also be the
         last that its writer wrote there.

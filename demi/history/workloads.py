@@ -65,6 +65,9 @@ class ListAppend:
     """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
+        """Infer the order of each list's elements from the reads, and collect the effective appends that
+        nobody read.
+        """
         self._operations = operations
         self._writers = Writers(operations, APPEND)
         self._faults: list[Anomaly] = []
@@ -215,6 +218,9 @@ class RwRegister:
     """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
+        """Collect each transaction's external reads and final writes, dropping writes that failed or are
+        not known to have happened.
+        """
         self._operations = operations
         self._writers = Writers(operations, WRITE)
         self._internal: list[tuple[bool, Anomaly]] = []

@@ -54,7 +54,8 @@ def read_api_document(path: Path, host: str = "") -> dict[str, Any]:
 
 
 def normalize_document(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Bring an application's own document into the common form.
+    """Return a normalized OpenAPI 3 copy of the Swagger or OpenAPI document that an application
+    generates.
 
     Invalid fields are dropped, because the user cannot correct what a framework generates.
     """

@@ -53,7 +53,9 @@ class Browser:
     _forms: list[Form] = field(default_factory=list)
 
     def complete(self, request: ServiceRequest) -> dict[str, Any]:
-        """Return a request with this user's credentials, and with what it takes from earlier pages."""
+        """Return a request with this user's cookies and tokens, and with the redirects, links and form
+        fields of earlier pages filled in.
+        """
         done = dict(request)
         if done["path"] == REDIRECT:
             done["path"] = self._location
@@ -83,7 +85,9 @@ class Browser:
         return {**done, "headers": headers}
 
     def record(self, request: ServiceRequest, headers: Mapping[str, str], content: Any) -> None:
-        """Keep what the response to a completed request gives to this user."""
+        """Store the cookies, access and CSRF tokens, links and forms of a response for this user's later
+        requests.
+        """
         login = request.get("login")
         self._keeps_cookies |= (
             isinstance(login, Mapping) or "page" in request or "submit" in request
@@ -235,7 +239,9 @@ def find_token(content: Any, headers: Mapping[str, str]) -> str:
 
 
 def _older_token(content: Any) -> str:
-    """Find the access token in a login response by the narrower rule of traces with `"login": true`."""
+    """Return the access token in a login response, or "", by the legacy rule that replays of traces with
+    `"login": true` need.
+    """
     if isinstance(content, str):
         return content if re.fullmatch(r"[\w.~+/=-]{16,}", content) else ""
     for name, value in content.items() if isinstance(content, dict) else ():

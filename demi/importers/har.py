@@ -272,8 +272,8 @@ class _MadeUp:
         self._asked: set[str] = set()
 
     def of(self, request: Mapping[str, Any], sent: datetime) -> list[list[WordPlace]]:
-        """Return the places in a request that use a generated identifier, each with its place in a
-        response.
+        """Return a pair [place in the request, place in an earlier response] for each server-generated
+        identifier that the request uses.
         """
         found: list[list[WordPlace]] = []
         parts = {name: request[name] for name in ("path", "headers", "body") if name in request}

@@ -135,6 +135,9 @@ class Page(HTMLParser):
     """The links, forms and CSRF token of the HTML page at a path."""
 
     def __init__(self, path: str, text: str) -> None:
+        """Parse the HTML `text` served at `path`. Malformed markup ends the parse, and what preceded it
+        is kept.
+        """
         super().__init__()
         self.path = path
         self.links: list[str] = []

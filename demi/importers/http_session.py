@@ -54,7 +54,7 @@ def word_at(value: Any, place: WordPlace) -> str | None:
 
 @dataclass(slots=True)
 class HttpSession:
-    """The state that the clients of one run have from the responses to its setup requests."""
+    """Builds the HTTP requests of one run, filling in the cookies, tokens and ids from earlier responses."""
 
     _responses: Responses = field(default_factory=Responses)
     _browsers: dict[int, Browser] = field(default_factory=dict)

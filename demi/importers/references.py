@@ -108,7 +108,9 @@ def _most_similar_row(listing: Any, sent: Any) -> Any:
 
 
 def _rank(name: str, wanted: str) -> int:
-    """Rank how likely a field is what a parameter of another name means; lower is likelier."""
+    """Rank the response field `name` as a source for the parameter `wanted`, preferring id-like names;
+    lower is better.
+    """
     noun = re.sub(NAMED, "", wanted).lower()
     tests = (
         name in ("id", "_id", "uuid", "pk"),

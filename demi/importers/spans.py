@@ -144,6 +144,9 @@ class _Tree:
     """The spans arranged by parent; each is visited after its parent and answered after its children."""
 
     def __init__(self, spans: Sequence[Span], notes: Notes) -> None:
+        """Index the spans by parent in order of start time, adding duplicates and missing parents to
+        `notes`.
+        """
         self._notes = notes
         self._known = {span.key: span for span in spans}
         if len(self._known) < len(spans):

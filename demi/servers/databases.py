@@ -123,7 +123,9 @@ class DatabaseKind:
         )
 
     def asking(self, host: str, port: int, data: Data) -> list[str]:
-        """Return the command of a client that reads the queries of `rows` from standard input."""
+        """Return the command line of the database's own client, such as `psql`, which reads queries from
+        standard input.
+        """
         user = data.user or "postgres"
         fields = {
             "host": host,

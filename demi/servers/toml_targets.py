@@ -83,6 +83,9 @@ class TargetFile:
     """
 
     def __init__(self, path: Path, content: Table, line: Callable[[tuple[str, ...]], int]) -> None:
+        """Take the parsed `content` of the file at `path`. `line` maps a path of keys to its line number,
+        for error messages.
+        """
         self._path, self._place = path, os.path.relpath(path)
         self._all, self._line = content, line
 

@@ -33,6 +33,7 @@ class Causality:
     __slots__ = ("_clocks", "_column", "_futures", "_pasts", "edges", "homes", "nodes", "sources")
 
     def __init__(self, trace: Trace) -> None:
+        """Compute the vector clock, causal past and direct causes of every event in a trace."""
         touched = [entry.touched for entry in trace.entries]
         self.nodes: tuple[str, ...] = tuple(
             dict.fromkeys([*trace.header.nodes, *(node for nodes in touched for node in nodes)])

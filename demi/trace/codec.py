@@ -182,6 +182,7 @@ class TraceWriter:
     """
 
     def __init__(self, path: Path, header: RunHeader) -> None:
+        """Open a staging file for `path` and write the header, compressed if the name ends in `.gz`."""
         self.path = path
         with _disk_errors(path):
             make_folder(path.parent)

@@ -86,6 +86,9 @@ class Comparison:
     """
 
     def __init__(self, header: RunHeader, entries: Iterable[Entry], machine: int = 1) -> None:
+        """Prepare to compare a replay with a stored header and entries. `machine` is the version of the
+        simulated machine that the replay uses.
+        """
         self._boot = header.boot
         self._same_machine = header.machine == machine
         self._entries = entries

@@ -46,7 +46,7 @@ class SourceLine(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Location(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Where `count` threads or tasks of a node stand. `frames` starts with the innermost."""
+    """The call stack, innermost frame first, that `count` threads or tasks of a node share."""
 
     kind: str
     node: str
@@ -74,7 +74,9 @@ class SourceFiles:
         self._names: dict[str, tuple[str, bool]] = {}
 
     def encode(self, suspensions: Iterable[Suspension], nodes: Sequence[str]) -> list[object]:
-        """Return suspensions as a trace stores them. Tasks with the same stack become one location."""
+        """Convert the call stacks of suspended threads and tasks to the JSON data that a trace stores.
+        Equal stacks become one location.
+        """
         counts = Counter[Suspension]()
         first_names: dict[Suspension, str] = {}
         for suspension in map(self._without_plumbing, suspensions):
@@ -104,7 +106,9 @@ class SourceFiles:
         return external and bool(_PLUMBING.match(point.function if name.endswith(".go") else name))
 
     def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
-        """Return the innermost frames, and the project's own innermost one wherever it is."""
+        """Return the stack frames worth recording: the innermost few, and always the innermost one in the
+        user's project.
+        """
         stack = suspension.stack
         own = [point for point in stack if not self._name(point.path)[1]]
         if suspension.kind == RESUMED:

@@ -96,7 +96,9 @@ class RunHeader:
 
     @property
     def shared_start(self) -> SharedStart | None:
-        """The rule by which the run began like those of other seeds, if it did."""
+        """The parameters of the start-up that this run shared with the runs of other seeds, or None if it
+        shared none.
+        """
         found = self.extra.get(SHARED_START)
         numbers = (
             [found.get(name) for name in SharedStart._fields] if isinstance(found, dict) else []
@@ -174,12 +176,14 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def name(self) -> EventName:
-        """The parsed id."""
+        """The event's id, parsed into its parts, such as its kind, label and nodes."""
         return parse_id(self.id)
 
     @property
     def decides(self) -> str:
-        """The failure rates that `demi why` found around this step, such as `54 → 100 %`, or ""."""
+        """The failure rates before and after this step as `demi why` measured them, such as `54 → 100 %`,
+        or "".
+        """
         match self.extra.get(DECIDES):
             case [int(before), int(after)]:
                 return f"{before} → {after} %"
@@ -193,7 +197,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def touched(self) -> tuple[str, ...]:
-        """The nodes in whose order of events this one takes part, starting with its home."""
+        """The nodes that this event involves or changes, starting with the one at which it happens."""
         nodes = self.name.nodes or ("",)
         return (*nodes, *(node for node in self.also if node not in nodes)) if self.extra else nodes
 

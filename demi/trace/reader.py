@@ -39,6 +39,9 @@ class TraceFile:
     """An open trace file. `footer` is None if the file is still being written or was cut off."""
 
     def __init__(self, path: Path) -> None:
+        """Open a trace, index its lines, and read its header and footer. Raises TraceError if it is
+        unreadable or not a trace.
+        """
         self.path = path
         self.header: RunHeader
         self.footer: Footer | None = None

@@ -55,6 +55,7 @@ class MariadbRows:
     """The tables and sequences of one MariaDB database."""
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
+        """Use `ask` to send SQL to the server, and keep the saved copy in the database named `place`."""
         self._ask, self._place = ask, place
         self.question = _one_message("select '{}'")
         self.limits: list[str] = []

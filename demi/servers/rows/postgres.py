@@ -126,6 +126,7 @@ class PostgresRows:
     """The tables, sequences, materialized views and large objects of one PostgreSQL database."""
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
+        """Use `ask` to send SQL to the server, and keep the saved copy in the schema named `place`."""
         self._ask, self._place = ask, place
         self.question = _read_query(0)
         self.limits: list[str] = []

@@ -113,6 +113,9 @@ class RedisRows:
     """The keys of all databases of one Redis server."""
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
+        """Use `ask` to send commands to the server. `place` is unused, since the saved copy stays in this
+        object.
+        """
         self._ask = ask
         self.question = _evaluate(_READ)
         self.limits: list[str] = []
