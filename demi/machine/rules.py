@@ -55,6 +55,8 @@ class Rules:
     certificates say."""
     hexadecimal_message_pack: bool = False
     """Chunks and HTTP bodies in MessagePack are shown in hexadecimal."""
+    json_chunks: bool = False
+    """A stream of JSON lines is not recognized, so each write is one message named `chunk`."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -102,6 +104,7 @@ _VERSION_2 = Rules(
     default_server_paths=True,
     host_shows_through=True,
     hexadecimal_message_pack=True,
+    json_chunks=True,
     opaque_tls=True,
     closes_clock_page=True,
     endless_polling=True,

@@ -15,7 +15,7 @@ from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
-from demi.interpose.framing.recognize import KNOWN, Framed, decode_for_display, streams
+from demi.interpose.framing.recognize import KNOWN, SECOND, Framed, decode_for_display, streams
 
 Said = list[tuple[str, object]]
 
@@ -362,3 +362,21 @@ def test_no_byte_is_lost_when_something_else_follows(
             frames = framed.feed(stream[a:b]) + (framed.part() if i % 2 else [])
             out += b"".join(frame.data for frame in frames)
         assert out + b"".join(frame.data for frame in framed.rest()) == stream
+
+
+def test_json_lines_are_recognized() -> None:
+    client, server = streams(None)
+    assert cut(client, b'{"type": "vote", "term": 2}\n{"n": 1}\n') == [
+        ("vote", {"type": "vote", "term": 2}),
+        ("line", {"n": 1}),
+    ]
+    assert cut(server, b'{"type": "ack"}\n') == [("ack", {"type": "ack"})]
+
+
+@pytest.mark.parametrize(
+    ("data", "known"),
+    [(b'{"type": "vote"}', KNOWN), (b"{no json}\n", KNOWN), (b'{"type": "vote"}\n', SECOND)],
+    ids=["no line", "no JSON", "machine version 2"],
+)
+def test_what_is_not_taken_for_json_lines(data: bytes, known: tuple[WireProtocol, ...]) -> None:
+    assert [frame.label for frame in streams(None, known=known)[0].feed(data)] == ["chunk"]

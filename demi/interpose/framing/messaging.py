@@ -1,4 +1,4 @@
-"""Split WebSocket, NATS, MQTT and Maelstrom streams into messages.
+"""Split WebSocket, NATS, MQTT, Maelstrom and JSON Lines streams into messages.
 
 WebSocket (RFC 6455, section 5): each frame is one message. Client masks are random, so frames are
 displayed and matched unmasked. Compressed frames (permessage-deflate, RFC 7692) are decompressed when
@@ -13,6 +13,8 @@ like `PUBLISH room/door` or `PUBACK`. The packet layout depends on the version i
 so both directions share it.
 
 Maelstrom (its protocol document): each line is a JSON object, labelled with the `type` in its `body`.
+
+JSON Lines: each line is a JSON object, labelled with its `type`.
 """
 
 from __future__ import annotations
@@ -399,3 +401,20 @@ def _type(line: bytes) -> str:
 
 
 _LINES = Lines(label=_type)
+
+
+class JsonLines(WireProtocol):
+    """Any other protocol with one JSON object per line."""
+
+    def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
+        return Readable(_JSON_LINES(), json_or_text), Readable(_JSON_LINES(), json_or_text)
+
+    def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether `data` starts with a complete line that is a JSON object."""
+        line, end, _ = data.partition(b"\n")
+        is_object = end and line.startswith(b"{") and isinstance(json_or_text(line), dict)
+        return bool(is_object) and not Maelstrom().begins(data, answers)
+
+
+_JSON_LINES = Lines()

@@ -29,13 +29,15 @@ from demi.interpose.framing.base import (
 )
 from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.http2 import Http2
-from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
+from demi.interpose.framing.messaging import JsonLines, Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
 
 FIRST: tuple[WireProtocol, ...] = (Http2(), Resp(), Nats(), Mqtt(), Postgres(), Maelstrom())
 """The protocols that machine version 1 recognized."""
-KNOWN: tuple[WireProtocol, ...] = (*FIRST, MySql(), Mongo(), Amqp())
+SECOND: tuple[WireProtocol, ...] = (*FIRST, MySql(), Mongo(), Amqp())
+"""The protocols that machine version 2 recognized."""
+KNOWN: tuple[WireProtocol, ...] = (*SECOND, JsonLines())
 """The protocols that are recognized besides HTTP/1.1; no two start with the same bytes."""
 
 _Framing = TypeVar("_Framing")

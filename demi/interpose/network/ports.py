@@ -22,7 +22,14 @@ from msgspec.structs import replace
 from demi.core.calls import REFUSED as NOT_MADE
 from demi.core.events import Event
 from demi.interpose.framing.base import MakeDecoder
-from demi.interpose.framing.recognize import FIRST, KNOWN, RecognizedStream, as_version_2, streams
+from demi.interpose.framing.recognize import (
+    FIRST,
+    KNOWN,
+    SECOND,
+    RecognizedStream,
+    as_version_2,
+    streams,
+)
 from demi.interpose.network.datagrams import DATAGRAM, UNREACHABLE
 from demi.interpose.network.streams import OUTCOME, StreamSocket, WirePacket
 from demi.machine.lanes import CUT, Lane, LaneNet
@@ -94,7 +101,7 @@ class Ports:
     ) -> None:
         self.net, self.rules = net, rules
         self._host, self._framing = host, framing
-        self._known = FIRST if rules.few_protocols else KNOWN
+        self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN
         if rules.naive_database_labels:
             self._known = tuple(map(as_version_2, self._known))
             self._framing = lambda port: as_version_2(framing(port))
