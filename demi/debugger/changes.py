@@ -13,7 +13,8 @@ import sys
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import groupby, islice
+from functools import lru_cache
+from itertools import groupby, islice, zip_longest
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -40,6 +41,14 @@ CHECKS_MAX = 5000
 """After so many lines of one step, the rest of it runs unobserved."""
 CHANGES_PER_STEP = 3
 _CONTAINERS = (dict, list, set, deque)
+_NO_FALL_THROUGH = (
+    "JUMP_FORWARD",
+    "JUMP_BACKWARD",
+    "RETURN_VALUE",
+    "RETURN_CONST",
+    "RAISE",
+    "RERAISE",
+)
 
 
 ChooseFrames = Callable[[int, Sequence[FrameType]], Sequence[FrameType]]
@@ -109,17 +118,48 @@ def _watches_of(
 
 
 def _last_read(frame: FrameType, name: str) -> CodePoint | None:
-    """Return the last line, before the one at which a frame stands, that loads a variable or attribute."""
+    """Return the last line that loads a variable or attribute on a way to where a frame stands."""
     code, last = frame.f_code, name.rpartition(".")[2]
-    lines = [
-        instruction.positions.lineno
-        for instruction in dis.get_instructions(code)
-        if instruction.offset < frame.f_lasti
-        and instruction.opname.startswith("LOAD")
-        and instruction.argval == last
-        and instruction.positions is not None
-    ]
-    return CodePoint(code.co_filename, lines[-1] or 0, code.co_qualname) if lines else None
+    for instruction in reversed([*dis.get_instructions(code)]):
+        if (
+            instruction.offset < frame.f_lasti
+            and instruction.opname.startswith(
+                ("LOAD_ATTR", "LOAD_METHOD") if "." in name else "LOAD"
+            )
+            and instruction.argval == last
+            and instruction.positions is not None
+            and _leads_to(code, instruction.offset, frame.f_lasti)
+        ):
+            return CodePoint(code.co_filename, instruction.positions.lineno or 0, code.co_qualname)
+    return None
+
+
+@lru_cache(maxsize=256)
+def _leads_to(code: CodeType, start: int, goal: int) -> bool:
+    """Return whether execution can get from one bytecode offset to a later one within one loop iteration.
+
+    It cannot if `start` lies in a branch that ends with `continue` or `return`, or in the `if` whose
+    `else` holds `goal`.
+    """
+    bytecode = dis.Bytecode(code)
+    handlers = bytecode.exception_entries  # type: ignore[attr-defined]
+    instructions = [*bytecode]
+    successors: dict[int, list[int]] = {}
+    for instruction, following in zip_longest(instructions, instructions[1:]):
+        offset = instruction.offset
+        targets = [handler.target for handler in handlers if handler.start <= offset < handler.end]
+        if instruction.opcode in dis.hasjrel:
+            targets.append(instruction.argval)
+        if following is not None and not instruction.opname.startswith(_NO_FALL_THROUGH):
+            targets.append(following.offset)
+        successors[offset] = targets
+    reached, pending = {start}, [start]
+    while pending:
+        new = {target for target in successors[pending.pop()] if target > start} - reached
+        reached |= new
+        pending += new
+    # `f_lasti` may point into the inline cache that follows an instruction.
+    return max(offset for offset in successors if offset <= goal) in reached
 
 
 def _writing_lines(code: CodeType, name: str) -> set[int | None]:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import types
 from pathlib import Path
 
 import pytest
 
 import demi
-from demi.debugger.changes import with_changing_lines
+from demi.debugger.changes import _last_read, with_changing_lines
 from demi.engine.project import Project
 from demi.render.cause import find_cause
 from demi.scheduler.execute import Subject
@@ -87,3 +89,33 @@ def test_a_preemption_is_followed_by_the_write_of_the_other_thread(tmp_path):
         while driver.violation is None:
             driver.take(max(driver.enabled, key=lambda event: event != "app!increment:resume#2"))
         assert lines_of(subject, driver.trace()) == ["self.value = value + 1"] * 2
+
+
+async def read_in_another_branch(self):
+    while True:
+        if self.leads:
+            print(self.term)
+            continue
+        await self.wait()
+
+
+async def read_in_this_branch(self):
+    while True:
+        if not self.leads:
+            term = self.term
+        try:
+            raise TimeoutError(term)
+        except TimeoutError:
+            await self.wait()
+
+
+@pytest.mark.parametrize(
+    ("function", "line"), [(read_in_another_branch, None), (read_in_this_branch, 3)]
+)
+def test_a_read_counts_only_if_it_leads_to_the_wait(function, line):
+    node = types.SimpleNamespace(leads=False, term=1, wait=lambda: asyncio.sleep(0))
+    coroutine = function(node)
+    coroutine.send(None)
+    read = _last_read(coroutine.cr_frame, "self.term")
+    coroutine.close()
+    assert (read and read.line - function.__code__.co_firstlineno) == line
