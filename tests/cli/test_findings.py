@@ -167,6 +167,13 @@ def test_how_often_a_run_fails_is_said_where_it_does_not_always() -> None:
         )
 
 
+def test_again_checks_several_findings_at_a_time(demi: Demi) -> None:
+    change(demi, *FIXED)
+    done = demi("again", "-j", 2, "--json")
+    verdicts = [(one["id"], one["verdict"]) for one in done.json if one["type"] == "again"]
+    assert (done.code, verdicts) == (1, [(1, "gone"), (2, "still")])
+
+
 def test_again_asks_for_other_orders(demi: Demi) -> None:
     """With another name of a message, half of the recorded run cannot happen, but the bug is there."""
     change(demi, '"want"', '"need"')

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import CancelledError, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
@@ -13,11 +16,13 @@ import typer
 from demi.cli.commands.findings import NO_FINDINGS, Numbers, outcome_word
 from demi.cli.options import Strict
 from demi.console.messages import command, notice, summary
+from demi.console.progress import LIVE_SECONDS
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, StoreError
 from demi.core.invariant import Severity
 from demi.engine.hunt_store import current_commit, timestamp
+from demi.engine.prepare import worker_count
 from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding
 from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
 from demi.engine.settings import parse
@@ -33,6 +38,9 @@ def again(
         typer.Option(help="How long to try each finding's inputs in other orders; 0 for no limit."),
     ] = f"{DEFAULT_SECONDS:g}s",
     strict: Strict = None,
+    workers: Annotated[
+        str, typer.Option("--workers", "-j", help="How many findings to check at a time, or auto.")
+    ] = "1",
 ) -> int:
     """Check which findings still occur with the code as it is now.
 
@@ -47,15 +55,16 @@ def again(
     """
     session: CommandSession = context.obj
     seconds = parse("max_time", max_time, "--max-time")
-    is_strict = session.settings("", {"strict": strict}).strict
+    settings = session.settings("", {"strict": strict, "workers": workers})
+    is_strict = settings.strict
     commit = current_commit()
     results: list[tuple[Finding, Reproduction]] = []
     store_error: StoreError | None = None
     with open_findings(session.project.store_folder()) as store:
         root = store.folder.parent.resolve()
         chosen = [table.finding(store, number) for number in numbers or ()]
-        for finding in chosen or table.findings(store):
-            result = _check(session, finding, root, seconds)
+        chosen = chosen or [*table.findings(store)]
+        for finding, result in _check_all(session, chosen, root, seconds, worker_count(settings)):
             try:
                 table.store_recheck_result(
                     store, finding.id, result.verdict, result.reason, commit, timestamp()
@@ -94,10 +103,60 @@ def again(
     return int(code)
 
 
-def _check(session: CommandSession, finding: Finding, root: Path, seconds: float) -> Reproduction:
-    """Check one finding with a progress line, and report its first replay as soon as that passes."""
+def _check_all(
+    session: CommandSession, findings: Sequence[Finding], root: Path, seconds: float, workers: int
+) -> Iterator[tuple[Finding, Reproduction]]:
+    """Check up to `workers` findings at a time, and yield the results in the order of `findings`."""
+    if min(workers, len(findings)) <= 1:
+        yield from ((finding, _check(session, finding, root, seconds)) for finding in findings)
+        return
+    stopped = threading.Event()
+
+    def stop_if_asked() -> None:
+        """End a thread's check, and with it its process, once the command has been interrupted."""
+        if stopped.is_set():
+            raise CancelledError
+
+    pool = ThreadPoolExecutor(workers)
+    try:
+        futures = [
+            pool.submit(_recheck, finding, root, seconds, lambda result: None, stop_if_asked)
+            for finding in findings
+        ]
+        for finding, future in zip(findings, futures, strict=True):
+            with session.progress() as progress:
+                while not wait([future], LIVE_SECONDS).done:
+                    progress.update(f"again  finding {finding.id}  {progress.elapsed:.0f} s")
+            yield finding, future.result()
+    finally:
+        stopped.set()
+        pool.shutdown(cancel_futures=True)
+
+
+def _recheck(
+    finding: Finding,
+    root: Path,
+    seconds: float,
+    on_replay: Callable[[Reproduction], None],
+    on_tick: Callable[[], None],
+) -> Reproduction:
+    """Check one finding in a new process; see `recheck_finding` for the arguments."""
     if not finding.trace.is_file():
         return Reproduction(UNCLEAR, TRACE_LOST)
+    return recheck_finding(
+        finding.trace.resolve(),
+        finding.fingerprint,
+        finding_target_options(finding, root, root),
+        root,
+        os.environ,
+        seconds=seconds,
+        on_replay=on_replay,
+        on_tick=on_tick,
+    )
+
+
+def _check(session: CommandSession, finding: Finding, root: Path, seconds: float) -> Reproduction:
+    """Check one finding with a progress line, and report its first replay as soon as that passes."""
     with ExitStack() as display:
         progress = display.enter_context(session.progress())
         activity, limit = "replaying", ""
@@ -111,15 +170,12 @@ def _check(session: CommandSession, finding: Finding, root: Path, seconds: float
             progress = display.enter_context(session.progress())
             activity, limit = "trying other orders", f" of {seconds:g}" if seconds else ""
 
-        return recheck_finding(
-            finding.trace.resolve(),
-            finding.fingerprint,
-            finding_target_options(finding, root, root),
+        return _recheck(
+            finding,
             root,
-            os.environ,
-            seconds=seconds,
-            on_replay=on_replay,
-            on_tick=lambda: progress.update(
+            seconds,
+            on_replay,
+            lambda: progress.update(
                 f"again  finding {finding.id}  {activity}  {progress.elapsed:.0f}{limit} s"
             ),
         )
