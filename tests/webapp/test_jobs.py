@@ -7,6 +7,8 @@ import json
 import pytest
 
 from demi.core.errors import ExitCode
+from demi.render.cause import project_lines
+from demi.trace.codec import load
 
 from .test_first_contact import assert_found_and_replays, demi, fuzz, needs_processes, needs_redis
 
@@ -54,6 +56,8 @@ def test_a_request_that_is_valid_only_before_a_job_races_with_that_job(tmp_path)
     result = fuzz_shop(tmp_path, ENQUEUE, 'store.get("status") or store.set("status", "paid")')
     assert_found_and_replays(tmp_path, result, "shop:app")
     assert fingerprint_in(result[1]).endswith("POST /orders/{id}/cancel + job of POST /orders")
+    (saved,) = (tmp_path / "traces").iterdir()
+    assert {line.file for line, _ in project_lines(load(saved))} == {"shop.py", "worker.py"}
     assert demi(tmp_path, "again", "1")[0] == ExitCode.VIOLATION
     (tmp_path / "worker.py").write_text(WORKER.format(job=PAY))
     assert demi(tmp_path, "again", "1")[0] == ExitCode.OK

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import filecmp
 import os
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from demi.core.events import FIRST_EXTERNAL, Event
 from demi.core.locations import PREEMPTED, RESUMED, SENT, WAITING, CodePoint, Suspension
@@ -96,6 +99,12 @@ class ProcessInspection(ProcessLifecycle):
             name, server = path.removeprefix(folder), self._servers[node]
             originals = self._beside / server.folder / name, self._beside / name
             path = next((str(original) for original in originals if original.is_file()), path)
+            if not Path(path).is_relative_to(self._beside):
+                # The folder of a web application is itself a temporary copy of its project.
+                for twin in (root / name for root in (self._beside, *self._beside.parents)):
+                    with contextlib.suppress(OSError):
+                        if filecmp.cmp(twin, path):
+                            return point._replace(path=str(twin))
         return point._replace(path=path)
 
     def command_of_node(self, node: str) -> list[str]:
