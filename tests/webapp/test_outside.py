@@ -242,3 +242,10 @@ def test_a_malformed_file_is_named_with_its_line(tmp_path, monkeypatch, name, te
     with pytest.raises(DemiError) as raised:
         rules_of(tmp_path, name, text)
     assert raised.value.where == where
+
+
+def test_masking_the_access_token_does_not_hide_the_id():
+    peer = open_peer(Stub(), "pay.example", 443)
+    reply = peer.feed(b"POST /charges HTTP/1.1\r\nHost: pay.example\r\nContent-Length: 0\r\n\r\n")
+    body = json.loads(reply.partition(b"\r\n\r\n")[2])
+    assert body["access_token"] not in body["id"]

@@ -167,6 +167,8 @@ def _default_response(path: str, content: Any, new_id: str) -> Response:
     """Return a success that repeats the request's fields and adds those that clients usually read."""
     resource = re.sub(r"\W", "_", path.rstrip("/").rpartition("/")[2]).removesuffix("s")
     ids = dict.fromkeys((*_ID_FIELDS, f"{resource}_id"), new_id)
+    # Output masks the value of `access_token` wherever it occurs, which must not hide the other ids.
+    ids["access_token"] = "stub_" + sha256(new_id.encode()).hexdigest()[:16]
     flags = dict.fromkeys(("ok", "success", "paid", "approved", "valid"), True)
     echoed = content if isinstance(content, dict) else {}
     data = {**ids, **flags, "expires_in": 3600, **echoed, "id": new_id, "status": "succeeded"}
