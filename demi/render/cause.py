@@ -37,7 +37,7 @@ from demi.history.patterns import (
 )
 from demi.history.racing import written_tables
 from demi.render.cells import brief, safe
-from demi.render.conflicts import Conversations, data_access
+from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.stale_reads import RaceFinder
 from demi.trace.locations import Location, SourceFiles, SourceLine, locations_in
@@ -69,6 +69,8 @@ _AT_LOCKS = (
 _RACING_REQUEST = re.compile(r"(request \d+|\w+):?\s*(?:(.+?):(\d{1,9})(?: (\S+))?(?: < .*)?)?")
 """The middle of a `race` row: `request 1  app.py:12` or `A: app.py:12 buy < app.py:30 post`."""
 _WRONG_TABLE = re.compile(r": table (?:\w+\.)*(\w+)")
+_STUB_NODE = "effects-rows"
+"""The node that answers the outgoing calls of a web application that runs as processes."""
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 
 
@@ -186,7 +188,11 @@ def _describe_statement(entry: Entry) -> str:
     message = entry.msg
     if isinstance(message, list):
         return _LONG_ID.sub(r"\1...", " ".join(str(word)[:200] for word in message[:WORDS_MAX]))
-    return sql_of(message) or f"{entry.name.label} to {entry.name.node}"
+    label, node = entry.name.label, entry.name.node
+    if is_http(entry, "method"):  # The label has only the beginning of a long path.
+        request = f"{message['method']} {str(message.get('path', '')).partition('?')[0]}"
+        label = request[:200] if request.startswith(label) else label
+    return sql_of(message) or f"{label} to {'an outside service' if node == _STUB_NODE else node}"
 
 
 def _describe_rows(reply: object) -> str:

@@ -10,6 +10,7 @@ gets narrower, labels move from the lanes into the text beside them, and finally
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -184,10 +185,29 @@ def short_names(names: Sequence[str], rooms: Sequence[int], more: str) -> list[s
     rest = [name[common:] or name for name in names]
     if all(map(_fits, rest, rooms)):
         return rest
-    return [
+    titles = [
         clip(name, room, more if room > PREFIX_MAX else "") or name[:1]
         for name, room in zip(rest, rooms, strict=True)
     ]
+    repeated = [index for index, title in enumerate(titles) if titles.count(title) > 1]
+    for index in sorted(repeated, key=lambda index: -len(rest[index])):
+        if titles[index] != rest[index] and (
+            titles.count(titles[index]) > 1 or rest[index][-1].isdigit()
+        ):
+            variants = _abbreviations(rest[index], rooms[index])
+            titles[index] = next(
+                (title for title in variants if title not in titles), titles[index]
+            )
+    return titles
+
+
+def _abbreviations(name: str, room: int) -> list[str]:
+    """Return other short forms of a name that fit: `wo1` for `worker1`, `p-r` for `postgres-rows`."""
+    last = re.search(r"\d+$|[-_.][^-_.](?=[^-_.]*$)", name)
+    ends = [last[0]] if last else []
+    ends += [name[-length:] for length in range(1, room + 1)]
+    forms = [name[: room - len(end)] + end for end in ends if len(end) <= room]
+    return [form for form in forms if _fits(form, room)]
 
 
 def _fits(name: str, room: int) -> bool:

@@ -54,6 +54,9 @@ COUNTED_MIN = 10
 
 THREAD = "a thread "
 
+ECHOED_RESPONSE = '{"ok": ['
+"""demi's own HTTP client prints each response that it receives, in a line that starts like this."""
+
 LOST_MAX = 2
 """The most ids of lost messages that one row names."""
 
@@ -120,7 +123,7 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
             hidden += not shown.repeated
             continue
         if hidden >= COUNTED_MIN and not shown.notes:
-            yield replace(painter.fold_row(hidden, "ordinary"), step=step - hidden)
+            yield replace(painter.fold_row(hidden, "hidden"), step=step - hidden)
         hidden = 0
         if step in shown.notes:
             yield from painter.annotate(step, *story.read_step(step), shown.notes[step])
@@ -129,7 +132,7 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
         if step == painter.bad_step:
             yield painter.violation_row(story.state_after(step))
     if hidden:
-        yield replace(painter.fold_row(hidden, "ordinary"), step=last - hidden + 1)
+        yield replace(painter.fold_row(hidden, "hidden"), step=last - hidden + 1)
     if last < len(trace):
         yield painter.fold_row(len(trace) - max(last, first - 1), "later")
 
@@ -409,6 +412,8 @@ class Painter:
             more = f" +{len(lost) - LOST_MAX}" if len(lost) > LOST_MAX else ""
             parts.append((f"lost {named}{more}", "lost"))
         others = [line for line in entry.log if not line.startswith(THREAD_STOPPED_PREFIX)]
+        if isinstance(entry.msg, dict) and "status" in entry.msg:
+            others = [line for line in others if not line.startswith(ECHOED_RESPONSE)]
         parts += [(f'"{safe(line, self.plain)}"', "dim") for line in others]
         if name.kind == Kind.DELIVER and entry.msg not in (None, {}, []):
             parts.append((payload, "payload"))

@@ -83,15 +83,15 @@ class Outline(NamedTuple):
     @property
     def description(self) -> str:
         """A phrase that says what is hidden, or "" if nothing is."""
-        phrases = ["without steps that only open or end a connection"] * self.connections
-        phrases += ["repeated steps in one line"] * bool(self.repeated)
+        phrases = ["steps that only open or close a connection are hidden"] * self.connections
+        phrases += ["repetitions are folded"] * bool(self.repeated)
         if phrases:
             return ", ".join(phrases)
         if self.notes:
             return f"showing {len(self.steps)}: inputs, faults, rare log lines and new values"
         if self.by_conflict:
             return f"showing {len(self.steps)}, the others folded"
-        others = "the others in the ordinary order"
+        others = "the others follow the default schedule"
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
 

@@ -82,18 +82,23 @@ class RaceFinder:
 
     def _calls(self, window: _Window) -> list[int]:
         """Return the HTTP requests that the reader sends while it is preempted."""
+        return self._requests(window.reader, window.start, window.end)
+
+    def _requests(self, activity: int, start: int, end: int) -> list[int]:
+        """Return the HTTP requests of an activity in some steps, except those that only open a tunnel."""
         return [
             step
-            for step in range(window.start, window.end)
+            for step in range(start, end)
             if is_http(self._entries[step - 1], "method")
-            and self._conversations.sender(step) == window.reader
+            and self._entries[step - 1].msg["method"] != "CONNECT"
+            and self._conversations.sender(step) == activity
         ]
 
     def _steps_of(self, window: _Window) -> list[int]:
         """Return the steps that show one race.
 
-        These are the stale reads, the other activity's accesses in between, the reader's HTTP requests,
-        and its later writes.
+        These are the stale reads, the other activity's accesses in between, the HTTP requests of both,
+        and the reader's later writes.
         """
         own, others = self._accesses[window.reader], self._accesses[window.writer]
         before = [step for step in own if step <= window.start and self._reads[step]]
@@ -111,7 +116,8 @@ class RaceFinder:
         shared = {data for step in earlier for data in self._reads[step] | self._writes[step]}
         late = [step for step in after if self._writes[step] & shared]
         late = late or [step for step in after if self._writes[step]][:1]
-        parts = reads, overtaking, self._calls(window), late
+        their_calls = self._requests(window.writer, meanwhile[0], meanwhile[-1])
+        parts = reads, overtaking, self._calls(window), their_calls, late
         return sorted({step for part in parts for step in part[:STATEMENTS_PER_PART]})
 
     def _last_for_each(

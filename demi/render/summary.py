@@ -8,7 +8,8 @@ text from it.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
@@ -68,14 +69,15 @@ def heading(
         facts += [
             f"network {header.network}{' lossy' if header.lossy else ''}",
             f"timers {header.timers}",
-            f"strategy {header.strategy or 'unknown'}, seed {header.seed}",
+            f"seed {header.seed}"
+            if header.strategy == "minimized"
+            else f"strategy {header.strategy or 'unknown'}, seed {header.seed}",
         ]
     size = [
         _pluralize(steps, "event"),
-        f"{_pluralize(trace.deliveries, 'delivery', 'deliveries')}",
-        _pluralize(trace.externals, "external"),
+        _pluralize(trace.externals, "input or fault", "inputs or faults"),
         *([f"minimized from {header.parent}"] if header.parent else []),
-        *([f"{outlined} (demi view --from 1: all)"] if outlined else []),
+        *([outlined, "--from 1 shows all"] if outlined else []),
         *([] if shown == (1, steps) or not steps else [f"showing {shown[0]} to {shown[1]}"]),
     ]
     settings = [
@@ -184,6 +186,7 @@ WORD = re.compile(r"[\w.\-]+")
 WORDS_SCANNED = 2000  # characters of a violation's text that are searched for values
 STORY_STEPS_MAX = 100_000  # beyond, a picture on paper has lost its reader anyway
 FIELDS_MAX = 3  # values said of a node
+OTHER_NODES_MAX = 2  # nodes that are explained although the violation does not name them
 
 Look = Callable[[int], tuple[Entry, EventName, StepDiff]]
 """Returns the entry, the parsed name and the changes of a step, counted from 1."""
@@ -225,20 +228,39 @@ def _format_field(field: str, value: object, plain: bool) -> str:
 def describe_node_history(
     found: Violation, node: str, seen: ObservedState, look: Look, plain: bool = False
 ) -> list[str]:
-    """Return lines with a node's mentioned values, the step that set the last, and whether that was a
-    duplicate.
+    """Return lines that say how a node came to the values that a violation is about.
 
-    `seen` is the node's state after the violating step.
+    These are the values that its text mentions or its invariant has read. The lines name the step that
+    set the last of them, and say if its message was a duplicate or disagrees with them. `seen` is the
+    node's state after the violating step.
     """
-    fields = mentioned_fields(found, seen)
+    read = [
+        field
+        for field, value in seen.fields.items()
+        if f"{node}.{field}" in found.detail.read
+        and seen.since.get(field)
+        and isinstance(value, (str, int, float))
+    ]
+    fields = [*dict.fromkeys([*mentioned_fields(found, seen), *read])][:FIELDS_MAX]
+    fields.sort(key=lambda field: not isinstance(seen.fields[field], str))
     since = max((seen.since.get(field, 0) for field in fields), default=0)
-    values = ", ".join(mentioned_values(found, seen, plain))
+    values = ", ".join(_format_field(field, seen.fields[field], plain) for field in fields)
     if not since:
         return [f"{node}: {values}"] if values else []
     entry, name, diff = look(since)
     if all(" " in field for field in fields):  # of a part that an input may have changed unseen
         return [f"{node}: {values}, seen at step {since}, {safe(entry.id, plain)}"]
-    lines = [f"{node}: {values} since step {since}, {_describe_trigger(entry, name, plain)}"]
+    trigger = _describe_trigger(entry, name, plain)
+    # A message with another term or version than its receiver's is often the stale one.
+    message = entry.msg if name.kind == Kind.DELIVER and isinstance(entry.msg, dict) else {}
+    differing = [
+        _format_field(field, message[field], plain)
+        for field in fields
+        if type(message.get(field)) is type(seen.fields[field]) is int
+        and message[field] != seen.fields[field]
+    ]
+    trigger += f", which has {', '.join(differing)}" if differing else ""
+    lines = [f"{node}: {values} since step {since}, {trigger}"]
     # Where the protocol is unknown, equal messages are mostly routine acknowledgements.
     if diff.repeats and name.label != "chunk":
         first = look(diff.repeats)[0].id
@@ -249,16 +271,27 @@ def describe_node_history(
     return lines
 
 
+def nodes_to_explain(found: Violation, names: Sequence[str]) -> list[str]:
+    """Return the nodes of a violation and, if its text names none, a few that its invariant has read."""
+    nodes = [*found.detail.nodes]
+    if set(names).isdisjoint(WORD.findall(found.detail.text[:WORDS_SCANNED])):
+        # The invariant has looked closest at the nodes of which it has read the most fields.
+        counts = Counter(field.rpartition(".")[0] for field in found.detail.read)
+        most = max(counts.values(), default=0)
+        others = [node for node, count in counts.items() if count == most and node not in nodes]
+        nodes += others if len(others) <= OTHER_NODES_MAX else []
+    return [node for node in nodes if node in names]
+
+
 def describe_node_histories(trace: Trace, plain: bool = False) -> list[str]:
     """Return `describe_node_history` for each node in a violation, unless the trace is very long."""
     found = trace.violation
     if found is None or len(trace) > STORY_STEPS_MAX:
         return []
     known = story_of(trace)
-    nodes = [node for node in found.detail.nodes if node in trace.header.nodes]
     return [
         line
-        for node in nodes
+        for node in nodes_to_explain(found, trace.header.nodes)
         for line in describe_node_history(
             found, node, known.node_state_after(node, len(trace)), known.read_step, plain
         )

@@ -14,7 +14,7 @@ from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
-from demi.render.summary import describe_node_history
+from demi.render.summary import describe_node_history, nodes_to_explain
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.model import Entry, Trace, original_text
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
@@ -172,11 +172,10 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     if before:
         lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
     if model.facts.known >= model.violating_step:
-        for node in found.detail.nodes:
-            if node in source.header.nodes:
-                seen = model.facts.node_state_after(node, model.violating_step).copy()
-                told = describe_node_history(found, node, seen, model.facts.read_step, plain)
-                lines += [(line, "") for line in told]
+        for node in nodes_to_explain(found, source.header.nodes):
+            seen = model.facts.node_state_after(node, model.violating_step).copy()
+            told = describe_node_history(found, node, seen, model.facts.read_step, plain)
+            lines += [(line, "") for line in told]
     where = f"step {model.violating_step}" if model.violating_step else "while starting"
     return Section(f"VIOLATED {safe(found.fingerprint, plain)} {where}", tuple(lines))
 

@@ -144,3 +144,16 @@ def test_the_cause_of_a_race_with_a_worker_is_its_stale_read_and_its_call():
         "api>db:SELECT#5",
         "api>db:UPDATE#2",
     ]
+
+
+def test_the_cause_names_the_call_that_the_overtaking_job_makes():
+    trace = load(Path(__file__).with_name("cases") / "shop-worker.jsonl.gz")
+    sites = [(site.statement.split()[0], site.frames[0].file) for site in find_cause(trace).sites]
+    assert sites == [
+        ("SELECT", "app/db.py"),
+        ("SELECT", "app/db.py"),
+        ("POST", "app/payments.py"),
+        ("UPDATE", "app/worker.py"),
+        ("UPDATE", "app/main.py"),
+    ]
+    assert find_cause(trace).sites[2].statement.endswith("/capture to an outside service")

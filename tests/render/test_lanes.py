@@ -19,7 +19,7 @@ from rich.console import Console
 
 from demi.core.invariant import Detail, Verdict, Violation
 from demi.core.quoting import decode_length_prefixed
-from demi.render.cells import Row, as_text, clip_label
+from demi.render.cells import Row, as_text, clip_label, short_names
 from demi.render.lanes import render, rows
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
@@ -267,3 +267,15 @@ def test_where_a_thread_was_stopped_and_text_behind_a_length_can_be_read() -> No
     assert any("add#2" in row and "  waits before ftruncate wal" in row for row in picture)
     for same in ("ff00", "00000003zz", "cafe", "", {"a": 1}, None, "00000002ff00"):
         assert decode_length_prefixed(same) == same
+
+
+@pytest.mark.parametrize(
+    ("names", "titles"),
+    [
+        (["postgres", "api", "postgres-rows"], ["pos", "api", "p-r"]),
+        (["api", "worker1", "worker2"], ["api", "wo1", "wo2"]),
+        (["api", "backup", "backend"], ["api", "bac", "bad"]),
+    ],
+)
+def test_no_two_lanes_have_the_same_title(names: list[str], titles: list[str]) -> None:
+    assert short_names(names, [3] * len(names), "~") == titles

@@ -90,7 +90,9 @@ RACE = [
 def test_a_short_run_is_the_race_alone() -> None:
     run = interrupted()
     assert run.shown() == RACE
-    assert "without steps that only open or end a connection" in "\n".join(render(run.trace(), 100))
+    assert "steps that only open or close a connection are hidden" in "\n".join(
+        render(run.trace(), 100)
+    )
     assert "connect#1" in "\n".join(render(run.trace(), 100, first=1))
     assert "connect#1" in str(render_trace_messages(run.trace(), 100, filter_="label:connect"))
     assert "end a connection are left out." in report([Source(run.trace())])
