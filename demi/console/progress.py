@@ -36,6 +36,8 @@ FIRST_SECONDS = 1.0  # the first line comes early, to show that the search is ru
 
 LIVE_SECONDS = 0.25
 
+ESTIMATE_RUNS_MIN = 20  # the time of fewer runs is mostly that of starting up
+
 STANDARD_ERROR = 2
 
 
@@ -140,7 +142,9 @@ def report_slow_start(name: str, quiet: bool) -> Iterator[None]:
 def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
     """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`."""
     runs, steps = stats.counts["runs"], stats.counts["steps"]
-    left = f"  {clock(stats.left)} left" if runs and stats.left >= 0 else ""
+    if not runs:
+        return f"fuzz {name[:16]}  starting up and making the first run  {clock(stats.seconds)}"
+    left = f"  {clock(stats.left)} left" if runs >= ESTIMATE_RUNS_MIN and stats.left >= 0 else ""
     return (
         f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps  "
         f"seed {seed}{left}"

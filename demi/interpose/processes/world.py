@@ -133,7 +133,7 @@ class ProcessWorld(ProcessInspection):
             tier="T1",
             how="processes",
             turns=CALLS,
-            given="nodes at rest between two messages",
+            given="no node is preempted between two messages",
             machine=self.rules.machine,
             fatal_lines=any(server.fatal for server in servers.values()),
         )

@@ -131,7 +131,7 @@ class _Compose:
             servers[name] = Server(**fields)
         idle = [name for name in self._services if name not in servers]
         stack = Deployment(servers, asked, databases, workers=tuple(workers))
-        said = [f"{', '.join(idle)}: not needed by {asked}, which is asked"] if idle else []
+        said = [f"{', '.join(idle)}: not started, because {asked} does not need them"] * bool(idle)
         name = self._config.content.get("name") or self._path.resolve().parent.name
         made = deployment_target(str(name), partial(_with_options, stack), self._folder)
         return made, "; ".join([*said, *self._config.notes])

@@ -210,7 +210,7 @@ def test_a_service_with_its_database_needs_no_word_for_demi(tmp_path: Path) -> N
     found = read_stack(tmp_path / "compose.yaml")
     assert found is not None
     target, said = found
-    assert said == "page, mail: not needed by api, which is asked"
+    assert said == "page, mail: not started, because api does not need them"
     assert target.started is not None
     stack = target.started(target.defaults)
     assert (stack.service, [*stack.databases], [*stack.servers]) == (
