@@ -82,7 +82,8 @@ docs: .venv/.stamp
 
 documents: .venv/.stamp
 	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) -m 'slow or not slow' tests/test_docs.py tests/test_site.py
+	$(BIN)/python -m pytest $(PARALLEL) -m 'slow or not slow' tests/test_docs.py tests/test_site.py \
+		tests/export/test_page_pictures.py
 
 slow: .venv/.tests
 	$(COMPILED)

@@ -15,18 +15,19 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from browser import CHROMIUM, Page
+from gallery import PICTURES, RAFT, ROOT, SEATS, WORKER, in_recorded_project
 
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.trace.codec import load
 
-ROOT = Path(__file__).parent.parent.parent
-PICTURES = ROOT / "docs" / "gallery" / "pages"
 RUNS = {
-    "raft.png": "raft/raft-45.min.jsonl",
-    "requests.png": "services/checkout.min.jsonl",
-    "network.png": "sdn/R1.min.jsonl",
-    "etcd.png": "processes/etcd.min.jsonl.gz",
+    "raft.png": RAFT,
+    "requests.png": ROOT / "traces/services/checkout.min.jsonl",
+    "network.png": ROOT / "traces/sdn/R1.min.jsonl",
+    "etcd.png": ROOT / "traces/processes/etcd.min.jsonl.gz",
+    "seats.png": SEATS,
+    "worker.png": WORKER,
 }
 NEAR = 2.0  # other fonts give less than that; another run gives more
 pytestmark = [
@@ -38,8 +39,9 @@ pytestmark = [
 def seen(page: Page, name: str, folder: Path) -> bytes:
     """What the page of a run looks like."""
     file = folder / f"{name}.html"
-    trace = load(ROOT / "traces" / RUNS[name])
-    file.write_text(FORMATS["html"].write(Source(trace, Path(RUNS[name]).name)), "utf-8")
+    path = RUNS[name]
+    with in_recorded_project(path):
+        file.write_text(FORMATS["html"].write(Source(load(path), path.name)), "utf-8")
     page.open(file.as_uri())
     return page.picture()
 
