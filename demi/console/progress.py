@@ -143,7 +143,7 @@ def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
     """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`."""
     runs, steps = stats.counts["runs"], stats.counts["steps"]
     if not runs:
-        return f"fuzz {name[:16]}  starting up and making the first run  {clock(stats.seconds)}"
+        return f"fuzz {name[:16]}  0 runs  starting up  {clock(stats.seconds)}"
     left = f"  {clock(stats.left)} left" if runs >= ESTIMATE_RUNS_MIN and stats.left >= 0 else ""
     return (
         f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps  "
