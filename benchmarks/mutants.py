@@ -159,8 +159,8 @@ MUTANTS = (
     ),
     Mutant(
         "asyncio: a healed cut of one way holds new connections",
-        "interpose/asyncio/faults.py",
-        "net.held.discard((a, b))",
+        "machine/lanes.py",
+        "self.held.discard((src, dst))",
         "pass",
         "tests/interpose/aio/test_streams.py",
     ),
