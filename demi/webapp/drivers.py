@@ -27,7 +27,9 @@ UNTESTED_AS_PROCESSES = (
 
 
 class WebDriver(DefaultDriver):
-    """Reports how far the operations of a web application came."""
+    """The base search driver for web applications, which reports how many API operations succeeded and
+    were raced.
+    """
 
     runs_on_cluster = False
     start_counts_toward_time = True
@@ -67,7 +69,9 @@ class InProcessDriver(WebDriver):
         self._scope = scope
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
-        """Return the user's seed, or else round the seed down to the start of its period."""
+        """Return the user's seed unchanged, or round a random one down to a multiple of the period after
+        which the scenarios start over.
+        """
         return seed if chosen_by_user else seed - seed % self._scope.period
 
     def describe_plan(self, config: Config) -> Sequence[str]:

@@ -140,7 +140,7 @@ def _describe_chance(prober: Prober) -> list[str]:
 
 
 def record_unchecked(operations: str) -> RunStats:
-    """Return the fact that a failure of the system kept a scenario from being checked."""
+    """Return run statistics which record that a process failure kept these operations from being checked."""
     return RunStats(funnel={json.dumps([_UNCHECKED, operations]): 1})
 
 
@@ -157,7 +157,9 @@ class FunnelRecorder:
         self._visits_seen = self._left_out_seen = 0
 
     def record(self, visit_index: int) -> RunStats:
-        """Return the facts that a visit adds."""
+        """Return, as run statistics, the probe outcomes and raced pairs not yet reported, up to the
+        scenario at `visit_index`.
+        """
         ordering, catalog = self._ordering, self._ordering.catalog
         facts: list[list[object]] = []
         for index in range(
@@ -209,7 +211,9 @@ class Funnel:
 
     @classmethod
     def of(cls, keys: Mapping[str, int]) -> Funnel | None:
-        """Read `RunStats.funnel`. None means that no run has ended."""
+        """Build the counts from the JSON-encoded keys of `RunStats.funnel`, or return None if no run has
+        ended.
+        """
         facts = defaultdict(list)
         for stage, *values in map(json.loads, keys):
             facts[stage].append(values)

@@ -227,6 +227,9 @@ class _SourceReader:
     def __init__(
         self, found: RequestFields, bodies: set[str], known: Mapping[str, Any], depth: int
     ) -> None:
+        """Prepare to add fields to `found`. `bodies` names the variables that hold the request body,
+        `known` resolves the names that the function uses, and `depth` bounds the following of calls.
+        """
         self._found, self._bodies, self._known, self._depth = found, bodies, known, depth
         self._values: dict[str, ast.AST] = {}  # of names, as far as they may be fields
         self._kinds: dict[str, str] = {}  # of fields that are numbers

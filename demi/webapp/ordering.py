@@ -79,12 +79,16 @@ class Ordering:
         return self._visits[index]
 
     def scenario(self, index: int, draws: int = 0) -> Scenario:
-        """Return the scenario of the n-th visit."""
+        """Build the scenario at position `index` of the test sequence. `draws` selects its random request
+        values.
+        """
         visit = self.visit(index)
         return build_scenario(self.catalog, visit.pair, visit.variant, draws)
 
     def index_of_run(self, number: int) -> int:
-        """Return the visit to which a run belongs, where each run is one schedule."""
+        """Return the position in the test sequence of the scenario that run `number` tests; each scenario
+        takes one run per schedule.
+        """
         while not self._visits or self._first_runs[-1] + self._visits[-1].schedules <= number:
             self.visit(len(self._visits))
         return bisect_right(self._first_runs, number) - 1

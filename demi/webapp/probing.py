@@ -174,7 +174,9 @@ class Prober:
     # ---- operations
 
     def probe(self, operation: ApiOperation) -> Probe:
-        """Return what an operation achieves alone, trying other styles if it is refused."""
+        """Return the cached best result of sending an operation alone, trying other logins and request
+        formats if it is refused.
+        """
         if operation not in self.probes:
             _ = self.login  # requests depend on it
             self._under_way.add(operation)
@@ -200,7 +202,9 @@ class Prober:
             self.catalog.styles = styles
 
     def _search_style(self, operation: ApiOperation) -> Probe:
-        """Try styles until one works. Each change is made to the style that has come furthest."""
+        """Try ways of building an operation's request until one succeeds, always varying the best so far,
+        and return the best result.
+        """
         is_read = operation.method == "GET"
         pending = [(self.catalog.style_of(operation), 0)]
         logins = self._other_logins(operation)
@@ -352,7 +356,9 @@ class Prober:
         ]
 
     def find_limit(self, operation: ApiOperation) -> Pair | None:
-        """Repeat a request until it is refused, and return the pair that races for the last free place."""
+        """Repeat a request until it is refused, as by a quota, and return a pair that races for the last
+        allowed use, or None if no limit is found.
+        """
         variant = self.probe(operation).variant
         for numbered in (False, True):
             pair = Pair(operation, operation, repeats=REPEATS_MAX, numbered=numbered)

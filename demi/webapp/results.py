@@ -15,7 +15,9 @@ _NOT_STATE = ".log", ".pyc", ".lock", ".pid"
 
 
 def positions_of(requests: Sequence[ServiceRequest]) -> list[int]:
-    """Return the positions that requests had before any of them was removed."""
+    """Return each request's original position in its scenario, which stays the same when minimization
+    removes others.
+    """
     return [request.get("at", position) for position, request in enumerate(requests)]
 
 

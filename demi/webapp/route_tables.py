@@ -71,8 +71,6 @@ def _wrapped_by(wrapper: Any) -> Iterator[tuple[str, Any]]:
     """Yield the objects that a wrapper or middleware holds, each after its mount path.
 
     Only types are tested, since `isinstance` and `getattr` would wake lazy proxies.
-
-    Only types are tested, since `isinstance` and `getattr` would wake lazy proxies.
     """
     values = list(closure_values(wrapper))
     if type(wrapper) is MethodType:

@@ -82,7 +82,9 @@ def read_catalog(config: Config, own_document: Mapping[str, Any] | None) -> Cata
 
 
 def build_scenario(catalog: Catalog, pair: Pair, variant: int = 0, draws: int = 0) -> Scenario:
-    """Return the scenario of a pair. Other `draws` give other values."""
+    """Build the setup, concurrent requests and final reads that race a pair of operations. `variant` and
+    `draws` vary the setup and the generated values.
+    """
     draft, users = _begin(catalog, pair, variant, draws)
     first = draft.request(pair.first, users[0])
     if variant % 2:
@@ -131,7 +133,7 @@ def _with_jobs(
 
 
 def build_single(catalog: Catalog, operation: ApiOperation, variant: int = 0) -> Scenario:
-    """Return the scenario of an operation's identical pair, with only one of its requests and no reads."""
+    """Build a scenario that sends one request of an operation after its setup, without final reads."""
     draft, users = _begin(catalog, Pair(operation, operation), variant, 0)
     request = draft.request(operation, users[0])
     if variant % 2:

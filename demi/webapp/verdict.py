@@ -70,6 +70,9 @@ class WebChecker:
         *,
         seeded: bool = False,
     ) -> None:
+        """Create the checker for version `rules` of the comparison. Sequential runs come from `run` or
+        from `recorded`; see `GradedChecker` for `seeded`.
+        """
         self.run = run
         self._accepted = accepted
         self.notify: Callable[[str], None] = lambda text: None

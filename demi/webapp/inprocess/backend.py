@@ -107,7 +107,9 @@ class InProcessBackend:
         return sequential_outcome(world.hosts[0], scenario)
 
     def forget_world(self) -> None:
-        """Leave, in a new worker process, the parent's world and its database files to the parent."""
+        """Drop the world that a forked worker has inherited, without closing it, since the parent still
+        uses its database files.
+        """
         self._world = None
 
     def close(self) -> None:

@@ -59,7 +59,9 @@ class ClientLog:
     """For each client, its open connections that carry no request."""
 
     def next_moment(self) -> int:
-        """Advance the counter and return it."""
+        """Advance the logical clock that orders the clients' requests and responses, and return its
+        value.
+        """
         self.moment += 1
         return self.moment
 
@@ -160,6 +162,7 @@ class ClientAnswers:
     """
 
     def __init__(self, host: Host) -> None:
+        """Collect the response statuses of the client on `host` from the run's log."""
         exchanges = client_log(host).exchanges
         self.answers = tuple(
             entry.result.status for entry in exchanges if entry.client == host.name

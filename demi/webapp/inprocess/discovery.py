@@ -46,7 +46,9 @@ _SERVERS = {"uvicorn": "run", "aiohttp.web": "run_app", "flask": "Flask.run"}
 
 @dataclass(frozen=True, slots=True)
 class AppInfo:
-    """What the first import of an application has shown."""
+    """What demi learns by importing a web application once: its location, API document, databases and
+    files.
+    """
 
     place: str
     """Its module and name, as in `app.main:app` or `app:create_app()`."""
@@ -123,7 +125,8 @@ _function_caches: dict[str, FunctionCaches] = {}
 
 
 def prepare_process(info: AppInfo) -> None:
-    """Confine this process, and repeat the first import if another process has made it.
+    """Isolate the application's side effects in this process, and import it once if this process has not
+    yet done so.
 
     That import loads the application's libraries, which no run may be the first to do.
     """

@@ -34,7 +34,8 @@ Otherwise virtual time would stand still, and values that depend on elapsed time
 
 @dataclass(slots=True)
 class GradedRun:
-    """The extra state of a run under the graded rules, such as its stub for external services.
+    """The stub for external services, the start time and the variant of a run whose differences are
+    graded by severity.
 
     It is the `outside` of the run's loop.
     """
@@ -60,13 +61,15 @@ def begin_graded_run(api: Host, rules: Sequence[StubRule]) -> None:
 
 
 def graded_run(host: Host) -> GradedRun | None:
-    """Return the additions of a host's run, or None if it follows the first version of the rules."""
+    """Return the `GradedRun` of a host's run, or None if the run uses the older, ungraded comparison."""
     outside = host.loop.outside
     return outside if isinstance(outside, GradedRun) else None
 
 
 def select_variant(host: Host, variant: int) -> None:
-    """Say which variant of a sequential run this is, before its first request."""
+    """Record which repetition of a sequential run this is, such as `PLAIN`. Call this before its first
+    request.
+    """
     if run := graded_run(host):
         run.variant = variant
 

@@ -31,7 +31,9 @@ class ForkedBackend(InProcessBackend):
         self._cache: dict[tuple[str, tuple[int, ...], int], tuple[ServiceRun, Any]] = {}
 
     def offer_world(self, world: Any) -> None:
-        """Note a world that has just been made, and can become the template as long as nobody uses it."""
+        """Remember a newly built world, so that the application can be started in it for forking if it is
+        still unused then.
+        """
         self._unused = world, world.loop, world.loop.steps
 
     def template(self) -> Template:
@@ -47,7 +49,9 @@ class ForkedBackend(InProcessBackend):
         return self._template
 
     def adopt_template(self, world: Any) -> bool:
-        """Keep, in a new worker process, the parent's template of a world, unless another worker has it."""
+        """In a new worker process, claim the parent's started application in `world` for forking. Return
+        False if it is missing, has changed or belongs to another worker.
+        """
         template = self._template
         if (
             template is not None
@@ -88,7 +92,9 @@ class ForkedBackend(InProcessBackend):
         return self._cache[key]
 
     def _begin(self, seed: int) -> Any:
-        """Vary the started world of this fork as a start with another seed and date would."""
+        """Return this fork's started world. Unless `seed` is 0, reseed its hosts and shift their clocks
+        first.
+        """
         world = self.template().world
         for host in world.hosts if seed else ():
             if host is not None:

@@ -47,6 +47,9 @@ class Template:
     """
 
     def __init__(self, world: AsyncioWorld, place: str) -> None:
+        """Start the application in `world`, record its start-up and snapshot its SQLite files. Raises
+        TargetError if it does not listen.
+        """
         # A world's very first start also fills the caches of libraries, which no replay does.
         self.world, self.boot = world, world.reset(START_SEED)
         self._entries: list[Entry] = []
@@ -205,6 +208,9 @@ class _DatabaseFiles:
     """
 
     def __init__(self, folder: Path, suffix: str = "-of-template") -> None:
+        """Save a hard link to and a copy of each file of `folder` in a sibling folder whose name ends in
+        `suffix`.
+        """
         self.folder, self._kept = folder, folder.with_name(folder.name + suffix)
         shutil.rmtree(self._kept, ignore_errors=True)
         self._kept.mkdir(parents=True)

@@ -58,7 +58,8 @@ def _renamed(value: Any, names: Mapping[str, str]) -> Any:
 
 
 def repeats(target: Target, spec: str) -> SerialRun:
-    """Return the `SerialRun` of a target's web application; raise TargetError for any other target.
+    """Return the function that runs recorded requests sequentially against a target's in-process web
+    application; raise TargetError for any other target.
 
     `spec` is the target's name as the user gave it.
     """

@@ -33,6 +33,9 @@ class InProcessSearch:
     """A worker that makes blocks of runs, and records how far each API operation got."""
 
     def __init__(self, shared: Subject, scope: ApplicationScope, plan: FuzzPlan, keep: int) -> None:
+        """Set up a worker that collects `keep` violations. It takes over the parent's started application
+        in `shared` if possible, and otherwise builds its own.
+        """
         backend = scope.backend(shared.config)
         self._forks = backend if isinstance(backend, ForkedBackend) else None
         backend.forget_world()

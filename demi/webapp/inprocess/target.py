@@ -89,6 +89,9 @@ class ApplicationBuilder(TargetBuilder):
     def __init__(
         self, look: AppInfo, name: str, options: TargetOptions, prepare: Prepare | None = None
     ) -> None:
+        """Declare the hosts, inputs and observers for the inspected application `look`. `prepare` is the
+        user's optional set-up function.
+        """
         settings = [*SETTINGS, *options.get("settings", {})]
         call = bind(prepare, settings, "the function that prepares", 1) if prepare else None
         self._serve = partial(build_services, look, name, options, call)
@@ -243,7 +246,9 @@ class ApplicationBuilder(TargetBuilder):
         )
 
     def _check_needs_no_processes(self, config: Config) -> None:
-        """Start over as processes if an option needs them."""
+        """If `--with`, `--worker` or a shell `--setup` is given, request a restart with the application
+        as a process, and raise TargetError.
+        """
         options = [name for name in (WITH, WORKER) if config.get(name)]
         options += [SETUP for hook in lines_of_setting(config, SETUP) if is_shell_hook(hook)]
         if options and options[0] not in self._options_of_user:

@@ -81,7 +81,7 @@ class WorkerEndedError(NoAnswerError):
 
 
 class Heard(NamedTuple):
-    """What an application did during some requests."""
+    """The messages and output lines that were captured from an application during some requests."""
 
     messages: list[dict[str, Any]]
     """The content of the messages between it, its workers and its databases."""
@@ -109,6 +109,9 @@ class ProcessBackend:
     def __init__(
         self, deployment: Deployment, subject: Subject, rules: int, observer: Observer | None = None
     ) -> None:
+        """Prepare to run a deployment in the world of `subject`, without starting it. `rules` is the
+        version of the rules for comparing runs.
+        """
         self.deployment, self.subject, self._observer = deployment, subject, observer
         self.world: Any = subject.world
         self.rows: dict[str, StoredRows] = {}
@@ -135,7 +138,9 @@ class ProcessBackend:
         self._heard: Heard | None = None
 
     def restart(self) -> None:
-        """Return to the moment after the start, and save the contents again if they had been saved."""
+        """Return the deployment to its freshly started state, from a checkpoint if possible, and renew
+        the database snapshot if there was one.
+        """
         self.find_missing_servers()
         if self._started is not None and self._started.restore():
             self._forget_runs()
@@ -207,7 +212,7 @@ class ProcessBackend:
         self._until(is_listening, STEPS)
 
     def _forget_runs(self) -> None:
-        """Forget what was known about the system before a start."""
+        """Discard the saved logins, held jobs and clock shift of earlier runs."""
         self._logins.clear()
         self._jobs.open()
         self._skew = 0.0
@@ -401,7 +406,9 @@ class ProcessBackend:
             self._jobs.catching = request.get("holds_job", QUEUED)
 
     def _await_job(self) -> None:
-        """Give the workers time to take up a job, unless one has been caught, and then stop catching."""
+        """Wait up to `JOB_SECONDS` for a worker to begin a job that can be held back, and then stop
+        holding new jobs.
+        """
         group, deadline = self._jobs.catching, self.world.now + JOB_SECONDS
         if group is not None:
             self._until(
@@ -500,7 +507,7 @@ class ProcessBackend:
 
     @contextmanager
     def reading_only(self, stores: Sequence[str]) -> Iterator[None]:
-        """Leave the other stores out of the outcomes of runs."""
+        """Include only these data stores in the final state of the runs made inside this context."""
         self._read_stores = stores
         try:
             yield
@@ -624,7 +631,9 @@ class ProcessBackend:
         return True
 
     def _retry_if_rate_limited(self, run: Callable[[], ServiceRun]) -> ServiceRun:
-        """Make a run, and repeat it an hour later if a limiter has counted the earlier runs against it."""
+        """Make a run. If a response has status 429, advance the servers' clocks past the rate limit and
+        make it again.
+        """
         if self.restarts_for_each_run and self._saved is not None and not self._is_fresh:
             self.restart()
         self._is_fresh = False

@@ -87,6 +87,9 @@ class DeploymentBuilder:
     def __init__(
         self, name: str, place: str, servers: Sequence[str], workers: Sequence[str]
     ) -> None:
+        """Describe an application given as a command or as `module:name`, with its database servers and
+        the commands of its workers.
+        """
         self.name, self._folder = name, Path.cwd()
         self._words = split_command(place) if " " in place else python_server(place, self._folder)
         self._settings = {WITH: ",".join(servers), WORKER: "\n".join(workers)}

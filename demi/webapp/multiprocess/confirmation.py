@@ -53,7 +53,9 @@ class Suspect:
 
 @dataclass(frozen=True, slots=True)
 class Confirmer:
-    """Confirms the suspects of one search."""
+    """Minimizes the anomalies seen in a long-running deployment, and checks that they recur after a fresh
+    start.
+    """
 
     target: Target
     config: Config
@@ -62,7 +64,9 @@ class Confirmer:
     make_checker: Callable[[SerialRun], WebChecker]
 
     def confirm(self, suspect: Suspect) -> Trace | None:
-        """Return the trace of the smallest scenario that shows the suspect, or None if none does."""
+        """Return the trace of a minimized scenario that reproduces the suspected anomaly after a fresh
+        start, or None if it does not recur.
+        """
         scenario, stores = self._minimize(suspect)
         checker = self.make_checker(self._with_fresh_starts())
         if self._check(checker, scenario, stores, suspect.switch) is None:
@@ -150,7 +154,8 @@ class Confirmer:
 
 
 def find_switch(suspect: Suspect, record: Callable[[Switch], Trace | None]) -> Trace | None:
-    """Try the switch points that may correspond to the suspect's.
+    """Call `record` with context-switch points near that of a suspected anomaly, and return the first
+    trace that it produces, or None.
 
     After a fresh start a request has more events, because it opens connections and loads types. The
     point is therefore recognized by the event before it, and by its distance from the request's end.

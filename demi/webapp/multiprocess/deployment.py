@@ -98,7 +98,9 @@ class Deployment:
         return is_server_command(self.servers[self.service].words)
 
     def describe(self) -> str:
-        """Say how the application runs, and beside what."""
+        """Return a phrase that says with which database servers and workers the application runs as a
+        process, and why.
+        """
         beside = [
             name if name == node.kind else f"{node.kind} as {name}"
             for name, node in self.databases.items()

@@ -25,7 +25,9 @@ _RULES_FILE = "rules.json"
 def add_effects_node(
     nodes: Mapping[str, Server], service: str, servers: Collection[str], databases: Collection[str]
 ) -> dict[str, Server]:
-    """Return the nodes with the effects node, which the servers that are no databases then call."""
+    """Return the nodes plus one that stubs external services, with the outgoing calls of all non-database
+    servers redirected to it.
+    """
     changed = {
         name: _with_stub(node, servers) if name in servers and name not in databases else node
         for name, node in nodes.items()
@@ -73,7 +75,9 @@ def _with_stub(server: Server, own_hosts: Collection[str]) -> Server:
 
 
 class EffectRows:
-    """The `StoredRows` of the effects node."""
+    """Saves and restores the state of the helper node that tracks outgoing messages and the application's
+    SQLite files.
+    """
 
     question = "show"
 

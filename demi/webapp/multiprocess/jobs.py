@@ -15,7 +15,8 @@ QUEUED, PAUSED = -1, -2
 
 
 class JobGate:
-    """Withholds messages in numbered groups.
+    """Pauses background jobs by withholding their messages, in numbered groups, so that they can be raced
+    against requests.
 
     Args:
         is_job_statement: Tells whether an event brings a job's statement or outgoing call to its receiver.
@@ -28,7 +29,9 @@ class JobGate:
         """The group that jobs join when they begin. With None, they run freely."""
 
     def admit(self, enabled: Sequence[Event]) -> Sequence[Event]:
-        """Catch the jobs that are beginning, and return the events that may happen."""
+        """Withhold new job statements if `catching` is set, and return the enabled events that are not
+        withheld.
+        """
         if self.catching is not None:
             fresh = (event for event in enabled if event not in self._held)
             self.hold([*filter(self._is_job_statement, fresh)], self.catching)
@@ -52,5 +55,5 @@ class JobGate:
         del self._held[next(event for event, other in self._held.items() if other == group)]
 
     def open(self) -> None:
-        """Let everything go, and catch nothing more."""
+        """Release all withheld messages, and stop withholding new ones."""
         self._held, self.catching = {}, None

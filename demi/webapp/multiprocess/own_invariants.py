@@ -23,7 +23,9 @@ from demi.webapp.multiprocess.recorded import ORDERS
 
 @dataclass(slots=True)
 class InvariantSearch:
-    """Checks the runs of a search, and makes further ones with a crash. Findings come from a fresh start."""
+    """Checks the user's invariants on stored data, in a search's runs and in extra runs with a crash.
+    Each violation is confirmed from a fresh start.
+    """
 
     target: Target
     config: Config

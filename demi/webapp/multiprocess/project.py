@@ -25,7 +25,9 @@ _LINKED = ("node_modules", ".venv", "venv")
 
 
 def base_environment() -> dict[str, str]:
-    """Return the variables that every application gets. What it calls may be installed beside demi."""
+    """Return the environment variables that every application gets, with the folder of demi's interpreter
+    first on `PATH`.
+    """
     path = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
     return {"PATH": path, "PYTHONUNBUFFERED": "1"}
 
@@ -42,7 +44,9 @@ def find_root(folder: Path) -> Path:
 
 
 def copy_project(folder: Path, root: Path | None = None) -> str:
-    """Return a folder from which each start copies the project, at its place below `root`."""
+    """Copy a project to a temporary folder, keeping its path relative to `root`, and return the top
+    folder of the copy.
+    """
     return str(_copy(folder.resolve(), (root or folder).resolve()))
 
 

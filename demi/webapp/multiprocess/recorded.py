@@ -31,7 +31,9 @@ def looks_into(database: str) -> str:
 
 
 def state_results(shown: Mapping[str, Any], rules: int = GRADED_RULES) -> list[HttpResult]:
-    """Return what the query of one store has printed as pieces of state."""
+    """Convert the queried contents of one data store to one `HttpResult` per table or outgoing
+    destination.
+    """
     if rules >= GRADED_RULES:  # a query prints null for an empty table
         shown = {name: rows or [] for name, rows in shown.items()}
         if REDIS_KEYS in shown:
@@ -72,12 +74,15 @@ def client_result(
 
 
 def job_result(job: ServiceRequest) -> HttpResult:
-    """Return what stands for a job among the results. It has no times, so it fits anywhere in an order."""
+    """Return a placeholder result for a background job. It has no send or response time, so it fits
+    anywhere in an order.
+    """
     return HttpResult(job["operation"], 200)
 
 
 class RecordedSerialCheck:
-    """The invariant of a deployment's recorded runs. Without the setting `orders` it checks nothing.
+    """The invariant that compares a replayed run with the sequential runs stored in its `orders` setting.
+    Without that setting it checks nothing.
 
     Its memory is a count of the checks so far, and for each client the count at each of its events.
     """
@@ -87,6 +92,7 @@ class RecordedSerialCheck:
     local = False
 
     def __init__(self, config: Config) -> None:
+        """Load the scenario and its recorded sequential runs from the `orders` setting."""
         recorded = json.loads(config.get(ORDERS) or "{}")
         self._scenario = Scenario.of(recorded.get("program", {}))
         self._clients = CLIENTS[: recorded.get("clients", 0)]

@@ -51,7 +51,9 @@ RUNS_BEFORE_RESTART = 2000
 def service_engine(
     subject: Subject, plan: FuzzPlan, workers: int, keep: int, once: bool
 ) -> TaskEngine[RunSpan, Block]:
-    """Return the workers of a search, each with a system of its own. See `ServiceHunt` for the rest."""
+    """Return a pool of `workers` search workers, each of which runs a `ServiceHunt` on its own
+    deployment.
+    """
     target, config = subject.target, subject.config
     return Workers(workers, lambda: ServiceHunt(target, config, plan, keep, once))
 
@@ -70,6 +72,9 @@ class ServiceHunt:
     def __init__(
         self, target: Target, config: Config, plan: FuzzPlan, keep: int, once: bool
     ) -> None:
+        """Build the worker's deployment. Database servers that were only guessed are left out until the
+        application needs them.
+        """
         self._target, self._plan, self._keep, self._once = target, plan, keep, once
         self._may_add_servers = WITH in target.defaults and config.get(WITH) != NO_SERVERS
         self._guessed: list[str] = []
@@ -198,7 +203,8 @@ class ServiceHunt:
         return True
 
     def again(self, scenario: Scenario) -> tuple[Violation | None, ServiceRun | None, int]:
-        """Return the violation that a scenario still shows, a run of it, and the number of runs.
+        """Retest a scenario from a fresh start, and return its violation or None, one of its runs, and
+        the number of runs made.
 
         Without a violation, the run is one in which the most requests succeeded.
         """

@@ -10,7 +10,9 @@ from demi.scheduler.session import Session
 
 
 class StartCheckpoint:
-    """A checkpoint of all processes of a session, which may turn out to be impossible."""
+    """A checkpoint of a deployment's processes just after start-up, which avoids full restarts. It stays
+    empty if checkpointing is unsupported or needs too much memory.
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session

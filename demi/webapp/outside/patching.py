@@ -19,7 +19,8 @@ _CIPHER = "TLS_AES_256_GCM_SHA384", "TLSv1.3", 256
 def divert_connections(
     attach: Callable[[socket.socket, str, int], None], own_hosts: Collection[str] = ()
 ) -> None:
-    """Patch `socket` and `ssl` for the rest of this process's life.
+    """Patch `socket` and `ssl`, for the rest of this process's life, so that connections to external host
+    names reach the stub without TLS.
 
     Args:
         attach: Connects a socket to the stub, given the outside host and port, or raises OSError.
@@ -129,6 +130,7 @@ class _PlainSocket(_FakeTlsSession, socket.socket):
     """A replacement for `ssl.SSLSocket` that does not encrypt."""
 
     def __init__(self, sock: socket.socket, hostname: str) -> None:
+        """Take over the descriptor and timeout of `sock`, which is unusable afterwards."""
         timeout = sock.gettimeout()
         super().__init__(sock.family, sock.type, sock.proto, sock.detach())
         self.settimeout(timeout)

@@ -26,7 +26,9 @@ def _message(kind: bytes, body: bytes) -> bytes:
 
 
 class StatementPeer:
-    """Acknowledges the announcements of one connection."""
+    """The server end of a connection on which an application reports its SQLite statements. It
+    acknowledges each one in PostgreSQL's wire protocol.
+    """
 
     greeting = b""
     closed = False
@@ -77,7 +79,9 @@ def make_announcer(address: tuple[str, int]) -> Callable[[object], None]:
 
 
 def announce_statements(announce: Callable[[object], None]) -> None:
-    """Patch SQLite for the rest of this process's life. This must happen before `sqlite3` is imported."""
+    """Patch SQLite, for the rest of this process's life, to call `announce` before each statement. This
+    must happen before `sqlite3` is imported.
+    """
     try:
         module: Any = __import__("_sqlite3")
     except ImportError:

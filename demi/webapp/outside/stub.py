@@ -73,6 +73,9 @@ class Stub:
     """
 
     def __init__(self, rules: Sequence[StubRule] = (), salt: str = "") -> None:
+        """Create a stub that answers by `rules`, or else with a default response. `salt` varies the ids
+        that it generates.
+        """
         self.messages: dict[str, list[dict[str, Any]]] = {}
         """The effects so far, by destination: `POST api.example.com`, or `mail`."""
         self.default_destinations: set[str] = set()

@@ -62,6 +62,9 @@ class Catalog:
         skip: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> None:
+        """Classify the operations of an API document, leaving out those that match the pattern `skip`.
+        `users` holds (name, password) pairs. Raises TargetError if nothing can be raced.
+        """
         self.document = normalize_document(document)
         self.headers = headers or {}
         self.has_pages = bool(self.document.get(HAS_PAGES))
@@ -99,7 +102,9 @@ class Catalog:
 
     @property
     def is_large(self) -> bool:
-        """Whether it keeps its state in tables, and has too many operations to test each thoroughly."""
+        """Whether the application keeps its state in tables, and has too many operations to test each
+        thoroughly.
+        """
         return self.has_tables and len(self.known) > SMALL_OPERATIONS_MAX
 
     def _leave_out_special(self, operations: Sequence[ApiOperation]) -> None:
@@ -119,7 +124,9 @@ class Catalog:
         self.final_readers = [reader for reader in self.final_readers if reader is not operation]
 
     def style_of(self, operation: ApiOperation) -> RequestStyle:
-        """Return the style that is known to work, or else the likeliest one."""
+        """Return the way of building an operation's requests that probing found to work, or else the
+        likeliest one.
+        """
         known = self.styles.get(operation)
         if known is not None:
             return known

@@ -51,7 +51,9 @@ _OWN_HEADERS = ("accept", "content-type", "content-length", "authorization")
 
 @dataclass(slots=True)
 class Draft:
-    """A scenario under construction."""
+    """A test scenario under construction, which generates requests and collects the setup requests that
+    they need.
+    """
 
     catalog: Catalog
     random: Random
@@ -254,12 +256,14 @@ class Draft:
     def most_unlike(
         self, operation: ApiOperation, other: ServiceRequest, user: int = 0, depth: int = 0
     ) -> ServiceRequest:
-        """Return the one of several requests that differs most from another."""
+        """Generate several requests for an operation, and return the one that differs most from `other`."""
         drawn = [self.request(operation, user, depth, distinct=index > 0) for index in range(DRAWS)]
         return max(drawn, key=lambda request: _count_differences(request, other))
 
     def prepare(self, operation: ApiOperation, request: ServiceRequest) -> None:
-        """Send up to two other requests about the same things first: an empty account has nothing to lose."""
+        """Add to the setup up to two other writes to the objects that `request` uses, so that it does not
+        meet an empty state.
+        """
         subjects, done = _subjects(request), 0
         others = self.catalog.preparations_for(operation)[:RELATED_MAX]
         for other in self.random.sample(others, len(others)):
@@ -275,7 +279,9 @@ class Draft:
     def final_reads(
         self, readers: Sequence[ApiOperation], concurrent: Sequence[ServiceRequest]
     ) -> Iterator[ServiceRequest]:
-        """Yield the reads that need no further setup."""
+        """Yield GET requests that inspect the state after the concurrent requests, omitting those that
+        would need more setup.
+        """
         self._reuses_guesses, count, before = True, 0, len(self.setup)
         sent = {
             (name, str(value))

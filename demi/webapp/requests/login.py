@@ -108,6 +108,9 @@ class Authentication:
         users: Sequence[tuple[str, str]],
         headers: Mapping[str, str],
     ) -> None:
+        """Find the login, registration and logout operations, and list the possible ways to log in.
+        `users` holds (name, password) pairs.
+        """
         self._document, self._headers = document, headers
         self.given_users = [User(*pair) for pair in users]
         components = resolve(document, document.get("components"))
@@ -130,7 +133,8 @@ class Authentication:
     def constant_credentials(
         self, method: LoginMethod | None, user: int
     ) -> dict[str, dict[str, str]]:
-        """Return, by location, the credentials that no response supplies.
+        """Return the API keys, Basic authentication and user-given headers for a request, grouped under
+        `header`, `query` and `cookie`.
 
         An API key that nobody gave gets a placeholder, which suffices where only its presence is checked.
         """

@@ -98,7 +98,9 @@ class Producers:
         return found or self._sibling(path)
 
     def guess(self, name: str, path: str) -> list[ApiOperation]:
-        """Return operations that might create what a path needs, where nothing points to one."""
+        """Return top-level POSTs that might create the value `name` for `path`, as a fallback when no
+        producer is evident.
+        """
         found = [
             post
             for post in self._top_level
@@ -109,7 +111,9 @@ class Producers:
         return found[:GUESSES_MAX]
 
     def _by_field(self, name: str, path: str, turn: int) -> list[ApiOperation]:
-        """Return an operation that has a field of this name and is not itself a user of it."""
+        """Return at most one POST that probably creates the value `name`, because it has such a field
+        other than as a foreign key. `turn` breaks ties.
+        """
         if name in _BARE_IDS:
             return []
         found = [
@@ -123,8 +127,6 @@ class Producers:
 
         def rank(post: ApiOperation) -> tuple[bool, int, int]:
             """Rank how likely a POST creates the resource that the field names; lower is likelier.
-
-            A key is the first field of its own resource, and a later one of other resources.
 
             A key is the first field of its own resource, and a later one of other resources.
             """

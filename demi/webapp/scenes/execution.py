@@ -42,7 +42,8 @@ class RunRecord:
 
 
 class Execution:
-    """One run. Only one worker runs at a time, until it reaches a statement on one of the `focus` tables.
+    """One run of a test's requests against restored database copies. Only one worker runs at a time,
+    until it reaches a statement on one of the `focus` tables.
 
     Args:
         scene: The scene, whose copies are restored first.
@@ -60,6 +61,7 @@ class Execution:
         focus: Collection[str] | None,
         variant: int | str = 0,
     ) -> None:
+        """Restore the database copies to `start`. No request is started yet."""
         self._scene, self._requests, self._focus, self._variant = scene, requests, focus, variant
         self.workers: dict[int, RacingRequest] = {}
         self.accesses: list[Access] = []

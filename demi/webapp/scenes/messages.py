@@ -153,7 +153,9 @@ class Skip(Struct, frozen=True, order=True):
 
 
 class SceneOffer(Struct, tag=True):
-    """A scene to race. It comes with the descriptor of the channel to the scene's fork."""
+    """The message that asks the scheduler to race a captured request. It comes with the descriptor of the
+    channel to the forked test process.
+    """
 
     observed: Observation
     snapshots: list[Snapshot]
@@ -196,7 +198,9 @@ class SceneReport(Struct, tag=True):
 
 
 class PrepareScene(Struct, tag=True):
-    """Tell the fork where the copies are. It confines itself to them before it starts any worker."""
+    """The message that tells the forked test process where the database copies are. The fork confines
+    itself to them before it starts any worker.
+    """
 
     sqlite_paths: dict[str, str]
     ports: dict[str, int]

@@ -54,7 +54,9 @@ def make_profile(config: Config) -> Profile:
 
 
 def build_start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) -> StartState:
-    """Return the state from which a pair starts."""
+    """Return the database state from which two requests race. The captured request is first run once to
+    fill `warm_tables`, and then `repeats` more times.
+    """
     start = scene.start
     if warm_tables:
         with closing(Execution(scene, start, [scene.observed.request], (), "warm")) as execution:
@@ -70,7 +72,7 @@ def build_start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) ->
 
 
 class Pair:
-    """The scene's own request A and a partner B, from one start state."""
+    """Two requests to race from one database state: A, which was captured from a test, and its partner B."""
 
     def __init__(
         self,
@@ -80,6 +82,9 @@ class Pair:
         config: PairConfig,
         accepted: AcceptedList,
     ) -> None:
+        """Adapt the partner's request to the scene, and build the checker and the target that race the
+        two requests.
+        """
         self.scene, self.start, self.partner = scene, start, partner
         self.requests = scene.observed.request, partner.request_in(scene)
         self.is_symmetric = self.requests[0] == self.requests[1]
@@ -120,7 +125,9 @@ class Pair:
         return self._sequential[order, variant]
 
     def adopt_repetitions(self, other: Pair) -> None:
-        """Take over the variants of an equal pair's sequential runs, which only show generated values."""
+        """Reuse the repeated sequential runs of an equal pair with the same start state. They serve only
+        to detect generated values.
+        """
         if other.start is self.start:
             self._sequential |= {key: run for key, run in other._sequential.items() if key[1]}
 

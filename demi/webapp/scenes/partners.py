@@ -20,7 +20,7 @@ Cell = tuple[str, str, int, str]
 
 @dataclass(frozen=True)
 class Donor:
-    """A request of an earlier test.
+    """A request recorded in an earlier test, which can be raced against the requests of later tests.
 
     Its keys and tokens mean nothing in another test. `cells` says where the database held each of them, so
     that they can be replaced by what the same fixtures have put there this time.
@@ -32,7 +32,9 @@ class Donor:
 
 @dataclass(frozen=True)
 class Partner:
-    """A request of some test, sent as the user of the scene's request `credentials` if that is not 0."""
+    """The second request of a race. Unless `credentials` is 0, it is sent as the user of the current
+    test's request with that number.
+    """
 
     donor: Donor
     credentials: int = 0
@@ -51,7 +53,9 @@ class Partner:
 
 
 def make_donor(scene: Scene) -> Donor:
-    """Find the database cells that hold the keys and tokens of a scene's request."""
+    """Return a scene's request as a `Donor` for later tests, with the database cells that hold its keys
+    and tokens.
+    """
     request = scene.observed.request
     text = " ".join(
         [request.path, request.query, str(request.headers), request.body.decode("latin-1")]
@@ -136,7 +140,9 @@ def find_partners_in_test(scene: Scene) -> Iterator[Partner]:
 
 
 def find_partners_in_other_tests(scene: Scene, donors: Sequence[Donor]) -> Iterator[list[Partner]]:
-    """Yield, for each promising donor, the ways to send it: as its own user, or as the scene's."""
+    """Yield, for each request of another test that may conflict with the captured one, the ways to send
+    it: as its own user, or as the captured request's.
+    """
     own = scene.observed
     if own.request.method == FUNCTION:
         return

@@ -48,7 +48,9 @@ _COUNTS = re.compile(
 
 
 class Racer:
-    """Races scene after scene, and remembers what need not be raced or reported again."""
+    """Races each request captured from the tests against itself and others, and skips pairs and findings
+    that it has already seen.
+    """
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
@@ -118,7 +120,8 @@ class Racer:
             raise SceneError("on the copy it writes nothing")
 
     def _race_itself(self, pair: Pair, twice: RunRecord) -> Pair | None:
-        """Race the request against itself. Return the pair of the state from which to continue.
+        """Race the request against itself, given its sequential repetition `twice`. Return the pair whose
+        start state later races use, or None if nothing is left to race.
 
         A row that is created on first use races in every request, and would hide all other races. Once that
         has been found, the row is there from the start.
@@ -146,7 +149,9 @@ class Racer:
         return pair
 
     def _race_at_limit(self, pair: Pair) -> None:
-        """If the request counts something and is refused after some repetitions, race for the last place."""
+        """If the request counts rows and is refused after some repetitions, as by a quota, race two
+        copies of it for the last allowed use.
+        """
         twice = pair.sequential((0, 1))
         written = twice.writes_of(0)
         counts = any(
@@ -205,7 +210,9 @@ class Racer:
         return frozenset((own.request.operation, other.request.operation, scope))
 
     def _race_partner(self, own: Pair, partner: Partner) -> bool:
-        """Race the partner if it works in this scene. Return whether it does."""
+        """Race the captured request against `partner`, and return True. Return False if the partner fails
+        in this state or the budget is spent.
+        """
         pair = self._pair(partner, own.config, like=own)
         if pair.is_symmetric:
             return True
@@ -273,7 +280,9 @@ class Racer:
 
 
 def _outline(record: RunRecord) -> tuple[list[int], list[str]]:
-    """Return the statuses and the statements of a run, which must not depend on the age of its workers."""
+    """Return a run's response statuses and statement texts, which must be the same on reused and on new
+    workers.
+    """
     statuses = [response.status for response in record.responses.values()]
     return statuses, statement_texts(record.accesses)
 

@@ -56,6 +56,9 @@ class RacingRequest:
     def __init__(
         self, scene: Scene, index: int, start: StartWorker, terminal: tuple[int, ...] = ()
     ) -> None:
+        """Start request number `index` on a worker. `terminal` holds the descriptors for a debugger, if
+        one is wanted.
+        """
         self._scene, self.index = scene, index
         self._is_debugged = bool(terminal)
         self._slot = index % WORKERS_PER_SCENE

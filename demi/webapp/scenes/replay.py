@@ -41,9 +41,12 @@ DJANGO_RUNNER = "demi.django_runner.RaceRunner"
 
 
 class PausedTest:
-    """A test process that has offered the recorded scene, and waits before its teardown."""
+    """A subprocess that reruns a test for a replay, and pauses before its teardown so that its requests
+    can be raced again.
+    """
 
     def __init__(self, config: PairConfig, selection: Sequence[str]) -> None:
+        """Start the test runner on `selection`, telling it to capture the requests that `config` names."""
         command = _test_command(config, selection)
         self._owner = os.getpid()
         self._config = config

@@ -83,6 +83,9 @@ class Scene:
     """One request of a test, ready to be run any number of times."""
 
     def __init__(self, offer: SceneOffer, fork: Channel, copies: Copies) -> None:
+        """Restore the offered snapshots into database copies, open a proxy port for each server copy, and
+        tell the fork where they are.
+        """
         self.observed, self.neighbours = offer.observed, offer.neighbours
         self.runs = 0
         self.workers = Workers(fork)

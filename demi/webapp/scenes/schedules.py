@@ -86,7 +86,8 @@ def _conflict(own: Statement, other: Statement) -> bool:
 
 
 def rank_preemption_points(own: Sequence[Access], other: Sequence[Access]) -> list[int]:
-    """Return the ordinals before which stopping a request can matter, the most promising first.
+    """Return the ordinals of the statements in `own` before which a switch to the other request may
+    expose a race, the most promising first.
 
     A stop matters only between two statements that both conflict with the other request. The likeliest
     place is the first write to a table that the request has read before.

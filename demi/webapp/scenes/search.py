@@ -73,7 +73,9 @@ class PairSearch:
             self.found.setdefault(violation.fingerprint, (violation, schedule))
 
     def _check_start(self, schedule: Schedule, accesses: Sequence[Access]) -> None:
-        """Make sure that reused workers began as they did in the run from which the schedule was made."""
+        """Raise StaleWorkerError if, up to the first preemption, a reused worker's statements differ from
+        those of the sequential run.
+        """
         first, preemptions = schedule
         if self._pair.scene.workers.may_reuse and preemptions:
             before_stop = preemptions[0][1]

@@ -32,6 +32,7 @@ class SchedulerProcess:
     """
 
     def __init__(self, options: RaceOptions) -> None:
+        """Start the scheduler in a new interpreter, connected to this process by `channel`."""
         self.channel, theirs = Channel.pair()
         arguments = [
             str(_PACKAGE_FOLDER),

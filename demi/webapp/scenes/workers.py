@@ -75,7 +75,7 @@ class Workers:
 
     @contextmanager
     def reusing(self, may_reuse: bool) -> Iterator[None]:
-        """Allow or forbid reuse for the runs that are made inside this context."""
+        """Set, inside this context, whether a worker process may serve more than one request."""
         before, self.may_reuse = self.may_reuse, may_reuse
         try:
             yield

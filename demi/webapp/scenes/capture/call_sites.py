@@ -27,7 +27,9 @@ _LOCK_TYPES = re.compile(
 
 
 class Origin(IntEnum):
-    """Where a file comes from. A lower value explains a statement better."""
+    """The kind of code that a source file holds. Reports attribute a statement to the frames with the
+    lowest value.
+    """
 
     APPLICATION = 0
     TEST = 1

@@ -31,6 +31,7 @@ class SceneFork:
     """A sleeping fork of the test process, taken just before a request. `channel` communicates with it."""
 
     def __init__(self, send: Sender, root: str) -> None:
+        """Fork the test process. The child starts workers on demand, and never returns from this call."""
         self.channel, theirs = Channel.pair()
         self._pid = _fork()
         if self._pid == 0:

@@ -22,7 +22,8 @@ Function = Callable[[], Any]
 
 
 def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
-    """Call the functions in order, each with a scene. Return the result, or a tuple of several results.
+    """Call the functions in order, capturing the state before each so that the calls can be raced later.
+    Return the result, or a tuple of several results.
 
     If one of them is a coroutine function, so is this call, and its result must be awaited.
     """

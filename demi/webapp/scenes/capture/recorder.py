@@ -143,7 +143,9 @@ class Recorder:
                 scene.fork.close()
 
     def _should_keep(self, observed: Observation, scene: _Scene | None) -> bool:
-        """Count a finished request, and tell whether its scene is worth racing."""
+        """Count a finished request, and return whether to race it, which is usually so if it made a new
+        kind of successful write.
+        """
         operation, report = observed.request.operation, self.report
         report.requests += 1
         report.database_requests += bool(observed.databases)
@@ -173,7 +175,9 @@ class Recorder:
         self.report.skips.add(Skip(reason, observed.request.operation))
 
     def _offer(self, scene: _Scene) -> None:
-        """Hand a scene to the scheduler, and wait for its report."""
+        """Send a captured request with its process fork and database snapshots to the scheduler, and wait
+        until it has been raced.
+        """
         observed = scene.observed
         nearest = sorted(self._observations, key=lambda other: abs(other.number - observed.number))
         offer = SceneOffer(

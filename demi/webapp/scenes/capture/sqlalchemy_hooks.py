@@ -67,7 +67,9 @@ def _configured_address(engine: Any) -> Address:
 
 
 def hook_engines(sqlalchemy: Any) -> None:
-    """Hook the package `sqlalchemy`."""
+    """Patch SQLAlchemy's engines so that they report their statements and, in a worker, connect to the
+    database copies.
+    """
     engine = sqlalchemy.engine.Engine
     sqlalchemy.event.listen(engine, "before_cursor_execute", _before_execute)
     for event in ("commit", "rollback"):
@@ -87,7 +89,9 @@ def hook_engines(sqlalchemy: Any) -> None:
 
 
 def hook_sessions(module: Any) -> None:
-    """Hook `sqlalchemy.orm.session`."""
+    """Patch `sqlalchemy.orm.session` to track every new session, so that workers can reset the ones they
+    inherit.
+    """
     _register_instances(module.Session, _sessions)
 
 

@@ -37,7 +37,9 @@ Sender = Callable[[Request], Any]
 
 
 def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
-    """Do once, in the scene's fork, what all its workers need."""
+    """Prepare the forked test process for starting workers: isolate it, disable logging, revive thread
+    pools, and speed up sleeps and password hashes.
+    """
     if blocker := sys.modules.get("pytest_socket"):  # Its job is taken over by the isolation.
         blocker.enable_socket()
     isolate_scene(scene, channel)

@@ -11,6 +11,9 @@ class Janitor:
     """A child process that runs `action` once: on `clean_up`, or when its parent is gone."""
 
     def __init__(self, action: Callable[[], object]) -> None:
+        """Fork a detached child that waits for its pipe from this process to close, and then runs
+        `action`.
+        """
         watched, self._held = os.pipe()
         self._pid = os.fork()
         if self._pid:

@@ -127,6 +127,9 @@ class MysqlCopy(ServerCopy):
     """A database of demi's own on the MySQL or MariaDB server of the tests."""
 
     def __init__(self, snapshot: Snapshot) -> None:
+        """Create a randomly named database with the snapshot's schema, which is dropped even if this
+        process dies.
+        """
         super().__init__(snapshot.address)
         self.name = COPY_PREFIX + secrets.token_hex(8)
         self._janitor = Janitor(lambda: _drop(self.address, self.name))

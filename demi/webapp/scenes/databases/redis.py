@@ -70,6 +70,9 @@ class RedisCopy(ServerCopy):
     """A private copy of a Redis database, in a server process of its own."""
 
     def __init__(self, snapshot: Snapshot, path: Path) -> None:
+        """Start an empty Redis or Valkey server on the Unix socket `path`. Raises SceneError if neither
+        is installed.
+        """
         super().__init__(snapshot.address)
         program = installed("redis-server") or installed("valkey-server")
         if program is None:

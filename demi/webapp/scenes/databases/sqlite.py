@@ -25,6 +25,7 @@ class SqliteCopy(DatabaseCopy):
     isolation = "serializable inside a transaction"
 
     def __init__(self, snapshot: Snapshot, path: Path) -> None:
+        """Write the snapshot to a database file at `path`, and open it."""
         super().__init__(snapshot.address)
         self.path = path
         self._connection = sqlite3.connect(":memory:")
