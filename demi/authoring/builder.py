@@ -92,6 +92,11 @@ class TargetBuilder:
         *,
         race_timers: bool = False,
     ) -> None:
+        """Validate the name and options of a new target, and raise TargetError if they are invalid.
+
+        `adapter` builds the target's kind of world, and `models` are the models that may replace its
+        services.
+        """
         if not isinstance(name, str) or not name.isprintable() or not name:
             raise TargetError(
                 f"the name of a target must be a non-empty string, not {name!r}"[:200],
@@ -648,7 +653,9 @@ def _check_premise(premise: Premise) -> None:
 
 
 def _states(function: Callable[..., object], found: object) -> Iterator[State]:
-    """Convert what the user's generator yields to `State` objects. Raises TargetError for anything else."""
+    """Convert `found`, the (node fields, messages) pairs from the user's generator `function`, to `State`
+    objects. Raises TargetError for anything else.
+    """
     for item in found if isinstance(found, Iterable) else (found,):
         match item:
             case (Mapping() as nodes, list() | tuple() as messages) if all(

@@ -35,7 +35,9 @@ _IDLE = "commands_done"
 
 
 class Stage(StrEnum):
-    """When a command may run. The value is the start of its file's name."""
+    """The phase of a run in which a test command may execute. Each value is the file name prefix that
+    selects the phase.
+    """
 
     FIRST = "first_"
     PARALLEL = "parallel_driver_"

@@ -200,7 +200,8 @@ NOTHING: Mapping[str, Any] = MappingProxyType({})
 
 @dataclass(frozen=True, slots=True)
 class Input:
-    """A declared input.
+    """An external input that a target declares: a user's function, its random arguments and the nodes
+    that may receive it.
 
     Attributes:
         label: Its name in events.

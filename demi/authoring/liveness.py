@@ -37,6 +37,7 @@ class Past:
     __slots__ = ("first", "moments", "since", "taken")
 
     def __init__(self, moments: Iterable[Moment] = ()) -> None:
+        """Record the given states in order, as if each had been passed to `add`."""
         self.moments: list[Moment] = []
         self.first: dict[bytes, int] = {}  # state -> where it came first
         self.since: dict[Duty, int] = {}
@@ -91,7 +92,9 @@ class Owed:
 
 
 class _Open(NamedTuple):
-    """The memory of an open obligation that has a limit."""
+    """What a liveness property with a time or event limit remembers while it is unmet: the states so far,
+    and how long it has made no progress.
+    """
 
     past: Owed | tuple[()]
     stall: Stall
@@ -124,7 +127,9 @@ class Obligation(PropertyInvariant):
         return replace(self, limit_seconds=seconds, is_limit_assumed=True)
 
     def with_deferred_limit(self, seconds: float) -> Obligation:
-        """Like `with_assumed_limit`, but exceeding that limit does not end a run."""
+        """Return this obligation with a time limit whose expiry does not end the run, but is reported by
+        `deferred_verdict`. An obligation with a limit of its own keeps that limit.
+        """
         limited = self.with_assumed_limit(seconds)
         return replace(limited, is_limit_deferred=limited.is_limit_assumed)
 

@@ -67,6 +67,9 @@ class _Actors:
     unlisted: Sequence[str] = ()
 
     def __init__(self, nodes: Mapping[str, Factory | None], options: dict[str, Any]) -> None:
+        """Store each node's class or factory, using a plain `Node` for None. Raises TargetError if
+        `nodes` is not a mapping.
+        """
         self.names: Sequence[str] = names_of(nodes, "the class of the node")
         self._nodes = {name: Node if made is None else made for name, made in nodes.items()}
         self._calls: dict[str, InputCall] = {}
@@ -305,6 +308,9 @@ class _Services:
         options: dict[str, Any],
         models: Mapping[str, ServiceModel],
     ) -> None:
+        """Store each service's main function. The package of a function that is named by a string is
+        added to the packages in `isolate`.
+        """
         self.names: Sequence[str] = names_of(nodes, "an async function")
         self._models = models
         self._nodes = nodes
@@ -395,6 +401,8 @@ def _input(input: Input) -> Callable[[Host, Any], Any]:
 def _copy_module_name(
     function: Callable[..., Any], users: Callable[..., Any]
 ) -> Callable[..., Any]:
-    """Give a wrapper the module of the user's function, which demi searches for early-bound clocks."""
+    """Copy `__module__` from the user's function `users` to its wrapper `function`, and return the
+    wrapper. demi searches that module for clock functions that were bound at import time.
+    """
     function.__module__ = getattr(users, "__module__", None) or function.__module__
     return function

@@ -143,7 +143,8 @@ def repeat_dependence(
 def one_swap(
     senders: Sequence[Hashable], shown: Callable[[Order], object], orders: int, seed: int
 ) -> tuple[Order, Order] | None:
-    """Find two allowed orders that differ by one swap and in their result, or return None.
+    """Find two message orders that differ by one adjacent swap and give different results, or return
+    None. Up to `orders` permutations are tried, all of which keep each sender's own order.
 
     Args:
         senders: The sender of each message.

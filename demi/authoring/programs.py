@@ -108,6 +108,9 @@ class _Programs:
         framing: Mapping[int, MakeDecoder],
         options: dict[str, Any],
     ) -> None:
+        """Store each node's program. Files are relative to `folder`, and `framing` maps ports to their
+        message decoders.
+        """
         self.names: Sequence[str] = names_of(nodes, "a program")
         self._nodes = nodes
         self._folder = folder
@@ -297,7 +300,9 @@ def processes_in(
     one_machine: bool = False,
     sources: Sequence[Path] = (),
 ) -> TargetBuilder:
-    """Like `processes`, with the files of commands in `folder`. `sources` may have further assertions."""
+    """Begin a target whose nodes are operating system processes, resolving the files in their commands
+    against `folder`. `sources` lists further files that may contain Antithesis SDK assertions.
+    """
     check_formats(framing)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
     return _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
@@ -308,7 +313,9 @@ EPISODE_STEPS = 3000
 
 
 class _ProcessBuilder(TargetBuilder):
-    """Adds what depends on the programs: the default strategy, and their own assertions."""
+    """A `TargetBuilder` for process targets, which also chooses a default search strategy and checks the
+    programs' own Antithesis SDK assertions.
+    """
 
     _adapter: _Processes
 
@@ -368,6 +375,9 @@ class _Processes:
         one_machine: bool,
         sources: Sequence[Path],
     ) -> None:
+        """Store each node's command and the options of `processes_in`, which describes `folder` and
+        `sources`.
+        """
         self._sources = sources
         self.names: Sequence[str] = names_of(nodes, "a command")
         self._nodes, self._folder, self._framing = nodes, folder, framing
@@ -390,7 +400,9 @@ class _Processes:
         self._observers.update(dict.fromkeys(nodes, call))
 
     def is_cluster(self) -> bool:
-        """Return whether enough nodes run a program, and all of them can be intercepted."""
+        """Return whether at least `CLUSTER_SIZE` nodes run a program and demi can intercept processes
+        here, rather than run them as black boxes.
+        """
         programs = [
             main
             for main in self._nodes.values()

@@ -35,7 +35,9 @@ class Stall(NamedTuple):
 
 
 def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events: bool) -> Stall:
-    """Return the stall after one more step, in which the obligation is described by `text`."""
+    """Update `before`, the time and events for which a liveness property has made no progress, by one
+    step. A new `text` (what the property still waits for) or an active fault resets the count.
+    """
     now = run.now()
     runnable, next_due = [], inf
     is_idle = True
@@ -66,5 +68,7 @@ def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events:
 
 
 def _is_disturbed(run: RunFacts) -> bool:
-    """Return whether a fault awaits its repair or has just happened. A stall acts one step late."""
+    """Return whether a fault awaits its repair or happened at most one step ago. The extra step covers
+    the `stall` fault, which takes effect one step late.
+    """
     return run.steps_since_fault() <= 1 or any(not fault.is_final for fault in run.faults())

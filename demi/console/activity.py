@@ -49,7 +49,9 @@ def was_cut_off(result: HuntResult) -> bool:
 
 
 def activity_lines(result: HuntResult) -> list[Line]:
-    """Return the lines that follow "not found"."""
+    """Return the lines that say what a search without a finding has exercised: its inputs, states and log
+    lines, and what never happened.
+    """
     stats = result.activity
     if not stats.runs:
         return []
@@ -83,7 +85,9 @@ def activity_lines(result: HuntResult) -> list[Line]:
 
 
 def activity_in_one_line(result: HuntResult) -> str:
-    """Return the essence of `activity_lines`, for the summary of a test run."""
+    """Summarize in one line what a search has exercised and what never happened, for the report of a test
+    run.
+    """
     stats = result.activity
     return "; ".join(
         [

@@ -41,6 +41,9 @@ class ExplorationProgress:
     """Shows the engine's progress reports on a progress line."""
 
     def __init__(self, name: str, bounds: Bounds, seconds: float, line: ProgressLine) -> None:
+        """Report on `line` the exploration of the target `name`, whose time limit is `seconds`. If
+        `bounds` limits neither steps nor timers, a warning about endless runs may follow.
+        """
         self._title = f"explore {name}"
         self._seconds = seconds
         self._line = line
@@ -101,7 +104,9 @@ class ExplorationProgress:
 
 
 def describe_amount(result: Result) -> str:
-    """Say how much was explored."""
+    """Format the size of an exploration: its states and transitions if it counted states, or else its
+    executions.
+    """
     if result.states:
         return f"{plural(result.states, 'state')}, {plural(result.transitions, 'transition')}"
     return (

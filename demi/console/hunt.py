@@ -50,6 +50,9 @@ class HuntReporter:
     def __init__(
         self, session: CommandSession, prepared: PreparedHunt, full_screen: bool = False
     ) -> None:
+        """Report the search `prepared` through `session`. With `full_screen`, request a full-screen
+        progress display instead of one line.
+        """
         self._session = session
         self._prepared = prepared
         self._full_screen = full_screen
@@ -144,7 +147,9 @@ class HuntReporter:
             session.show_notices([f"runs ended in {plural(hidden, 'more kind')} of errors"])
 
     def _show_unsaved(self, event: FindingNotSaved) -> None:
-        """Name the violation, and prepare the commands for the error that will end the command."""
+        """Report a violation that could not be saved or did not recur, and set the follow-up commands
+        that the final error message suggests.
+        """
         session, found, spec = self._session, event.found, self._prepared.loaded.spec
         is_reproducible = not isinstance(event.error, DivergenceError)
         if is_reproducible:

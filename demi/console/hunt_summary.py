@@ -354,6 +354,8 @@ def _is_setting_unset(prepared: PreparedHunt, setting: str) -> bool:
 
 
 def _ignore_options(result: HuntResult) -> list[str]:
-    """Return the options that keep unwanted violations from ending runs. A crash always does."""
+    """Return an `--ignore` option for each other invariant that was violated, so that it no longer ends
+    runs early. Crashes cannot be ignored.
+    """
     names = sorted({fingerprint.split("/")[0] for fingerprint in result.others} - {CRASH})
     return [word for name in names for word in ("--ignore", name)]

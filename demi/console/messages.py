@@ -138,7 +138,7 @@ def violation_message(
     stack: Sequence[str] = (),
     fails: bool = True,
 ) -> Message:
-    """Return the block by which every command reports a violation.
+    """Build the standard report of a violation, as text lines and JSON data, that all commands print.
 
     Args:
         trace: The run that showed it.
@@ -229,7 +229,9 @@ def violation_message(
 
 
 def advisory_without_trace(violation: Violation, seed: int, masker: Masker) -> Message:
-    """Return the block of a possible violation or a note that was not recorded."""
+    """Build the report of an advisory (a possible violation or a note) for which no trace was saved.
+    Secrets in it are masked.
+    """
     from demi.trace.masking import mask_violation
 
     violation = mask_violation(masker, violation)

@@ -50,6 +50,9 @@ class ProgressLine:
     def __init__(
         self, quiet: bool = False, color: str = "auto", status_file: StatusFile | None = None
     ) -> None:
+        """Start the clock for a progress line, which `quiet` hides. `color` is the value of `--color`,
+        and `status_file` publishes the figures to a dashboard.
+        """
         self._quiet = quiet
         self._status_file = status_file
         self._color = color
@@ -168,6 +171,9 @@ class Screen(ProgressLine):
         plain: bool,
         status_file: StatusFile | None = None,
     ) -> None:
+        """Prepare a full-screen display with this `title`, in ASCII if `plain` is set. The other
+        arguments are those of `ProgressLine`.
+        """
         super().__init__(quiet, color, status_file)
         self._title = title
         self._plain = plain

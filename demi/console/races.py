@@ -28,7 +28,9 @@ CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITr
 def report_races(
     report: SceneReport, given: Mapping[str, object], profile: str, verbose: bool
 ) -> tuple[list[str], int]:
-    """Keep the findings, and return the lines of the summary and the exit code."""
+    """Save the races that a test session has found, and return its summary lines and exit code. `given`
+    and `profile` select the project's settings.
+    """
     try:
         project = Project(profile)
         result = keep_races(project, project.settings("", given), report)

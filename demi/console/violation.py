@@ -98,7 +98,7 @@ def write_finding(
     fails: bool = True,
     show_commands: bool = False,
 ) -> None:
-    """Print the block of a violation.
+    """Print the full report of a violation, including the result of its minimization.
 
     Args:
         writer: The output.

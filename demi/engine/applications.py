@@ -78,7 +78,8 @@ _recorded: ContextVar[RunHeader | None] = ContextVar("recorded", default=None)
 
 @contextmanager
 def loading_recorded(header: RunHeader) -> Iterator[None]:
-    """Have an application loaded in the way in which a trace was recorded.
+    """Within this context, load web applications with the setup that the trace `header` records, instead
+    of detecting one.
 
     A search may have moved to demi's own database server only after a request had dialled one, which
     loading alone would not find out again.
@@ -177,7 +178,9 @@ def _locate(module: str, folder: Path) -> tuple[Path, Path | None] | None:
 def _load_confined(
     place: str, folder: Path, spec: str, recorded: RunHeader | None
 ) -> Target | Restart:
-    """Build the in-process target of an application, or ask for it to be run as processes."""
+    """Build the in-process target of the web application at `place`, or return a `Restart` if it needs
+    real processes or database servers instead.
+    """
     from demi.webapp.config import GRADED_RULES, RULES
     from demi.webapp.inprocess.discovery import inspect_app
     from demi.webapp.inprocess.target import target_of

@@ -35,7 +35,9 @@ Provider = Callable[[int], Checkout | str]
 
 @dataclass(frozen=True, slots=True)
 class BisectQuestion:
-    """The trace that each version is tested with."""
+    """The failure that a bisection looks for: the trace to replay against each version, and the
+    fingerprint of its violation.
+    """
 
     trace: Path
     fingerprint: str
@@ -78,7 +80,9 @@ def bisect_versions(
     on_start: Callable[[int], None],
     on_result: Callable[[int, Reproduction], None],
 ) -> Bisection:
-    """Test as few of `count` versions as possible, and report the start and the result of each."""
+    """Binary-search `count` versions for the one at which the trace starts or stops failing. `provide`
+    prepares a version by its index, and the callbacks are called before and after each test.
+    """
     tested: dict[int, Reproduction] = {}
 
     def fails(index: int) -> bool | None:
@@ -99,7 +103,8 @@ def bisect_versions(
 
 
 def change_between(count: int, fails: Callable[[int], bool | None]) -> CodeChange | bool | None:
-    """Find where the result of `fails` changes, which is None for a version that cannot be tested.
+    """Binary-search the indices below `count` for the two versions between which `fails` changes its
+    result. `fails` returns None for a version that cannot be tested.
 
     Return the common result if both ends agree, and None if no two versions could be tested.
     """

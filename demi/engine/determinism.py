@@ -71,7 +71,9 @@ class ProcessVariant:
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The run that every process makes. `first_program` explains `seed`."""
+    """The target, settings, seed and step limit of the run that a determinism check repeats in each
+    process. The first seed from `seed` on that generates an input is used.
+    """
 
     spec: str
     bug: str
@@ -102,7 +104,8 @@ class Mismatch:
 
 
 def process_variants(hash_seeds: int, pinned: str = "") -> list[ProcessVariant]:
-    """Return two equal processes, one with an eager collector, and one for each further hash seed.
+    """Return the process configurations that a determinism check compares: two identical ones, one with
+    very frequent garbage collection, and one for each further hash seed.
 
     If the target has a `pinned` hash seed, no other is tried.
     """
@@ -121,7 +124,9 @@ def process_variants(hash_seeds: int, pinned: str = "") -> list[ProcessVariant]:
 def compare_processes(
     schedule: Schedule, processes: Sequence[ProcessVariant], on_start: Callable[[int], None]
 ) -> tuple[Trace, Mismatch | None]:
-    """Return the run and the first difference, if any. Raise the error of a failing process."""
+    """Make the same run in a new process for each variant, and return its trace with the first mismatch,
+    or with None if all agree. Raise the error of a failing process.
+    """
     from demi.scheduler.replay import first_divergence
 
     first: Trace | None = None
@@ -146,7 +151,7 @@ def compare_processes(
 
 
 def _has_same_first_run(schedule: Schedule, double: Sequence[ProcessVariant], trace: Trace) -> bool:
-    """Return whether the first run of an equal process is the same."""
+    """Return whether a fresh process for each variant in `double` produces the same run as `trace`."""
     from demi.scheduler.replay import first_divergence
 
     return all(
@@ -157,7 +162,8 @@ def _has_same_first_run(schedule: Schedule, double: Sequence[ProcessVariant], tr
 def run_in_process(
     schedule: Schedule, variant: ProcessVariant
 ) -> tuple[Trace, Divergence | None, str]:
-    """Make the run in a new process, and replay it there. Raise DemiError.
+    """Execute a schedule in a new Python process configured by `variant`, and replay it in that same
+    process. Raise DemiError if the process fails.
 
     Return the trace, the divergence of the replay, and the first system call that differed.
     """

@@ -8,7 +8,8 @@ from demi.fuzzer.driver import DefaultDriver, SearchDriver
 
 
 def driver_for(target: Target) -> SearchDriver:
-    """Return the driver that searches a target.
+    """Return the `SearchDriver` that runs a target's search: the default one, or one specialized for web
+    applications or for racing a test suite's requests.
 
     Outside `webapp`, this is the only reader of `Target.started` and `Target.scope`.
     """

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Something that the user should know, but that decides nothing."""
+    """An informational message or warning for the user, which does not affect the verdict."""
 
     text: str
     topic: str = "note"
@@ -50,7 +50,9 @@ class FindingMatch:
 
     @property
     def is_new(self) -> bool:
-        """Whether the finding is new or has returned. The store then holds this very trace."""
+        """Whether the finding was unknown, or has recurred after being found gone. In both cases the
+        store now holds this violation's trace.
+        """
         return self.before is None or self.has_returned
 
 
@@ -103,7 +105,7 @@ class HuntStarted:
 
 @dataclass(frozen=True, slots=True)
 class SearchStarted:
-    """Runs are being made from now on, and `HuntProgress` events say how many."""
+    """The event that the search loop has started making runs. `HuntProgress` events follow."""
 
     job: HuntJob
 

@@ -81,7 +81,8 @@ def default_input_count(profile: Profile) -> int:
 def explore_target(
     loaded: LoadedTarget, subject: Subject, seed: int, count: int | None, any_order: bool = False
 ) -> ExplorationJob:
-    """Make a job from generated inputs.
+    """Generate inputs from the target's fuzzing profile, and return the job that explores their possible
+    orders.
 
     Args:
         loaded: The target.
@@ -181,7 +182,9 @@ class Procedure:
 
     @property
     def is_parallel(self) -> bool:
-        """Whether several processes explore, or left the checkpoint."""
+        """Whether the exploration uses several workers or a cluster, or resumes the checkpoint of one
+        that did.
+        """
         was_parallel = self.checkpoint is not None and "tasks" in self.checkpoint
         return self.workers > 1 or self.cluster != "" or was_parallel
 

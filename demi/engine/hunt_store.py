@@ -88,6 +88,9 @@ class HuntStore:
     """
 
     def __init__(self, prepared: PreparedHunt, command: str, listener: Listener) -> None:
+        """Locate the findings database for the search `prepared`, without opening it. `command` is what
+        started the search, and `listener` receives warnings.
+        """
         self._prepared = prepared
         self._command = command
         self._listener = listener

@@ -103,6 +103,7 @@ class ResultFile:
     """The file that receives the traces of one minimization."""
 
     def __init__(self, path: Path) -> None:
+        """Prepare to write results to `path`, and load any trace that is already there as `previous`."""
         self.path = path
         self._partial = sibling_path(path, "partial")
         self._was_absent = not path.exists()
@@ -155,7 +156,9 @@ def _load_previous(path: Path) -> Trace | None:
 
 
 def oracle_levels(name: str) -> Sequence[OracleLevel[Problem]]:
-    """Return the oracle levels above lenient replay, up to the named one. Raise UsageError."""
+    """Return the more expensive tests that the minimizer tries when a candidate passes lenient replay, up
+    to the one that `--oracle` names. Raise UsageError for an unknown name.
+    """
     from demi.minimizer.oracles import SearchedAround, Unexpected
 
     if name not in ORACLE_LEVELS:
@@ -296,7 +299,9 @@ def regression_test_source(
 
 
 def minimized_path(path: Path) -> Path:
-    """Return `a.min.jsonl` for `a.jsonl`, and `a.min2.jsonl` for that: never the input file."""
+    """Return the output path for minimizing the trace at `path`: `a.jsonl` gives `a.min.jsonl`, which in
+    turn gives `a.min2.jsonl`.
+    """
     match = re.fullmatch(r"(.*)\.min(\d*)", stem(path))
     if match is None:
         return sibling_path(path, "min")

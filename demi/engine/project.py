@@ -51,6 +51,9 @@ class Project:
         ensure_hash_seed: Callable[[str], None] = require,
         configuration: Configuration | None = None,
     ) -> None:
+        """Use the named settings `profile` of `configuration`, which by default is read from
+        pyproject.toml. `ensure_hash_seed` is called with the PYTHONHASHSEED that a target or trace needs.
+        """
         self.profile = profile
         self._ensure_hash_seed = ensure_hash_seed
         self._configuration = configuration
@@ -93,7 +96,9 @@ class Project:
     def configure(
         self, loaded: LoadedTarget, bug: str, chosen: Mapping[str, object]
     ) -> dict[str, object]:
-        """Return a target's configuration: its defaults, the bug's, pyproject.toml's, `chosen`."""
+        """Return a target's configuration. Its defaults are overridden by pyproject.toml, then by the
+        settings of `bug`, and finally by the user's `chosen` values.
+        """
         for name, value in chosen.items():
             if is_masked(name, value):
                 raise UsageError(

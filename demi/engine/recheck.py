@@ -192,7 +192,9 @@ def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
 def _interpret_passing_replay(
     replay: Mapping[str, Any], orders: Mapping[str, Any] | None
 ) -> Reproduction:
-    """Decide what a lenient replay without a violation is worth."""
+    """Classify a lenient replay that showed no violation: the finding is gone, or the result is unclear
+    because an input or too many events could not be replayed.
+    """
     absent = replay["absent"]
     total = replay["used"] + len(absent)
     if inputs := [name for name in absent if name.startswith("ext:")]:

@@ -155,6 +155,9 @@ class _FindingCollector:
     """Records, saves and minimizes the violations of one search, and sorts out those that count."""
 
     def __init__(self, job: HuntJob, minimize: Minimize, save: Callable[[Trace], Path]) -> None:
+        """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
+        reduce it.
+        """
         self._job = job
         self._minimize = minimize
         self._save = save

@@ -52,6 +52,9 @@ class StatusFile:
     """Writes this process's status file, if a dashboard has created the directory for it."""
 
     def __init__(self, folder: Path, title: str) -> None:
+        """Choose a file below `folder`, named after this process's id, for the search called `title`.
+        Nothing is written yet.
+        """
         self._file = folder / FOLDER / f"{os.getpid()}.json"
         self._title = title
         self._next = 0.0

@@ -62,7 +62,9 @@ class RemovalResult:
 
 
 def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
-    """Return a `RemovalResult` for each event of the best run, which may shrink in the process."""
+    """Show that the best run is 1-minimal by replaying it without each event, and return a
+    `RemovalResult` for each. If a removal still fails, start again with that smaller run.
+    """
     while True:
         whys = yield from _attempt(problem, problem.best)
         if whys is not None:

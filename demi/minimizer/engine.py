@@ -51,7 +51,9 @@ class Plans(NamedTuple):
 
 
 class FailedPlan(NamedTuple):
-    """The key of the first plan that failed, and its run."""
+    """A candidate that reproduced the violation: the key under which its pass proposed it, and the
+    resulting run.
+    """
 
     key: Any
     run: ShorterRun
@@ -164,7 +166,9 @@ class Engine:
             answer = self.first(plans)
 
     def first(self, plans: Plans) -> FailedPlan | None:
-        """Return the first plan that fails and fits, or None."""
+        """Replay the candidates in order, and return the first that reproduces the violation and that
+        `plans.fits` accepts, or None.
+        """
         problem, questions = self.problem, self._questions(plans)
         if self._replayers is not None:
             questions, coming = itertools.tee(questions)
@@ -192,7 +196,9 @@ class Engine:
         return end.trial.run
 
     def _questions(self, plans: Plans) -> Iterator[Question]:
-        """Yield the replays in the order in which they are needed if none of them fails."""
+        """Yield the replays to make for these candidates, trying the most productive matching modes
+        first. The order assumes that no replay reproduces the violation.
+        """
         yields = [replace(rate) for rate in self._yields]
         for key, plan in plans.plans:
             if not plans.ways:

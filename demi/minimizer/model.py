@@ -36,7 +36,7 @@ def homes_of(names: Sequence[str], plan: Candidate) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class ShorterRun:
-    """A run that shows the violation.
+    """An executed run that reproduces the violation being minimized, with its events and their causes.
 
     Attributes:
         plan: The events that were really executed.
@@ -251,6 +251,7 @@ class CandidateKey:
     __slots__ = ("_causes", "_what", "key", "plan", "way")
 
     def __init__(self, plan: Sequence[RequestedEvent]) -> None:
+        """Compute the cache key of a plan from its events, their senders and their matching modes."""
         self.plan = plan
         ways = {w.match for w in plan if w.external is None}
         self.way: Match | None = next(iter(ways)) if len(ways) == 1 else None
@@ -361,7 +362,9 @@ KEPT_MAX = 200  # failed replays that are remembered, the newest
 
 
 class SandwichCache:
-    """Infers that a plan passes if it lies between what a passing replay used and what it requested."""
+    """A cache that predicts passing replays. If a replay passed and skipped some of its requested events,
+    a plan that omits only skipped events passes too.
+    """
 
     def __init__(self) -> None:
         self._bits: dict[tuple[object, ...], int] = {}

@@ -92,6 +92,9 @@ class Problem:
         progress: Progress | None = None,
         oracle: Oracle | None = None,
     ) -> None:
+        """Start a minimization from `first`, the failing replay of `trace`, with empty caches. `oracle`
+        builds the strategy that replays a candidate, by default `lenient`.
+        """
         self.subject = self.home = subject
         self.seed = trace.header.seed
         self.fingerprint = first.violation.fingerprint

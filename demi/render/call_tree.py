@@ -60,6 +60,7 @@ class RecordedCalls(CallTree):
     """
 
     def __init__(self, trace: Trace) -> None:
+        """Rebuild the call tree from the requests and responses in every step of a trace."""
         super().__init__(trace.header.nodes, _require_content)
         self._places = {name: place for place, name in enumerate(trace.header.nodes)}
         self._steps: list[int] = []
@@ -158,6 +159,9 @@ class CallPicture:
     """The calls of a trace in tree order, with those marked that the violation names."""
 
     def __init__(self, trace: Trace) -> None:
+        """Sort a trace's calls into tree order, and mark those that its violation names, or else those
+        that arrived at the violating step.
+        """
         self._tree = RecordedCalls(trace)
         self._trace = trace
         begun: dict[tuple[str, int], int] = {}  # the request from outside -> when its tree begins

@@ -231,7 +231,9 @@ def _location_site(location: Location, step: int = 0, entry: Entry | None = None
 
 
 def _interruptions(trace: Trace) -> Iterator[Site]:
-    """Yield the last cancellations, the preemptions after which something else ran, and its changes."""
+    """Yield the source locations near the end of a trace that may explain a race: the last task
+    cancellations, the preemptions after which other work ran, and the recorded accesses to state.
+    """
     first = max(0, len(trace) - STEPS_MAX)
     entries = trace.entries[first:]
     found = [

@@ -64,9 +64,12 @@ def is_http(entry: Entry, key: str) -> bool:
 
 
 class Conversations:
-    """The steps of a run, counted from 1, with their causes, replies and activities."""
+    """An index of a run's steps, counted from 1, that links requests to replies and groups steps into
+    activities. An activity is one thread of work, which continues through its replies and timers.
+    """
 
     def __init__(self, entries: Sequence[Entry]) -> None:
+        """Find the cause, the replies and the activity of every step."""
         self._entries = dict(enumerate(entries, 1))
         self._causes: dict[int, int] = {}
         self._replies: defaultdict[int, list[int]] = defaultdict(list)
@@ -105,7 +108,9 @@ class Conversations:
         return [step, *self._replies.get(step, ())]
 
     def neighbours(self, step: int) -> list[int]:
-        """Return the accesses to data that the client of a late message makes just before and after it."""
+        """Return the data accesses just before and after `step` between the same two nodes, with their
+        replies.
+        """
         name = self._entries[step].name
         on_link = [
             other
@@ -141,7 +146,9 @@ class Conversations:
         return sorted(found)
 
     def context(self, accesses: Sequence[int]) -> list[int]:
-        """Return how the activities of some accesses begin, whom they call, and where they commit."""
+        """Return the steps that give context to some data accesses: the start of each activity that made
+        them, its HTTP requests with their replies, and the ends of its transactions.
+        """
         first_access: dict[int, int] = {}
         for step in accesses:
             first_access.setdefault(self.sender(step), step)

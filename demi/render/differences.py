@@ -67,7 +67,7 @@ SIDE_MAX = 60  # characters of one side of a difference
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """One row of an alignment.
+    """One row in the side-by-side alignment of two traces: an event and its position in each.
 
     Attributes:
         id: The event's id.

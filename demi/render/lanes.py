@@ -171,6 +171,9 @@ class Painter:
         window: Iterable[Entry],
         idle: frozenset[str] = frozenset(),
     ) -> None:
+        """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
+        The `idle` nodes are left out if the node names would not fit otherwise.
+        """
         self.found = violation
         told = violation.detail.text[:WORDS_SCANNED] if violation else ""
         self._words = {*WORD.findall(told)} - {*header.nodes}

@@ -205,7 +205,9 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
 
 
 def _cluster_turning_points(trace: Trace) -> Mapping[int, Sequence[str]]:
-    """Return the turning points of a long run in which several servers keep a log, and else none."""
+    """Return the notable steps and their descriptions if the trace is a long run in which several servers
+    write log lines, and otherwise {}.
+    """
     first_input = next((step for step, entry in enumerate(trace, 1) if entry.is_external), 0)
     logging_steps = Counter(entry.name.node for entry in trace if entry.log)
     servers = [node for node, count in logging_steps.items() if count >= LOGGING_STEPS_MIN]

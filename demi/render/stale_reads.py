@@ -32,6 +32,9 @@ class RaceFinder:
     """Selects the racing statements among the steps of a run, which are counted from 1."""
 
     def __init__(self, entries: Sequence[Entry], conversations: Conversations) -> None:
+        """Index the tables and keys that each step reads and writes, and group those steps by the
+        activity that sent them.
+        """
         self._entries, self._conversations = entries, conversations
         self._reads: dict[int, set[tuple[str, str]]] = {}
         self._writes: dict[int, set[tuple[str, str]]] = {}

@@ -125,7 +125,9 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
 def ending(
     trace: Trace, cells: int, glyphs: Glyphs, plain: bool, stories: Iterable[str] = ()
 ) -> list[Row]:
-    """Return the rows with the verdict. For a violation they have its full text and the given `stories`."""
+    """Return the closing rows of a rendered trace, which state its verdict. A violation is shown in full,
+    followed by the explanatory lines in `stories`.
+    """
     footer, violation = trace.footer, trace.violation
     if footer is None:
         said = f"no verdict: the run was interrupted after {_pluralize(len(trace), 'event')}"

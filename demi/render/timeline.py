@@ -112,6 +112,7 @@ class Fold:
     __slots__ = ("_nodes", "_owned", "cut", "down", "paused", "steps")
 
     def __init__(self, mark: FoldMark) -> None:
+        """Resume from the checkpoint `mark`, sharing its node states until they are modified."""
         self.steps = mark.steps
         self.down = mark.down
         self.cut = mark.cut
@@ -210,7 +211,9 @@ class Fold:
 
 
 def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
-    """Return the checkpoint before step 1. `first` must reach to where every node has started."""
+    """Return the checkpoint before step 1. `first` holds the trace's opening entries, which show the
+    nodes that start later and so are initially down.
+    """
     nodes = {
         node: ObservedState({name: abbreviate_if_large(value) for name, value in fields.items()})
         for node, fields in header.boot.get("state", {}).items()
@@ -354,6 +357,9 @@ class Story(Generic[Source]):
     """
 
     def __init__(self, source: Source) -> None:
+        """Set up the initial state and an empty causal index for `source`. `advance` then indexes its
+        steps.
+        """
         self.source = source
         self._whole = isinstance(source, InMemorySteps)
         names = source.header.nodes

@@ -32,7 +32,9 @@ _NUMBERS = re.compile(r"\w*\d\w*")
 
 
 class Note(NamedTuple):
-    """One reason to show a step."""
+    """A description of something notable at a step, such as a rare log line, which makes the step worth
+    showing.
+    """
 
     step: int
     text: str
@@ -41,7 +43,8 @@ class Note(NamedTuple):
 
 
 def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
-    """Return for each turning point, counted from 1, the lines that describe it.
+    """Find the notable steps of a run, such as rare log lines and changed message fields. Return their
+    descriptions by step number, counted from 1.
 
     Args:
         trace: A run with a violation.
@@ -90,7 +93,9 @@ def _note_log_lines(entries: Sequence[Entry], first_fault: int, cited: set[str])
 
 
 def _note_new_values(entries: Sequence[Entry]) -> list[Note]:
-    """Return the deliveries that change what their receivers have last heard of a field."""
+    """Return a note for each delivery in which a rarely changing message field differs from the value
+    that the receiver last got.
+    """
     heard: dict[tuple[str, str], object] = {}
     counts = Counter[tuple[str, str]]()
     changes: list[tuple[int, tuple[str, str], str]] = []

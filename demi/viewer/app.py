@@ -66,6 +66,9 @@ class Viewer(ThemedApp[int]):
     ENABLE_COMMAND_PALETTE = True
 
     def __init__(self, model: ViewerModel, path: str, words: tuple[str, ...] = ()) -> None:
+        """Show `model`, the trace at `path`. `words` are extra arguments for the demi commands that the
+        viewer copies or runs.
+        """
         super().__init__()
         self.desk = WhatIf(model)
         self.path = path

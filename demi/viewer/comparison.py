@@ -48,6 +48,7 @@ class Pairs:
     """
 
     def __init__(self, left: Story[TraceFile], right: Story[TraceFile]) -> None:
+        """Align the events of two traces by id, and find the races that they order differently."""
         self._sides = left, right
         names = [_names(facts) for facts in self._sides]
         ids = [[event for event, _ in side] for side in names]

@@ -36,6 +36,9 @@ class CallRows:
     """
 
     def __init__(self, tree: CallPicture, step: int, before: tuple[Rows, str]) -> None:
+        """Create one row per call in `tree`, with the selected `step` standing for its call. `before`
+        holds the rows and the filter to restore on leaving the tree.
+        """
         self.before = before
         self._tree = tree
         self._steps = [tree.first_step(call) for call in tree.calls]
@@ -139,6 +142,9 @@ class Picture:
     """Renders the lines of a viewer model at a width of `cells` columns."""
 
     def __init__(self, model: ViewerModel, cells: int) -> None:
+        """Choose the symbols and margins, and create a `Painter` for each trace from a sample of its
+        first steps.
+        """
         self.model = model
         self.cells = cells
         self.version = model.version

@@ -67,6 +67,9 @@ class ViewerModel:
         live: ReplaySource | None = None,
         pairs: ComparedRows | None = None,
     ) -> None:
+        """Open one trace, or two aligned by `pairs`, folding routine steps and selecting the violation if
+        there is one. `live` answers questions that need a replay, and `plain` restricts drawing to ASCII.
+        """
         self.sides = sides
         self.plain = plain
         self.live: ReplaySource = live or NoTarget()
@@ -116,7 +119,7 @@ class ViewerModel:
 
     @property
     def facts(self) -> Story[TraceFile]:
-        """The facts of the trace that the selected row belongs to."""
+        """The `Story` (the index of state and causality) of the trace that the selected row belongs to."""
         return self.sides[self.side]
 
     @property
@@ -329,7 +332,9 @@ class ViewerModel:
     # ---- time
 
     def known_before_step(self) -> KnownBefore | None:
-        """Return what a replay knows before the selected step, or None while that is being computed."""
+        """Return the enabled events and invariants just before the selected step, or None while the
+        replay that finds them is running.
+        """
         return self.live.known_before(self.facts.source.path, self.step)
 
     def pump(self, going: Callable[[], bool]) -> bool:

@@ -310,6 +310,9 @@ class FoldedRows:
     """The `base` rows with each long run of the same `kind(row)` folded into one; "" is never folded."""
 
     def __init__(self, base: Rows, kind: Callable[[int], str]) -> None:
+        """Group the rows of `base`, folding each run of at least `FOLD_MIN` rows with the same non-empty
+        kind.
+        """
         self._base = base
         self._starts: list[int] = []
         self._counts: list[int] = []

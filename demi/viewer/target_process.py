@@ -83,6 +83,9 @@ class ReplayServer:
     def __init__(
         self, make: Callable[[Path], Subject], folder: str, newer: Callable[[], bool]
     ) -> None:
+        """Use `make` to build the target of a trace file, and save alternative runs in `folder`. `newer`
+        returns whether a newer question is waiting.
+        """
         self._make = make
         self._folder = folder
         self._newer = newer
@@ -106,7 +109,9 @@ class ReplayServer:
     def replay_until(
         self, path: Path, step: int, newer: Callable[[], bool]
     ) -> tuple[Subject, Driver]:
-        """Replay a trace up to just before `step`; raises DivergenceError or Abandoned."""
+        """Replay a trace up to just before `step`, and return its subject and driver. Raises
+        DivergenceError if the replay differs, and ReplayAbandoned once `newer()` is true.
+        """
         subject, source = self._open(path)
         driver = self._driver
         if driver is None or len(driver.entries) >= step:
@@ -292,6 +297,9 @@ class TargetProcess:
     """
 
     def __init__(self, make: Callable[[Path], Subject]) -> None:
+        """Fork the replay process, with a pipe and a temporary folder. It calls `make` to build the
+        target of a trace file.
+        """
         from multiprocessing import get_context
 
         context = get_context("fork")

@@ -67,6 +67,7 @@ class Palette:
     """The Rich styles for the viewer's row styles, built from a theme's variables."""
 
     def __init__(self, variables: Mapping[str, str]) -> None:
+        """Build a Rich style for each row style from the colours in a Textual theme's `variables`."""
         self._styles: dict[str, Style] = {}
         for name in {*VARIABLES, *BOLD, *DIM}:
             underline = name == "hit" or None
@@ -275,6 +276,9 @@ class Hints(Widget):
         palette: Callable[[], Palette],
         plain: bool,
     ) -> None:
+        """Show the (key, label, action) `hints`. `note` and `palette` are called to get the current note
+        and colours.
+        """
         super().__init__(id="hints")
         self._hints = hints
         self._note = note

@@ -91,6 +91,9 @@ class Claimant(Node):
     """
 
     def __init__(self, copies: int, majority: bool) -> None:
+        """Start without a claim. `copies` is the number of log replicas, and `majority` says whether most
+        of them must accept a claim.
+        """
         self.copies, self.majority = COPIES[:copies], majority
         self.claims = 0
         self.open: Claim | None = None
@@ -236,6 +239,7 @@ class Far(Node):
     """The far end of all paths. `arrived` lists the contracts whose probe packet it received."""
 
     def __init__(self, copies: int) -> None:
+        """Start with no packets received. `copies` is the number of log replicas to report to."""
         self.copies = COPIES[:copies]
         self.arrived: tuple[Claim, ...] = ()
 

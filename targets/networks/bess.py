@@ -133,6 +133,9 @@ class Core(Node):
     def __init__(
         self, batch: int, room: int, queue: int, waits_for: str, keeps_rest: bool, counts_part: bool
     ) -> None:
+        """Start with empty queues of `queue` packets each, batches of at most `batch` packets, and `room`
+        credits for the wire. If `waits_for` is "core", this core returns markers to the card.
+        """
         self.batch, self.room, self.queue = batch, room, queue
         self.waits_for, self.keeps_rest, self.counts_part = waits_for, keeps_rest, counts_part
         self.waiting: dict[str, tuple[Packet | Mark, ...]] = dict.fromkeys(PRICE, ())
@@ -195,6 +198,7 @@ class Wire(Node):
     """The outgoing link. `sent` lists all packets in the order in which they left."""
 
     def __init__(self, waits_for: str) -> None:
+        """Start with nothing sent. If `waits_for` is "wire", the wire returns markers to the card."""
         self.waits_for = waits_for
         self.sent: tuple[Packet, ...] = ()
 

@@ -156,6 +156,9 @@ class Head(Node):
     def __init__(
         self, strata: int, sample: int, one_sample: bool, shrinks: bool, widens: bool, in_time: bool
     ) -> None:
+        """Create the table with the first `strata` strata, each sampled with `sample` rows. The class
+        describes the flags.
+        """
         self.sample = sample
         self.one_sample, self.shrinks, self.widens, self.in_time = (
             one_sample,
@@ -224,6 +227,9 @@ class Machine(Node):
     """A worker that keeps sample halves in memory. The first one forwards new samples to the second."""
 
     def __init__(self, sample: int) -> None:
+        """Start with this machine's half of the first sample of each stratum. A whole sample has `sample`
+        rows.
+        """
         self.halves = {
             stratum: Half(1, rows, hits, sample // 2) for stratum, (rows, hits) in STRATA.items()
         }

@@ -73,6 +73,9 @@ class Carrier(Node):
     """
 
     def __init__(self, addresses: int, marks: bool, installs_first: bool, in_place: bool) -> None:
+        """Give each of the first `addresses` addresses its own slot in the box. The class describes the
+        flags.
+        """
         self.marks, self.installs_first, self.in_place = marks, installs_first, in_place
         self.slots = {address: slot for slot, address in enumerate(ADDRESSES[:addresses])}
         self.free = addresses
@@ -118,6 +121,7 @@ class Edge(Node):
     """The carrier's edge router. `rules` maps each address to its slot and owner."""
 
     def __init__(self, addresses: int) -> None:
+        """Steer each of the first `addresses` addresses to its own slot, owned by the first party."""
         self.rules = {
             address: (slot, PARTIES[0]) for slot, address in enumerate(ADDRESSES[:addresses])
         }
@@ -143,6 +147,7 @@ class Box(Node):
     """
 
     def __init__(self, addresses: int) -> None:
+        """Install the first party's function in one slot for each of the `addresses` addresses."""
         self.functions = dict.fromkeys(range(addresses), PARTIES[0])
         self.strays: tuple[tuple[str, str], ...] = ()
         self.bare: tuple[str, ...] = ()

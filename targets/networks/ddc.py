@@ -102,6 +102,12 @@ class Switch(Node):
         bits: bool,
         partial: bool,
     ) -> None:
+        """Configure a switch of the named `graph`. `failed` lists the links that are down from the start,
+        `later` those that fail during the run, and `packets` the switches at which packets start.
+
+        `bounce` returns packets that arrive against a link's direction, `bits` enables the one-bit
+        sequence numbers, and `partial` selects partial instead of full link reversal.
+        """
         self.graph, self.failed, self.later, self.packets = graph, failed, later, packets
         self.bounce, self.bits, self.partial = bounce, bits, partial
         self.links: dict[str, Link] = {}

@@ -93,6 +93,9 @@ class Balancer(Node):
     """
 
     def __init__(self, size: int, remembers: bool, sorts: bool) -> None:
+        """Start with no known connections. `size` is the number of entries in the lookup table, and the
+        class describes the flags.
+        """
         self.size, self.remembers, self.sorts = size, remembers, sorts
         self.known: dict[int, str] = {}
         self.table: tuple[str, ...] = ()

@@ -28,6 +28,9 @@ class Clock:
     """The virtual time `now`, the `horizon` up to which it may advance, and the `armed` timers."""
 
     def __init__(self, events: list[Event], policy: TimerPolicy, settle: float) -> None:
+        """Start at time 0. The clock keeps the timers that `policy` enables in the world's list `events`,
+        and lets `settle` seconds pass after each input.
+        """
         self.now = 0.0
         self.horizon = settle
         self.settle = settle
@@ -62,7 +65,9 @@ class Clock:
         return self.now
 
     def grant(self, seconds: float = 0.0) -> None:
-        """Extend the time horizon after an input, by `seconds` more for a wait."""
+        """Let virtual time advance further after an input: move the horizon by `seconds`, and to at least
+        `settle` seconds from now.
+        """
         self.horizon = max(self.horizon + seconds, self.now + self.settle)
 
     def refresh(self) -> None:

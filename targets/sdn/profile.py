@@ -159,7 +159,9 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
         return [External(Kind.CRASH, (owners[draw(len(owners))],))]
 
     def paired(first: str, second: str, ours: bool) -> Maker:
-        """Return a generator of two paired inputs for a switch if `ours`, or else for a controller."""
+        """Return a generator of the input `first` followed by `second`, such as a fault and its repair,
+        on one random node. That node is a switch if `ours` is true, and otherwise a controller.
+        """
 
         def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
             """Generate the first input and then the second, for one random node."""

@@ -61,6 +61,12 @@ class NetworkWorld(Channels):
         places: bool = False,
         in_band: bool = False,
     ) -> None:
+        """Number the controllers, switches and hosts as nodes, and wire up the topology. `reset` starts a
+        run.
+
+        `timers` names the timer policy, and `handshake` completes the OpenFlow handshakes before the
+        first step. The class describes the other options.
+        """
         self.topology = topology
         self.controllers = controllers
         owners = [controller.name for controller in controllers]

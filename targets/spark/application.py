@@ -54,6 +54,7 @@ class Job:
     """The progress of one job: its pending tasks, the number running, and its idle executors."""
 
     def __init__(self, reads: int) -> None:
+        """Start in the first stage, with `reads` pending tasks that have no preferred host."""
         self.pending = [Pending(0, number) for number in range(reads)]
         self.running = 0
         self.idle: list[str] = []

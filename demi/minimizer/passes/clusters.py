@@ -266,7 +266,8 @@ def leave_out(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Remove system parts like `leave_out`, but the first time also match messages by type.
+    """Remove as many parts of the system, such as nodes, as the violation allows. On the first call of a
+    minimization, messages are matched by type as well as by content.
 
     This helps when message contents mention the members or their number.
     """

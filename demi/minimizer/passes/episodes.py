@@ -47,7 +47,9 @@ Group = tuple[Chosen, ...]
 
 
 class ByRole(Scheduled):
-    """Follows a plan of inputs and faults, and renames its nodes at the start of each episode.
+    """A strategy that replays planned inputs and faults, and redirects them so that they hit the node
+    that now has the recorded role. Roles are judged by which node is busiest at the start of each
+    episode.
 
     Args:
         plan: The events with their moments.
@@ -67,6 +69,7 @@ class ByRole(Scheduled):
         fixed: frozenset[str],
         rotation: int,
     ) -> None:
+        """Compute the virtual time at which the run ends, and find the event that starts each episode."""
         super().__init__(plan, steps)
         self._deadline = max((event.moment[0] for event in plan), default=0.0) + patience
         self._peers, self._fixed, self._rotation = peers, fixed, rotation
@@ -74,16 +77,21 @@ class ByRole(Scheduled):
         self._starts = {episode[0][0].name for episode in episodes_of(drawn)}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Reset the renaming of nodes and the numbering of inputs for a new run."""
         self._names = {name: name for name in world.names}
         self._counts = Counter(name.rpartition("#")[0] for name in self._fixed)
         self._rotation_left = self._rotation
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the next event, or None once the plan is finished and `patience` has run out."""
         is_over = self._at >= len(self._events) and now_of(self._world) > self._deadline
         return None if is_over else super().choose(enabled, last)
 
     def _adapt(self, planned: Chosen) -> Chosen:
+        """Return a planned input or fault with its nodes renamed and its id renumbered. The renaming is
+        updated first if the event starts an episode.
+        """
         if planned.external is None or planned.name in self._fixed:
             return planned
         if planned.name in self._starts:
@@ -94,6 +102,9 @@ class ByRole(Scheduled):
         return replace(planned, name=external.id, choice=external)
 
     def _follow_roles(self, was_busiest: str, is_busiest: str) -> None:
+        """Map the node that was busiest in the recording to the one that is busiest now, if they are
+        interchangeable. The first call also rotates the remaining peers.
+        """
         names, peers = self._names, self._peers.get(was_busiest, ())
         if is_busiest in peers:
             displaced = next(name for name in peers if names[name] == is_busiest)
@@ -106,7 +117,9 @@ class ByRole(Scheduled):
 
 
 def groups_of(events: Sequence[Chosen]) -> list[Group]:
-    """Return the events with those that are removed together with them, in the order of their first."""
+    """Partition events into their atomic groups, such as a fault and its repair, ordered by each group's
+    first event.
+    """
     groups: dict[str, list[Chosen]] = {}
     for event in events:
         group = event.external.group if event.external is not None else ""
@@ -164,6 +177,9 @@ class _Remover:
     """Proposes the candidates of `remove_episodes`. Each begins with the best run so far."""
 
     def __init__(self, problem: Problem, profile: Profile) -> None:
+        """Find the interchangeable nodes, and the fixed first and last inputs of `profile`, which are
+        never removed.
+        """
         self._problem = problem
         self._peers = interchangeable_nodes(profile, problem.subject.world.names)
         items = number((*profile.prefix, *profile.postfix))
@@ -171,7 +187,9 @@ class _Remover:
         self._tried: set[tuple[object, ...]] = set()
 
     def _drawn(self) -> list[Chosen]:
-        """Return the drawn inputs and faults. Events out of turn make no sense in another run."""
+        """Return the best run's randomly generated inputs and faults. Scheduling deviations are left out,
+        because they do not carry over to another run.
+        """
         moments = self._problem.best.moments
         return [event for event in moments if event.external and event.name not in self._fixed]
 
@@ -205,7 +223,9 @@ class _Remover:
                 end = start
 
     def _try(self, groups: Sequence[Group], attempts: int) -> Questioning[bool]:
-        """Return whether some attempt at these groups gives a failing run with fewer events."""
+        """Replay only these groups of inputs and faults, in up to `attempts` variations, and return
+        whether the best run got smaller.
+        """
         best = self._problem.best
         if sum(map(len, groups)) >= len(self._drawn()):
             return False
@@ -213,6 +233,7 @@ class _Remover:
         patience = self._problem.known.seconds_to_fail + EXTRA_PATIENCE_SECONDS
 
         def follow(attempt: tuple[list[Chosen], int]) -> ByRole:
+            """Build the replay strategy for one (plan, rotation) attempt."""
             return ByRole(attempt[0], steps, patience, self._peers, self._fixed, attempt[1])
 
         yield Plans(self._attempts(groups, attempts), follow=follow)
@@ -221,7 +242,9 @@ class _Remover:
     def _attempts(
         self, groups: Sequence[Group], count: int
     ) -> Iterator[tuple[None, tuple[list[Chosen], int]]]:
-        """Yield the plans and rotations for some groups, except those that were tried before."""
+        """Yield up to `count` untried (plan, rotation) variations of these groups, which differ in their
+        delay and in the rotation of nodes.
+        """
         fixed = [event for event in self._problem.best.moments if event.name in self._fixed]
         events = _close_pauses(_in_order([e for group in groups for e in group]), self._drawn()[0])
         for attempt in range(count if events else 1):
@@ -234,19 +257,24 @@ class _Remover:
 
 
 def _kind_of(group: Group) -> str:
+    """Return the kind of a group's first input or fault: its id up to the opening parenthesis."""
     return group[0].name.partition("(")[0]
 
 
 def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
+    """Sort events by the moment at which they are scheduled."""
     return sorted(events, key=lambda event: event.moment)
 
 
 def _moved(event: Chosen, seconds: float) -> Chosen:
+    """Return the event shifted by `seconds` of virtual time, which may be negative."""
     return replace(event, moment=(event.moment[0] + seconds, 0)) if seconds else event
 
 
 def _close_pauses(events: Sequence[Chosen], first: Chosen) -> list[Chosen]:
-    """Move episodes forward where a long pause precedes them. `first` is the best run's first event."""
+    """Return the events with each long pause before an episode shortened to `RECOVERY_SECONDS`. `first`
+    is the best run's first generated input or fault.
+    """
     moved: list[Chosen] = []
     shift, end = 0.0, first.moment[0] - RECOVERY_SECONDS
     for episode in episodes_of(events):

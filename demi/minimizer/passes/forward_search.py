@@ -55,6 +55,9 @@ class Inputs:
     """
 
     def __init__(self, inputs: Sequence[External], ordered: bool) -> None:
+        """Precompute each input's atomic group and predecessors as bit sets. With `ordered` all inputs
+        keep their order, and otherwise only those at the same node.
+        """
         groups: dict[str, int] = {}
         for index, external in enumerate(inputs):
             groups[external.group or external.id] = (
@@ -203,7 +206,9 @@ class ForwardSearch:
         return broken.fingerprint == self.problem.fingerprint
 
     def _spend(self) -> None:
-        """Charge one step, and any re-executed ones, to the budget; raise Spent if it is exhausted."""
+        """Charge one step, and any re-executed ones, to the budget. Raise StepBudgetSpent if it is
+        exhausted.
+        """
         again, self.graph.again = self.graph.again, 0
         before, self.steps = self.steps, self.steps + 1 + again
         self.steps_left -= 1 + again
@@ -354,7 +359,9 @@ def _reverse_at_distance(
 
 
 def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> bool:
-    """Return whether two events and all their causes happened, so that no lookalike was matched."""
+    """Return whether neither of two events, nor any of their causes, was `absent` from a replay.
+    Otherwise the replay may have matched a similar message in their place.
+    """
     for event in (first, second):
         position = event
         while position >= 0:

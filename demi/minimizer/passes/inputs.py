@@ -379,7 +379,9 @@ PROPOSALS_MAX = 200
 
 
 def simplify(problem: Problem, run: ShorterRun) -> Asking:
-    """Adopt the simpler inputs that the target proposes, until none of its proposals fails."""
+    """Replace the run's inputs with simpler ones from the target's `simpler` hook, for as long as the
+    violation still occurs.
+    """
     propose = problem.subject.target.simpler
     if propose is None:
         return run

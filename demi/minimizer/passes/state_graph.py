@@ -41,6 +41,7 @@ class GraphState:
     __slots__ = ("edges", "memory", "moves", "texts")
 
     def __init__(self, memory: Sequence[object], texts: Sequence[bytes]) -> None:
+        """Create an unexpanded state with the invariants' memories and their digests, `texts`."""
         self.memory = memory
         self.texts = texts
         self.moves: Sequence[tuple[Move, int]] | None = None
@@ -65,6 +66,9 @@ class StateGraph:
     """
 
     def __init__(self, subject: Subject, seed: int, classes: Sequence[Class]) -> None:
+        """Open a session of `subject` with this seed, for a graph whose internal moves are limited to the
+        event `classes`.
+        """
         self.subject = subject
         self.classes = {event_class: number for number, event_class in enumerate(classes)}
         self.path: list[Move] = []

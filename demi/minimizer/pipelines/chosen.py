@@ -67,16 +67,23 @@ class Settled(Lenient):
     def __init__(
         self, plan: Sequence[RequestedEvent], mask: Callable[[str, Any], Any] | None = None
     ) -> None:
+        """Prepare to replay `plan`. If it contains only inputs, the system runs to quiescence after each
+        of them.
+        """
         super().__init__(plan, mask)
         self._plain = all(want.external is not None for want in plan)
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Reset the first-in, first-out order of pending events for a new run."""
         self._fifo = FifoOrder()
         self._fifo.begin(world, seed, boot)
         self._drained = 0
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the plan's next event, or else the oldest pending one. In a plan of only inputs, pending
+        events go first.
+        """
         oldest = self._oldest(enabled, last)
         if self._plain and oldest is not None:
             return oldest
@@ -96,7 +103,9 @@ class Settled(Lenient):
 
 
 def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
-    """Minimize the inputs under the plain schedule; return `run` if that schedule does not fail."""
+    """Minimize the inputs under the plain schedule, which runs pending events oldest first after each
+    input. Return `run` unchanged if that schedule does not show the violation.
+    """
     groups = atoms(run)
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
@@ -138,7 +147,9 @@ def _postponed(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
 
 
 def _in_the_recorded_order(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
-    """Remove inputs while keeping the recorded delivery order, unless the plain schedule fails."""
+    """Remove inputs with ddmin while keeping the recorded delivery order. This is skipped if the plain
+    (oldest-first) schedule already shows the violation.
+    """
     return run if problem.known.plain else external_ddmin(problem, run)
 
 
@@ -215,7 +226,9 @@ def _observed(problem: Problem, run: ShorterRun) -> Deviations:
 
 
 def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Mark the run's inputs and its deviations from the default order as its chosen events."""
+    """Find the run's inputs and the steps at which it departs from the default schedule, and store them
+    as the `chosen` events that later passes try to remove.
+    """
     finder = _observed(problem, run)
     found = finder.found()
     inputs = [event.moment[0] for _, event in found if event.external is not None]
@@ -422,7 +435,9 @@ DEVIATIONS = Pipeline(
 
 
 def _if_plain(work: Pass, shown: bool) -> Pass:
-    """Wrap a pass so that it runs only if the plain schedule shows the bug (or, with False, does not)."""
+    """Wrap a pass so that it runs only if the plain (oldest-first) schedule shows the bug or, if `shown`
+    is False, only if it does not.
+    """
     return lambda problem, run: work(problem, run) if problem.known.plain is shown else run
 
 

@@ -86,7 +86,9 @@ def certified(problem: Problem) -> Questioning[Whys]:
 def by_yield(
     passes: Mapping[str, Pass], free: Collection[str], done: Sequence[Stage]
 ) -> list[tuple[str, Pass]]:
-    """Order the passes of a round. Those in `free` swap places by their success in `done`."""
+    """Return the (name, pass) pairs of a round in order. The passes named in `free` are sorted among
+    themselves by the events that they removed per replay in the stages `done`.
+    """
     names = [name for name in passes if name in free]
     best = iter(sorted(names, key=lambda name: -rate(name, done)))
     order = [next(best) if name in free else name for name in passes]
@@ -118,19 +120,25 @@ FAR_TIMES = 2  # in the rounds of a minimization; the last run has such a search
 
 
 def bounded_search(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Run a short forward search, unless this run has had one."""
+    """Search exhaustively for a shorter failing run, with a small step budget. This is skipped if the run
+    is proven shortest or was already searched.
+    """
     if not problem.proven and problem.known.begun is not run:
         run = problem.known.begun = search(problem, run, FEW_STEPS)
     return run
 
 
 def early_search(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Run the short search early for a long run, where it can save many replays."""
+    """Apply `bounded_search` only to a run of more than `FAR_EVENTS` events, where a shortcut can save
+    many later replays.
+    """
     return bounded_search(problem, run) if len(run.plan) > FAR_EVENTS else run
 
 
 def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Run a forward search with a fixed step limit, unless this run has had one."""
+    """Search exhaustively for a shorter failing run, with the normal step budget or, for a short run, a
+    larger one. This is skipped if the run is proven shortest or was already searched.
+    """
     if problem.proven or problem.known.searched is run:
         return run
     steps, known = STEPS, problem.known
@@ -142,7 +150,9 @@ def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 def proof(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Search once more in the final order of events, with the step limit that the user asked for."""
+    """Try to prove that no shorter failing run exists by a final exhaustive search, and return the
+    shortest run found. `problem.prove`, if set, is the step budget.
+    """
     known = problem.bound if problem.proven else None
     if known is None or problem.prove:
         near = len(run.plan) <= FAR_EVENTS and problem.known.far_events != len(run.plan)

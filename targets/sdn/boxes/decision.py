@@ -117,7 +117,9 @@ def _fail_links(world: BoxWorld, cut: Iterable[Link]) -> None:
 
 
 def representatives(every: Saturation) -> tuple[str, ...]:
-    """Return two hosts of each equivalence class, or all hosts if tables match on more than destinations."""
+    """Return the hosts that suffice for the analysis: two of each group that the network treats alike, or
+    all hosts if the flow tables match on more than destinations.
+    """
     plan, wiring = every.plan, every.wiring
     if not every.fields <= ONLY_DESTINATIONS:
         return plan.topology.hosts

@@ -88,7 +88,8 @@ DROPPED = Done()
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """One middlebox.
+    """A stateful middlebox, such as a firewall or NAT, modelled as a packet handler that queries and
+    learns facts.
 
     Attributes:
         take: Processes a packet, given the link end it enters by and a way to query facts.

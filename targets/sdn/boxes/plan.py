@@ -171,6 +171,9 @@ class _Reader:
     def __init__(
         self, text: str, topology: Topology, own: Mapping[str, Mapping[str, object]]
     ) -> None:
+        """Resolve the host groups in `own`, the parsed sections of the plan file named `text`. Raises
+        TargetError if a group or box reuses a name.
+        """
         self._where, self._topology, self._boxes = text, topology, own["boxes"]
         self._groups: dict[str, frozenset[str]] = {ANY: frozenset(topology.hosts)}
         taken = self._places = frozenset((*topology.hosts, *topology.switches))

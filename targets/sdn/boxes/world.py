@@ -38,6 +38,9 @@ class BoxWorld(NetworkWorld):
     """
 
     def __init__(self, plan: Plan, controllers: Sequence[Controller], **options: Any) -> None:
+        """Build the plan's network, and add a node for each middlebox. `options` are passed to
+        `NetworkWorld`.
+        """
         super().__init__(plan.topology, controllers, **options)
         self.plan = plan
         self.names = (*self.names, *plan.boxes)

@@ -42,6 +42,7 @@ class AllHeaders:
     """A symbolic model of the network's current flow tables, over all possible packet headers."""
 
     def __init__(self, wiring: Wiring) -> None:
+        """Declare BDD variables for the header fields that the running switches use."""
         self._wiring = wiring
         up = [switch for switch in wiring.switches.values() if switch is not None]
         fields = frozenset().union(*(deciding(switch.forwarding) for switch in up))
@@ -133,7 +134,10 @@ class _Run:
     def _tables(
         self, table: int, some: Set, written: dict[Action, Action], metadata: int, told: bool
     ) -> None:
-        """Split the packets among the entries of a table. `told` means that they already had an outcome."""
+        """Split the packet set `some` among a table's entries by priority, and execute each entry.
+        `written` is the action set so far, and `told` says whether an outcome was already recorded for
+        these packets.
+        """
         symbols, left = self._symbols, some
         entries = sorted(self._forwarding.tables[table], key=lambda entry: -entry.priority)
         for entry in entries:

@@ -59,6 +59,9 @@ class Traffic:
     """Builds the header class of datagrams between two hosts, without parsing a frame for each pair."""
 
     def __init__(self, fields: frozenset[int]) -> None:
+        """Precompute a UDP header template that keeps only `fields`, into which `between` fills the
+        addresses.
+        """
         self._model = [*project((ABSENT, 0, *traffic_between((1, 1), (2, 2))[2:]), fields)]
         ends = (
             (oxm.ETH_SRC, 0, 0),

@@ -90,7 +90,9 @@ class Eventually:
 
 
 def _check_awareness(part: Part) -> Iterator[Detail]:
-    """Yield the ports whose state a controller's machine has not learned correctly."""
+    """Yield a violation for each port whose real link state differs from what a controller, or its proxy,
+    has received.
+    """
     for name, switch in part.switches.items():
         for who, informed in part.controllers.items():
             known = informed.heard(switch.dpid)

@@ -23,7 +23,8 @@ class Broken(NamedTuple):
 
 
 class Pair(NamedTuple):
-    """An ordered pair of hosts.
+    """A source and a destination host whose traffic is checked, with the point at which it enters the
+    network.
 
     Attributes:
         start: The switch at which their packets enter, with the packets' header class.
@@ -43,6 +44,9 @@ class Fates:
     """A cache of the forwarding outcome and the check results for every pair of hosts."""
 
     def __init__(self, policy: Policy, questions: Mapping[str, Question]) -> None:
+        """Create an empty cache. `questions` maps names to the checks that each pair of hosts must pass
+        under `policy`.
+        """
         self._policy = policy
         self._questions = questions
         self._wiring: Wiring | None = None

@@ -30,6 +30,9 @@ class Copy:
     """A fresh copy of a controller application. It receives its k-th message at `times[k]`."""
 
     def __init__(self, controller: Controller, seed: int, times: list[float]) -> None:
+        """Start the controller afresh with this seed, and prepare shadow switches that record its flow
+        entries.
+        """
         controller.start(seed)
         self._controller = controller
         self._times = iter(times)

@@ -38,7 +38,9 @@ _NEEDS: dict[int, tuple[tuple[int, tuple[int, ...]], ...]] = {
 
 
 def needed(fields: Iterable[int]) -> frozenset[int]:
-    """Return these fields together with their prerequisite fields."""
+    """Return these header fields with those that they presuppose, such as `eth_type` for an IPv4 address.
+    The ingress port is left out.
+    """
     todo, found = list(fields), set[int]()
     while todo:
         field = todo.pop()
@@ -57,6 +59,7 @@ class Symbols:
     """
 
     def __init__(self, fields: Iterable[int]) -> None:
+        """Declare one BDD variable for each bit of these header fields and of their prerequisites."""
         self.fields = sorted(needed(fields))
         self.bdd: Any = _manager()
         names = [_bit(field, bit) for field in self.fields for bit in range(_bits(field))]

@@ -17,7 +17,8 @@ HOPS_MAX = 400  # a path this long in a network of at most 200 switches is no pa
 
 
 class End(NamedTuple):
-    """How one copy of a packet ends.
+    """The final outcome of one copy of a packet: delivered, sent to the controller, dropped, lost or
+    looping.
 
     Attributes:
         kind: `delivered`, `controller`, `drop`, `lost` or `loop`.

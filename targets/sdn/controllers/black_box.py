@@ -58,6 +58,10 @@ class BlackBox:
         wall: float = 120.0,
         start: float = START_SECONDS,
     ) -> None:
+        """Prepare to run `command` in `directory`, with the extra variables `environ` and the module
+        folders `path`. `wall` limits the real seconds of work per run, and `start` those until it
+        listens.
+        """
         self.name = name
         self._command = list(command)
         self._environ = dict(environ or {})
@@ -173,7 +177,7 @@ class BlackBox:
             self._noted.append(Trouble("start", f"{said}, when started again", "", error.remedy))
 
     def close(self) -> None:
-        """Kill the controller process, and stop its keeper."""
+        """Kill the controller process, and stop the helper process that would clean it up if demi died."""
         self._kill()
         if os.getpid() == self._owner:
             self._keeper.close()

@@ -24,13 +24,18 @@ class Datagrams(NodePorts):
     foreign = True
 
     def __init__(self, kernel: Kernel) -> None:
+        """Create a network for `kernel` without any links, so that every datagram to another machine is
+        queued.
+        """
         links = LaneNet([], [])
         links.step = Step((0, 0, 0, 0))
         super().__init__(kernel, links, NEWEST)
         self._sent: list[tuple[str, Between]] = []
 
     def drop_unroutable(self, sock: NodeDatagrams, data: bytes, address: Address) -> None:
-        """Queue a datagram whose destination is not on this machine."""
+        """Queue a datagram for another machine so that `sent` returns it, instead of dropping it as the
+        base class does.
+        """
         self._sent.append((address[0], Between(data, address[1], sock.local[1])))
 
     def sent(self) -> list[tuple[str, Between]]:

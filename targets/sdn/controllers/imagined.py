@@ -18,7 +18,9 @@ CHANGES = frozenset((Type.FLOW_MOD, Type.GROUP_MOD, Type.PACKET_OUT, Type.PORT_M
 
 
 class Imagined:
-    """A controller connected to shadow `switches`, which hold the state that it wants, by datapath id."""
+    """Runs a controller against private shadow switches, so that their tables show the flow entries that
+    it wants installed. `switches` holds them by datapath id.
+    """
 
     def __init__(self, controller: Controller, table_size: int = TABLE_SIZE) -> None:
         self._controller = controller

@@ -51,6 +51,9 @@ class ChannelEnd(NodeSocket):
     def __init__(
         self, host: Any, wires: Datagrams, says: Callable[[bytes], None], ends: Callable[[], None]
     ) -> None:
+        """Create the socket on `host`. `says` is called with the bytes that the controller writes, and
+        `ends` when it closes the connection.
+        """
         super().__init__(host.machine, host, wires)
         self.says, self.ends, self.over = says, ends, False
 
@@ -95,6 +98,9 @@ class InProcess:
         *,
         wall: float = 10.0,
     ) -> None:
+        """Set up a simulated host for `program`, which listens for switches on `port`. `apps` finds the
+        application objects in its modules, and `wall` is its budget of real seconds.
+        """
         self.name = name
         self._port = port
         self._apps = apps

@@ -25,7 +25,9 @@ class Informed(Protocol):
     """The protocol of a controller whose known port states and desired flow entries can be queried."""
 
     def heard(self, dpid: int) -> Mapping[int, bool]:
-        """Return whether each port of a switch has a link, as far as this controller's machine knows."""
+        """Return whether each port of a switch has a link, according to the reports that this controller
+        or its proxy has received. The application may not have been told yet.
+        """
 
     def told(self, dpid: int) -> Mapping[int, bool]:
         """Return whether each port of a switch has a link, as far as the application has been told."""
@@ -54,6 +56,9 @@ class Observed(Wrapped):
     """
 
     def __init__(self, inner: Controller, table_size: int = TABLE_SIZE) -> None:
+        """Wrap the controller `inner`, with empty recordings. `table_size` is the capacity of the
+        mirrored flow tables.
+        """
         super().__init__(inner)
         self._table_size = table_size
         self._clear()

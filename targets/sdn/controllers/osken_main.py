@@ -11,7 +11,9 @@ from collections.abc import Sequence
 
 
 def load(apps: Sequence[str], options: Sequence[str]) -> None:
-    """Import applications by module name, read options of os-ken's command line, find their classes."""
+    """Import the os-ken applications with these module names, parse os-ken's command-line `options`, and
+    load the application classes.
+    """
     from os_ken.base.app_manager import AppManager  # first: the others need it imported
 
     for module in apps:  # they register their command-line options when imported

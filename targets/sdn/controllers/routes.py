@@ -25,6 +25,7 @@ class Routes:
     exact = True
 
     def __init__(self, name: str, topology: Topology) -> None:
+        """Create a stopped controller that knows the topology's switches and links in advance."""
         self.name = name
         self.alive = False
         self.now = 0.0

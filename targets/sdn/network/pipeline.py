@@ -63,6 +63,7 @@ class Forwarding:
     __slots__ = ("_cache", "groups", "ports", "tables", "version")
 
     def __init__(self, tables: int, ports: Mapping[int, bool]) -> None:
+        """Create `tables` empty flow tables. `ports` says whether each port number has a link."""
         self.tables: list[Table] = [_EMPTY] * tables
         self.groups: dict[int, GroupMod] = {}
         self.ports: dict[int, bool] = dict(ports)

@@ -54,6 +54,9 @@ class Switch:
     """
 
     def __init__(self, dpid: int, ports: Mapping[int, bool], table_size: int = TABLE_SIZE) -> None:
+        """Create a switch with empty flow tables of capacity `table_size`. `ports` says whether each port
+        number has a link.
+        """
         self.dpid = dpid
         self.forwarding = Forwarding(TABLES, ports)
         self.table_size = table_size

@@ -28,6 +28,7 @@ class Entry:
     __slots__ = ("created", "instructions", "match", "mod", "packets", "priority", "used")
 
     def __init__(self, mod: FlowMod, now: float) -> None:
+        """Create the entry that the flow-mod `mod` adds at the virtual time `now`."""
         self.mod = mod
         self.priority = mod.priority
         self.match: Match = mod.match

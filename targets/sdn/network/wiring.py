@@ -23,6 +23,7 @@ class Host:
     __slots__ = ("at", "heard", "ip", "mac", "name")
 
     def __init__(self, name: str, number: int, location: Port) -> None:
+        """Create a host at the switch port `location`, whose MAC and IPv4 addresses derive from `number`."""
         self.name = name
         self.mac = number
         self.ip = IP_BASE + number
@@ -48,6 +49,9 @@ class Wiring:
     def __init__(
         self, topology: Topology, table_size: int = TABLE_SIZE, make: MakeSwitch = Switch
     ) -> None:
+        """Connect the topology's links and hosts, and create each switch by calling `make`, with all its
+        ports up.
+        """
         self.topology = topology
         self._make = make
         self.table_size = table_size

@@ -24,7 +24,8 @@ Cut = frozenset[Link]
 
 
 class Way(NamedTuple):
-    """Where the copies of a packet went.
+    """The result of following one packet under link failures: the switches that it passed and the hosts
+    that it reached.
 
     Attributes:
         used: The links whose failure would change the result.
@@ -42,6 +43,7 @@ class Failures:
     """Simulates forwarding through the current flow tables with some links assumed down."""
 
     def __init__(self, wiring: Wiring) -> None:
+        """Index the ports of each switch that lead to other switches, and create empty caches."""
         self._wiring = wiring
         self._changed: dict[tuple[str, frozenset[int]], Forwarding] = {}
         self._islands: dict[Cut, Mapping[str, int]] = {}

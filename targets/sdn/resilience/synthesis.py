@@ -115,8 +115,8 @@ class Groups(_Preferences):
 
 
 class Tables(_Preferences):
-    """The SAT encoding of arbitrary tables: per ingress and set of live links, the first true
-    variable wins.
+    """The SAT encoding of arbitrary forwarding tables. Each combination of switch, ingress link and live
+    links has one variable per output link, and the first true one selects the output.
     """
 
     def __init__(self, graph: Graph) -> None:
@@ -172,6 +172,9 @@ class Synthesis:
     """Counterexample-guided synthesis of failover tables. Learned clauses are kept between calls."""
 
     def __init__(self, graph: Graph, rules: Rules) -> None:
+        """Create a SAT solver for tables on `graph` in the encoding `rules`. Raises TargetError if
+        python-sat is not installed.
+        """
         self._graph, self._rules = graph, rules
         self._solver: Any = _solver()
         self._asked: dict[
@@ -262,7 +265,9 @@ class Synthesis:
         return True
 
     def shrink(self, certificate: Sequence[int]) -> tuple[int, ...]:
-        """Reduce a certificate to a minimal set of failures that is still unsatisfiable."""
+        """Reduce `certificate`, a list of failure cases that no tables survive together, to a minimal
+        such list. Each case is a bit mask of failed links.
+        """
         kept = list(certificate)
         for failed in sorted(certificate, key=lambda failed: -failed.bit_count()):
             if failed in kept:

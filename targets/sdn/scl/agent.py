@@ -19,7 +19,8 @@ LIFE = 1 << 20  # changes of a port in the life of an agent: more than any run h
 
 
 class Agent(Switch):
-    """A switch with an SCL agent.
+    """A switch with an agent of SCL (Simple Coordination Layer), which numbers its port changes and
+    reports them to the controllers' proxies.
 
     Attributes:
         lives: How often each switch's agent has restarted.
@@ -34,6 +35,9 @@ class Agent(Switch):
         lives: dict[int, int],
         flaw: str = "",
     ) -> None:
+        """Create the switch, and count this start in `lives`, which is shared so that it survives the
+        switch's crashes.
+        """
         super().__init__(dpid, ports, table_size)
         self._lives = lives
         self._flaw = flaw
@@ -79,6 +83,7 @@ class Agents:
     """A factory for the switches of one run, each with an SCL agent."""
 
     def __init__(self, flaw: str = "") -> None:
+        """Create the factory. `flaw` names the bug to enable in every `Agent`, or is "" for none."""
         self._flaw = flaw
         self._lives: dict[int, int] = {}
 

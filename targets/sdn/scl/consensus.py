@@ -30,6 +30,7 @@ class Consensus:
     """A `Sharing` strategy that replicates link changes by Raft among `members`. Its log survives crashes."""
 
     def __init__(self, name: str, members: Sequence[str]) -> None:
+        """Create the Raft node of the proxy `name`, one of `members`, and start it at time 0."""
         self.name = name
         self._members = tuple(members)
         self._node = RaftNode(VARIANTS["fixed"])

@@ -24,7 +24,7 @@ Digest = Mapping[str, Sequence[tuple[int, int | None]]]
 
 
 class LinkLog:
-    """The port changes that a proxy knows.
+    """A proxy's log of links going up and down, by switch port and sequence number.
 
     `gap` enables the bug `digest-gap`: if only the newest number follows a hole, the digest claims the
     hole and all later numbers.

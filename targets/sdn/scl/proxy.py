@@ -29,6 +29,9 @@ class Proxy(Wrapped):
     """A controller wrapped in an SCL proxy, which exchanges link changes with other proxies by `sharing`."""
 
     def __init__(self, inner: Controller, sharing: Sharing, table_size: int = TABLE_SIZE) -> None:
+        """Wrap the controller `inner`. `table_size` is the capacity of the shadow switches that record
+        the flow entries it wants.
+        """
         super().__init__(inner)
         self._sharing = sharing
         self._table_size = table_size
