@@ -95,7 +95,9 @@ def staging_paths(path: Path) -> tuple[Path, Path]:
 
 
 def finish(part: Path, whole: Path) -> None:
-    """Give a written file its name, and the permissions of the file that had it. Raises OSError."""
+    """Move the completed temporary file `part` to `whole`, keeping the permissions of the file that it
+    replaces. Raises OSError.
+    """
     if _delegates:
         _delegates[0].call(_install, part, whole)
         part.unlink()

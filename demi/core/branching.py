@@ -40,7 +40,8 @@ class SupportsBranching(Protocol):
         """Announce that many runs will continue from the current state, so that it gets a checkpoint."""
 
     def take_over(self) -> None:
-        """Checkpoint the current state and bring the programs to it, so that a debugger may change them.
+        """Checkpoint the current state and make sure that the live processes are in it, so that a
+        debugger may modify them.
 
         The rest of the run leaves no checkpoints.
         """
@@ -58,7 +59,9 @@ def shared_start_of(world: World) -> SharedStart | None:
 
 
 def share_start(world: World, start: SharedStart | None) -> None:
-    """Make the next runs of a world begin by a rule, or with None each in its own way."""
+    """Set which seeds' runs begin with the same random numbers, so that they can share a checkpoint; None
+    turns sharing off. Worlds without branching ignore this.
+    """
     if supports(world, SupportsBranching):
         world.shared_start = start
 

@@ -313,7 +313,9 @@ class Calls:
         return None
 
     def before(self, others: Calls) -> str | None:
-        """Require that each of `others` was sent after a response to one of these, in the same tree."""
+        """Require that each call in `others` was sent after the response to one of these calls with the
+        same root call. Returns None or a violation message.
+        """
         return others.each(
             lambda later: (
                 any(
@@ -373,6 +375,9 @@ class CallTree(Calls):
         read: Read,
         working: Callable[[int], Sequence[tuple[str, int]] | None] = lambda node: (),
     ) -> None:
+        """Create an empty call log for the nodes in `names`. `read` decodes a message's content, and
+        `working` returns the calls that a node worked on in the last step.
+        """
         self.working = working
         self.notes: list[tuple[str, int, int, Any]] = []
         self.names, self._read = names, read

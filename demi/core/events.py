@@ -336,7 +336,8 @@ def number(items: Iterable[AnyItem]) -> tuple[AnyItem, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """The external events of one run, with waits and nudges between them.
+    """The inputs and faults of one run, in order, with pauses (`Wait`) and forced scheduling choices
+    (`Nudge`) between them.
 
     The events between two waits are offered together, and the strategy chooses when each happens.
     """

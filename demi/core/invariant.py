@@ -593,10 +593,13 @@ class Invariant(Protocol):
         ...
 
     def start(self) -> Memory:
-        """Return the initial memory, which must be immutable."""
+        """Return the initial memory: the immutable value that this invariant carries from one check to
+        the next.
+        """
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        """Return the new memory, and a `Detail` if the property is violated.
+        """Check the current state, given the `memory` that the previous check returned. Return the new
+        memory, and a `Detail` if the property is violated or else None.
 
         This is called at the start of a run and after every step that touched a node.
         """
@@ -607,7 +610,7 @@ class Symmetric(Protocol):
     """An invariant that treats all nodes alike, which allows exploration to merge symmetric states."""
 
     def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
-        """Return the memory as it would be if node i were node `where[i]`."""
+        """Return the invariant's remembered state with each node `i` renamed to node `where[i]`."""
 
 
 @runtime_checkable
@@ -694,7 +697,7 @@ class Failure:
 
 
 def initial_memories(invariants: Sequence[Invariant]) -> list[Memory]:
-    """Return the initial memory of each invariant."""
+    """Return, for each invariant, the initial value of the state that it carries between checks."""
     return [invariant.start() for invariant in invariants]
 
 

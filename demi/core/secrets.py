@@ -38,7 +38,9 @@ def set_masking(enabled: bool) -> None:
 
 
 def mask_setting(name: str, value: Value) -> Value | str:
-    """Mask the passwords of the setting `login`, or the values of the setting `header`."""
+    """Return a setting's value with its secrets masked: the passwords for `login`, and the header values
+    for `header`. Other settings are returned unchanged.
+    """
     if not _is_enabled or name not in SECRET_SETTINGS or not isinstance(value, str):
         return value
     separator, joint = (" ", ":") if name == "login" else ("\n", ": ")
@@ -190,7 +192,9 @@ class Masker:
         return masked
 
     def _compile(self) -> list[tuple[re.Pattern[str], str]]:
-        """Build the replacements: first for known values, then for positions in raw text."""
+        """Return the (regular expression, replacement) pairs that mask the known secrets, followed by
+        those that mask sensitive headers and JSON fields in raw text.
+        """
 
         def any_of(texts: Iterable[str]) -> str:
             """Return a regular expression that matches any of the texts, longest first."""

@@ -80,7 +80,8 @@ class Choice:
 def offer(
     choice: Choice, below: Callable[[int], int], names: Sequence[str], number: int
 ) -> list[External]:
-    """Generate the events of a choice, and attach the random numbers used to those that have arguments.
+    """Generate the inputs or faults of one fuzzer `Choice`, drawing random numbers with `below`. Events
+    with arguments record those draws, so that the minimizer can simplify them.
 
     Raises TargetError if the choice returns anything but external events.
     """

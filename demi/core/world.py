@@ -278,15 +278,19 @@ class PlaceVisit(NamedTuple):
 
 @runtime_checkable
 class SupportsPlaces(Protocol):
-    """A world whose threads can be preempted at named places; see `AT_PLACE`."""
+    """A world whose threads can be preempted at named locations in the program's code; see `AT_PLACE`."""
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
-        """Append each visit of a place to a list, for the rest of the run."""
+        """For the rest of the run, append a record to `visits` whenever a thread passes a preemption
+        point.
+        """
 
 
 @runtime_checkable
 class SupportsConditions(Protocol):
-    """A world that can be made to depart from the assumptions of its target."""
+    """A world that can report which assumptions of the target a run has broken, such as timers firing in
+    order.
+    """
 
     def qualify(self, violation: Violation) -> Violation:
         """Return the violation, annotated with the target's assumptions that this run has broken."""
@@ -356,7 +360,8 @@ class SupportsFunctions(Protocol):
         """Forget which functions were entered lately, and note those that are entered from now on."""
 
     def recent_functions(self, node: int) -> Mapping[str, bool]:
-        """Return the functions that a node has entered since then, in the order of their first entries.
+        """Return the functions that a node has entered since the last call of `watch_functions`, in the
+        order of their first entries.
 
         The value says whether a function was seen to write to the disk durably.
         """
@@ -402,7 +407,9 @@ class SupportsDeferredRecording(Protocol):
         """Return an immutable record of the step that just happened, which `facts` evaluates later."""
 
     def facts(self, noted: Sequence[Any]) -> Sequence[Facts]:
-        """Evaluate several records from `noted`, and return what the trace needs of each step."""
+        """Convert records from `noted` into each step's JSON payload, the labels of its sent messages and
+        its node's digest.
+        """
 
 
 # ---- reading the optional protocols

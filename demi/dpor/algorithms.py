@@ -171,7 +171,10 @@ class DelayWalk:
     def _run_to_end(
         self, path: list[Turn], queue: Sequence[Event], spent: int, way: Sequence[int] = ()
     ) -> list[Turn]:
-        """Extend `path` to the end of a run, following the indexes in `way` and then the base order."""
+        """Execute events until the run ends, append a stack node for each to `path`, and return it. `way`
+        gives the choice at each depth, after which the default order applies; `spent` counts the delays
+        used so far.
+        """
         space = self.space
         while True:
             enabled = space.enabled()
@@ -191,7 +194,9 @@ class DelayWalk:
             path.append(turn)
 
     def _take(self, turn: Turn, index: int) -> tuple[list[Event], int]:
-        """Take the event that `index` delays select, and return the remaining queue and the total delays."""
+        """Execute the event at `index` in a node's order, which costs `index` delays. Return the queue of
+        the remaining events and the total delays used.
+        """
         space, order = self.space, turn.order
         turn.at = index
         space.advance(order[index])

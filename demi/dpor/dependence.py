@@ -29,7 +29,9 @@ Hook = Callable[[str, Any, str, Any], bool]
 
 
 def kind_of(event: Event) -> int:
-    """Return the event's kind for counting against bounds, where a node's continuation is not a timer."""
+    """Return the kind under which an event counts against the bounds. An event that resumes a preempted
+    node counts as `GOES_ON`, not as a timer.
+    """
     return GOES_ON if is_continuation(event) else event[0]
 
 
@@ -70,7 +72,9 @@ class Footprint(NamedTuple):
     pushed: int = 0
 
     def may_conflict_beyond(self, footprint: Footprint, other: Footprint) -> bool:
-        """Return whether a step that is independent of both given steps could depend on this one."""
+        """Return whether this footprint may conflict with a step that is independent of both `footprint`
+        and `other`, for example because it touches a resource that they do not.
+        """
         writes = footprint.writes | other.writes
         return bool(
             self.writes & ~writes
@@ -117,6 +121,9 @@ class Relation:
         watched: bool = False,
         tails: bool = False,
     ) -> None:
+        """Assign a bit to each resource on which steps can conflict, such as nodes, links and channels.
+        `hook` is the target's `commutes` function; the class docstring describes the other arguments.
+        """
         can = world.capabilities
         self._world = world
         self._nodes = count = len(world.names)
@@ -163,7 +170,9 @@ class Relation:
     # ---- what a step touches
 
     def content(self, event: Event) -> int:
-        """Return the number that identifies a pending event's content for the hook, or -1 if it has none."""
+        """Return a small number that identifies a pending message's or input's content, for calls of the
+        target's `commutes` hook. Return -1 for other events.
+        """
         kind = event[0]
         world = self._world
         if kind == DELIVER:
@@ -215,7 +224,9 @@ class Relation:
         return Footprint(writes | tails, reads, self.process(event), content, pushed)
 
     def _bits_of_tables(self, tables: frozenset[str]) -> int:
-        """Give each table a bit above all others, and return those of these tables."""
+        """Return the resource bit mask of some database tables, allocating a new bit for each table on
+        first use.
+        """
         bits = self._table_bits
         return sum(
             bits.setdefault(name, self._global << (len(bits) + 1)) for name in sorted(tables)
@@ -238,7 +249,8 @@ class Relation:
         return writes, reads
 
     def _hook_content(self, event: Event, content: int, step: Step, pushed: int) -> int:
-        """Return the content number that the hook may use for this step, or -1.
+        """Return `content` if the target's `commutes` hook may be applied to this step, or -1 if the step
+        changed timers, failed or received nothing.
 
         Raises NeedWider if the same message behaves differently in different runs.
         """

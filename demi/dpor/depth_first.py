@@ -88,7 +88,8 @@ class SearchFrame:
                     return
 
     def retry_if_wider(self, event: Event, before: Footprint, seen: Footprint) -> None:
-        """Plan all events here if `event` has a wider footprint from this node than it had in the race.
+        """Add all enabled events to this node's backtrack set if `event`, when taken from here, touches
+        more resources than it did in the race being reversed.
 
         It raced with the step `before`, and touched `seen`. If it touches more from here, trying it
         first no longer stands for the steps that were independent of both. The check waits until it has
@@ -160,6 +161,9 @@ class Walk:
         sleeping: bool = True,
         first: First = choose_lowest,
     ) -> None:
+        """Prepare a search of `space`. `on_race` plans the reversal of each race, `sleeping` enables
+        sleep sets, and `first` picks the event to try first at each node.
+        """
         self.space = space
         self.tally = tally
         self.frames: list[SearchFrame] = []
@@ -247,7 +251,9 @@ class Walk:
             self.frames.append(frame)
 
     def _renumber_sleep_set(self, asleep: dict[Event, Footprint]) -> dict[Event, Footprint]:
-        """Update a saved sleep set's content numbers, which differ between processes."""
+        """Return a saved sleep set with the message-content ids in its footprints recomputed, since each
+        process assigns its own ids.
+        """
         content = self.space.relation.content
         return {
             q: footprint if footprint.content < 0 else footprint._replace(content=content(q))

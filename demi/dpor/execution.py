@@ -132,8 +132,8 @@ class Execution:
         return races
 
     def _predecessor(self, node: int, footprint: Footprint, cover: int) -> tuple[int, list[int]]:
-        """Return a step's past and races when steps conflict only at their node, so only its last
-        step can race.
+        """Return a new step's happens-before predecessors as a bit set, and the positions that it races
+        with. This is the fast path for steps that conflict only at their own node.
         """
         before = self._at_node[node]
         if not before:
@@ -145,7 +145,9 @@ class Execution:
         return cover | self.past[last] | 1 << last, races
 
     def _predecessors(self, footprint: Footprint, cover: int) -> tuple[int, list[int]]:
-        """Return a step's happens-before past and its races, by scanning the steps not in `cover`."""
+        """Return a new step's happens-before predecessors as a bit set, and the positions that it races
+        with. `cover` is the bit set of steps already known to precede it.
+        """
         races = []
         footprints, past = self.footprints, self.past
         dependent = self.relation.dependent

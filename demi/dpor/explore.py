@@ -268,7 +268,9 @@ def explore(
 
 
 def space_has_loops(subject: Subject) -> bool:
-    """Return whether the subject has an obligation, and a world that can recognize repeated states."""
+    """Return whether livelocks can be searched for: the subject has a liveness property (`Obligation`),
+    and its world can recognize repeated states.
+    """
     owed = any(isinstance(invariant, Obligation) for invariant in subject.invariants)
     return owed and subject.world.observe().moment(whole=False) is not None
 
@@ -417,7 +419,8 @@ def search_each_division(
     resume: Saved | None,
     externals: Sequence[External],
 ) -> Result:
-    """Run `search` for each division of the interruptions among the nodes, and merge the results.
+    """Run `search` once for each way in `every` to divide the budget of event loop interruptions among
+    the nodes, and merge the results.
 
     Each division runs under `seed` and `~seed`, which iterate sets of tasks in opposite orders.
     """

@@ -53,7 +53,9 @@ class WakeupNode:
 
 
 class Sequence:
-    """A continuation v, as a bit set of history positions that is cheap to shorten from the front."""
+    """A subsequence of the current execution that is to be inserted into a wakeup tree (v in the
+    optimal-DPOR paper), stored as a bit set of positions.
+    """
 
     __slots__ = ("history", "members", "reads", "where", "writes")
 
@@ -77,7 +79,8 @@ class Sequence:
         self.reads = reads
 
     def weak_initial(self, event: Event, footprint: Footprint) -> int:
-        """Test whether an event is a weak initial of this continuation.
+        """Test whether an event is a weak initial of this sequence v, that is, whether it can be executed
+        first without reordering dependent steps.
 
         Returns its position if it is an initial, -1 if it is independent of all of v, and -2 otherwise.
         """
@@ -346,7 +349,8 @@ class OptimalWalk:
     def _plan_probed(
         self, f: int, v: int, event: Event, cause: int, seen: Footprint = NO_FOOTPRINT
     ) -> bool:
-        """Plan `v` followed by `event` at the node before `f`. Returns False if that is impossible.
+        """Add the steps in the bit set `v`, followed by `event`, to the wakeup tree of the node before
+        position `f`. Return False if a trial run shows that `event` is not enabled after them.
 
         The event's footprint comes from a trial run, widened by `seen`, its footprint after `f`.
         """
@@ -371,7 +375,9 @@ class OptimalWalk:
     def _plan_last(
         self, f: int, members: int, event: Event, footprint: Footprint, past: int
     ) -> None:
-        """Plan the continuation `members` followed by an event that is not in the history."""
+        """Add the steps in the bit set `members`, followed by an event that is not in the history, to the
+        wakeup tree of the node before position `f`. `past` has that event's happens-before predecessors.
+        """
         history, end = self.space.history, len(self.space.history)
         history.events.append(event)  # Temporarily treat the event as the last of the history.
         history.footprints.append(footprint)

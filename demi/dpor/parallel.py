@@ -70,7 +70,9 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class RemainingTasks:
-    """The unexplored tasks of a search, and whether its dependence relation uses `tails`."""
+    """The unexplored subtrees of an interrupted parallel search. `tails` says whether the search treats
+    sends on the same channel as dependent.
+    """
 
     tails: bool
     tasks: list[SubtreeTask]

@@ -59,7 +59,9 @@ class StateTransitions:
     open: list[frozenset[int]] = field(default_factory=list)
 
     def add(self, due: tuple[Duty, ...], owed: Iterable[int]) -> None:
-        """Add a state with its fair actions and open obligations."""
+        """Append a state to the graph. `due` has the events that fairness requires there, and `owed` has
+        the indexes of its unmet liveness properties.
+        """
         self.due.append(due)
         self.steps.append([])
         self.open.append(frozenset(owed))
@@ -125,7 +127,8 @@ class StateTransitions:
 
 
 def livelocks(setup: Setup, ways: Iterable[tuple[Sequence[Event], Sequence[Edge]]]) -> Violations:
-    """Execute each stem and loop, and return the violations that the obligations report.
+    """Replay each lasso in `ways`, which is a path to a cycle followed by that cycle, and return the
+    resulting liveness violations with their schedules, by fingerprint.
 
     Raises DivergenceError if a loop does not behave as it did in the search.
     """
@@ -403,7 +406,9 @@ class StateMatcher:
         self._compare()
 
     def _compare(self) -> None:
-        """Update `found` and `alike` from the world's current state."""
+        """Set `alike` if the wanted node fields and messages match the current state, and `found` if the
+        whole state matches.
+        """
         nodes = self._world.anatomy().nodes
         if all(getattr(nodes[index], field, None) == value for index, field, value in self._fields):
             self.alike |= Counter(map(repr, in_flight(self._world))) == self._messages

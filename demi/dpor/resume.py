@@ -237,7 +237,8 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, RemainingTasks]:
 
 
 def save_shares(found: Result, share: int, whole: Result | None) -> Saved | None:
-    """Return the state of a search that was interrupted in division number `share` of the interruptions.
+    """Return the resumable state of a stopped `search_each_division`, or None if it cannot be resumed.
+    `share` is the index of the sub-search that was running.
 
     Args:
         found: The result of that division.
@@ -261,7 +262,9 @@ _PLAIN = tuple(
 
 
 def load_shares(saved: Saved | None, externals: Sequence[External]) -> tuple[int, Result | None]:
-    """Decode the result of `save_shares`. Raises UsageError if it is damaged."""
+    """Return the index of the sub-search at which `search_each_division` resumes, and the merged result
+    of the earlier ones or None. Raises UsageError if the saved state is damaged.
+    """
     if saved is None or "whole" not in saved:
         return (0 if saved is None else int(saved.get("share", 0))), None
     try:

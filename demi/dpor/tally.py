@@ -171,6 +171,9 @@ class ExecutionTally:
         quit_blocked: float = 1.0,
         verify: bool = True,
     ) -> None:
+        """Start the clock of a search that stops after `max_executions` runs, `seconds` or `keep`
+        violations, where 0 means no limit. With `verify`, some runs are repeated to check determinism.
+        """
         self.executions = self.blocked = self.cut = 0
         self.violations: dict[str, tuple[Violation, tuple[Taken, ...]]] = {}
         self.ended = SearchEnd.DONE
@@ -291,7 +294,9 @@ class HookCheck:
         self._tried: dict[tuple[int, int], int] = {}
 
     def spot_check(self, saved: Mark, events: list[Event]) -> bool:
-        """Check the hook's claims about these enabled events, and return whether the world was moved.
+        """Occasionally run both orders of enabled events that the target's `commutes` hook declares
+        independent. Return whether any were run, in which case the caller must restore the position
+        `saved`.
 
         Raises ContractError if a claim is wrong.
         """

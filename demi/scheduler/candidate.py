@@ -58,7 +58,8 @@ class Match(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RequestedEvent:
-    """One event of a plan.
+    """One event that a lenient replay should try to execute, with the details needed to recognize it in a
+    changed run.
 
     Attributes:
         name: Its id in the original run.
@@ -149,7 +150,8 @@ def armed_timers(world: World, step: Step) -> Iterator[tuple[str, int, Event]]:
 
 
 class CandidateRecorder:
-    """An observer that records a run as a plan.
+    """An observer that records a run as a plan: a list of `RequestedEvent` objects that can be edited and
+    replayed leniently.
 
     Attributes:
         rows: The name, choice, label, content and source of each event. Most runs are discarded, so
@@ -178,11 +180,15 @@ class CandidateRecorder:
         return [row[4][0] if row[4] else -1 for row in self.rows]
 
     def pending_sources(self) -> Made:
-        """Return the sources of the pending events, for a later `resume`."""
+        """Return a copy of the map from each pending message or timer to the event that created it, for a
+        later `resume`.
+        """
         return dict(self._sources)
 
     def resume(self, other: CandidateRecorder, done: int, made: Made) -> None:
-        """Continue recording after the first `done` events of another recorder."""
+        """Copy the first `done` events of another recorder, and continue from there. `made` is that
+        recorder's `pending_sources()` at that point.
+        """
         self.rows[:], self.written[:] = other.rows[:done], other.written[:done]
         self._sources = dict(made)
 

@@ -84,7 +84,9 @@ class _RealServicesStrategy:
         return messages[0] if messages else None
 
     def _was_inside_model(self, event: Event) -> bool:
-        """Return whether this message was part of another step in the run with models."""
+        """Return whether a message had no delivery step of its own in the run with models, because it
+        goes to a modelled service or is that service's immediate response.
+        """
         _, receiver, sender, _ = event
         if receiver in self._modeled_nodes:
             return True
@@ -133,7 +135,8 @@ class _CallLogLengths:
 
 
 def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
-    """Repeat a failing trace with the real services.
+    """Check whether a violation that was found with service models also occurs with the real services,
+    and return whether it is confirmed, spurious or undecided.
 
     `modeled` and `real` are the target with and without its models. Raises DivergenceError if the
     trace does not replay with the models.

@@ -136,6 +136,9 @@ class Lenient:
     def __init__(
         self, plan: Sequence[RequestedEvent], mask: Mask | None = None, watch: Sequence[Match] = ()
     ) -> None:
+        """Prepare to follow `plan`. `mask` hides the parts of messages that matching may ignore, and
+        `watch` lists other matching rules to evaluate alongside the plan's own.
+        """
         self._plan = plan
         self._mask = mask
         self._watch = watch
@@ -162,11 +165,14 @@ class Lenient:
 
     @property
     def chosen(self) -> tuple[int, ...] | None:
-        """The steps that the plan requested, or None if it requested all of them."""
+        """The positions of the run's steps that the plan requested, or None if it requested every step,
+        as it does unless a subclass adds events.
+        """
         return None
 
     def rule(self) -> object:
-        """Return what determines matching apart from the plan, or None if that cannot be summarized.
+        """Return a comparable key for this strategy's message-matching settings, or None if its replays
+        cannot be resumed from a checkpoint.
 
         A replay can resume from a checkpoint of another one with an equal rule (`prefix_cache.py`).
         """
@@ -214,7 +220,9 @@ class Lenient:
         return 0
 
     def equivalent_matchings(self) -> tuple[Match, ...]:
-        """Return the watched ways of matching that would have produced the same run."""
+        """Return those matching rules in `watch` that would have selected the same messages at every step
+        of the run.
+        """
         return tuple([match for match in self._watch if match not in self.apart])
 
     def _remember(self, step: Step) -> None:
@@ -273,7 +281,9 @@ class Lenient:
         return armed if by_cause else named
 
     def _delivery(self, want: RequestedEvent, choice: Event) -> Event | None:
-        """Match a requested delivery, and note which watched ways of matching would choose differently."""
+        """Return the enabled message that matches a requested delivery, or None. Add to `apart` each rule
+        in `watch` that would have selected differently.
+        """
         event = self._message(want, choice, want.match)
         for match in self._watch:
             if match is want.match or match in self.apart:
@@ -329,7 +339,8 @@ def _enabled_timer(choice: Event, enabled: Sequence[Event]) -> Event | None:
 
 
 class FollowRecorded(Lenient):
-    """A lenient replay of a plan from `trace_to_candidate`.
+    """A strategy that replays the events of a saved trace on possibly changed code, skipping those that
+    can no longer happen. Its plan comes from `trace_to_candidate`.
 
     It must also be the run's observer, so that it can assign ids to new events. If no timer has a
     recorded name any more, it takes the n-th timer with that kind of wait at that node.

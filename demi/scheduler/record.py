@@ -128,7 +128,9 @@ _EMPTY: dict[str, object] = {}  # the shared empty delta, which must never be mo
 
 
 def _facts(world: World, step: Step) -> Facts:
-    """Query the facts of a step immediately, for a world without deferred recording."""
+    """Return a step's JSON payload, the labels of its sent messages and its node's digest, for a world
+    without deferred recording.
+    """
     event = step.event
     digest = world.node_digest(event[1]) if event[1] >= 0 else ""
     return world.payload(event), [world.label(sent) for sent in step.sent], digest
@@ -150,6 +152,9 @@ class Recorder:
     def __init__(
         self, world: World, sink: Callable[[Entry], object], block: int = BLOCK, locate: bool = True
     ) -> None:
+        """Record the steps of `world`, passing the entries to `sink` in batches of up to `block` steps.
+        With `locate`, also record the source locations of threads and tasks.
+        """
         self._world = world
         self._sink = sink
         self._deferred_world = (

@@ -15,7 +15,8 @@ NEVER = 1 << 62
 
 
 class Script:
-    """Steps through a `Program` of external events, waits and nudges.
+    """Feeds a `Program` to a world during a run: it offers the inputs and faults, pauses at each `Wait`,
+    and forces the event that each `Nudge` selects.
 
     The main loop only has to compare the step number with `due`, so a long run pays almost nothing
     for it.
@@ -37,7 +38,9 @@ class Script:
         self.condition: Callable[[View], bool] | None = None
 
     def advance(self, now: int) -> Event | None:
-        """Offer the external events up to the next wait. For a nudge, return the event to execute now."""
+        """Offer the program's next inputs and faults, up to the next `Wait`; `now` is the step number.
+        Return the event that a `Nudge` forces to come next, or None.
+        """
         self.condition = None
         self.due = NEVER
         offered: list[External] = []

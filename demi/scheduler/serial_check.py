@@ -87,7 +87,8 @@ class _RepeatedOperation(NamedTuple):
 
 
 class _Past(NamedTuple):
-    """The memory of `InputOrders` about the run so far.
+    """The state that the `InputOrders` invariant carries between steps: the client operations, inputs and
+    timers of the run so far.
 
     Attributes:
         last: The last event seen.
@@ -306,7 +307,9 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
 
 
 def _rows(why: SerialViolation) -> tuple[tuple[str, str, str], ...]:
-    """Return a violation's table rows without time steps, and with `ok` or `fail` for HTTP statuses."""
+    """Return the table rows of a violation for display, omitting those in which time merely passes, and
+    replacing the statuses 200 and 409 with `ok` and `fail`.
+    """
     return tuple(
         (word, asked, re.sub(r"^200\b", OK, re.sub(r"^409\b", FAIL, told)))
         for word, asked, told in why.rows

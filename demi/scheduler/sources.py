@@ -35,7 +35,9 @@ def versions_of(target: Target) -> dict[str, str]:
 
 
 def sources_of(target: Target, *more: Path) -> tuple[Path, ...]:
-    """Return the target's files, the files in `more`, and the uninstalled modules that they import."""
+    """Return the target's source files, the files in `more`, and the files that they import from outside
+    installed distributions.
+    """
     return _scan_imports(_root_files(target, *map(str, more)))[1]
 
 

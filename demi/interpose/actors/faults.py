@@ -84,7 +84,9 @@ class ActorFaults(ExternalEvents):
         return [index[name] for name in external.nodes]
 
     def refresh(self) -> None:
-        """Update which offered events are enabled, and keep watching while a delay is on offer."""
+        """Update which offered inputs and faults are enabled, and request further updates for as long as
+        a link delay is among them.
+        """
         super().refresh()
         self.watching = self.watching or any(
             is_delay(self._all[offered[2]]) for offered in self._open
@@ -137,7 +139,9 @@ class ActorFaults(ExternalEvents):
             self.refresh()
 
     def _track_repair(self, kind: int, nodes: tuple[int, ...]) -> None:
-        """Record that a fault makes a repair due, or that the repair has happened."""
+        """Update the repairs that fairness requires: a crash or cut adds the matching restart or heal,
+        which is removed when it happens.
+        """
         promised = self._actors.promised
         ends = (nodes[0], nodes[-1], "")
         if kind in (Kind.CRASH, Kind.CUT):

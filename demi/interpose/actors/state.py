@@ -52,7 +52,8 @@ snapshot of the node in two parts or None and the node's digest.
 
 
 class Anatomy(NamedTuple):
-    """The live parts of a world's state. They are valid until the next step.
+    """Direct references to an actor world's nodes, messages, timers and links, which are valid until the
+    next step.
 
     Attributes:
         nodes: The node objects; None for one that is down.
@@ -204,7 +205,9 @@ class ActorState:
         return shown[1]
 
     def noted(self, step: Step) -> Noted:
-        """Note a step for later recording. Only nodes with a `snapshot` method are serialized later."""
+        """Return a cheap record of the step that has just happened, which `facts` later turns into trace
+        data. Only nodes with a `snapshot` method are serialized later.
+        """
         event = step.event
         node, sent = event[1], [*map(self.network.peek, step.sent)] if step.sent else _NOTHING
         actor = self._nodes[node] if node >= 0 else None
@@ -217,7 +220,9 @@ class ActorState:
         return event, self.delivered, sent, None, self.node_digest(node) if node >= 0 else ""
 
     def facts(self, noted: Sequence[Noted]) -> list[Facts]:
-        """Evaluate several records from `noted`, and return what the trace needs of each step."""
+        """Convert records from `noted` into each step's JSON payload, the labels of its sent messages and
+        its node's digest.
+        """
         found: list[Facts] = []
         canon, shown = self._canon, self._shown
         for event, packet, sent, written, state in noted:
@@ -311,11 +316,15 @@ class ActorState:
         return found
 
     def duty(self, event: Event) -> Duty:
-        """Describe an enabled event for fairness checks; see `Moment`."""
+        """Return the key under which fairness checks track an enabled event. It omits the sequence
+        number, so that repetitions of an event are equal.
+        """
         return self._duty(event, self.network.peek(event) if event[0] == DELIVER else None)
 
     def _duty(self, event: Event, packet: object) -> Duty:
-        """Describe an event. In a bag any message can be starved, so its content counts too."""
+        """Return an event's key for fairness checks. It includes the message's label or, on an unordered
+        (`bag`) network, where any message can be starved, its whole content.
+        """
         if event[0] != DELIVER:
             return (*event[:3], "")
         if self.capabilities.network == "bag":
@@ -323,7 +332,9 @@ class ActorState:
         return (*event[:3], label_of(packet.original if type(packet) is Serialized else packet))
 
     def moment(self, whole: bool) -> Moment:
-        """Implement `View.moment`. Offered events are left out, since a replay offers them later."""
+        """Return the events that fairness requires, the last event and, if `whole` is set, a digest of
+        the state, for livelock detection. Offered events are left out, since a replay offers them later.
+        """
         due = dict.fromkeys([self.duty(e) for e in self.enabled() if e[0] <= TIMER])
         promised = sorted(self.promised)
         due.update(dict.fromkeys(promised))
@@ -340,7 +351,9 @@ class ActorState:
         )
 
     def anatomy(self) -> Anatomy:
-        """Return the parts of the state, for searches over states."""
+        """Return direct references to the nodes, messages, timers and links, for a stateful search to
+        read.
+        """
         return Anatomy(
             self._nodes,
             self._saved,

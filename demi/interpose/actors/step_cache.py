@@ -37,7 +37,8 @@ class Steps(Protocol):
 
 @contextmanager
 def known_steps(world: World) -> Iterator[Steps]:
-    """Yield a faster way to step a world, or the world itself if there is none.
+    """Yield an object that steps an actor world and caches the results of its steps. For any other world,
+    yield the world itself.
 
     Nothing else may step the world inside this context, unless it has reset the world first.
     """

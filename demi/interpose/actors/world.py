@@ -78,6 +78,9 @@ class ActorWorld(ActorState, ActorsInside):
         inputs: Mapping[str, Callable[[Any], Any]] | None = None,
         autostart: bool = True,
     ) -> None:
+        """Validate the node names, and set up the network, the timer policy and a context for each node.
+        The class docstring describes the arguments.
+        """
         self.names: Sequence[str] = node_names(nodes)
         self.capabilities = Capabilities(
             network, timers, lossy, checkpoint=True, machine=MACHINES.get(network, 1)

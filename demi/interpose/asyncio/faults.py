@@ -26,7 +26,7 @@ RESERVED = (*SERVICE, *CRASHES, *PAUSES, "skew", INTERRUPT, TIME_PASSES)
 
 
 class HostFaults(ConnectionFaults):
-    """The external events of asyncio hosts, none of whose kinds is refused."""
+    """Applies inputs and faults to asyncio hosts, which support every kind of fault."""
 
     __slots__ = ()
 
@@ -46,7 +46,7 @@ class FaultyHosts(ServiceLifecycle):
 
     @property
     def held(self) -> set[tuple[int, int]]:
-        """The directions in which messages are held back."""
+        """The pairs of host indexes between which messages are being delayed, one pair per direction."""
         found: set[tuple[int, int]] = self.net.held
         return found
 

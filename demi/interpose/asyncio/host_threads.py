@@ -114,7 +114,9 @@ class ThreadTimers(Timers):
         return sorted({*(event for event in timers if self.armed[event].due <= until), *threads})
 
     def _latest_resume(self, threads: Iterable[Event]) -> float:
-        """Return the virtual time by which one of some runnable threads resumes, unless it is slow."""
+        """Return the virtual time by which one of these runnable threads must resume, unless threads have
+        been slowed down: the earliest due time plus `MAX_DELAY_SECONDS`.
+        """
         return min(self.armed[event].due for event in threads) + MAX_DELAY_SECONDS
 
     def slow_down_threads(self, until: float) -> None:
@@ -165,7 +167,7 @@ def _swap_loop_state(new: _LoopState) -> _LoopState:
 
 
 class HostThread(greenlet):  # type: ignore[misc]
-    """One thread, or one job of a pool."""
+    """A greenlet that simulates one thread of an asyncio host, or one job of a thread pool."""
 
     host: Host
     name = "thread"
@@ -200,7 +202,9 @@ class HostThread(greenlet):  # type: ignore[misc]
             self.host.loop.threads.forget(self)
 
     def time_out(self, waiting: list[HostThread]) -> None:
-        """Resume the thread now, if it is still in a list of waiting threads."""
+        """End this thread's wait with a timeout: remove it from the list `waiting` and resume it. Do
+        nothing if it has been woken already.
+        """
         if self in waiting:
             waiting.remove(self)
             self.resume()
@@ -363,7 +367,9 @@ class HostThreads:
         thread.gr_context = None
 
     def loop_key(self, host: Host) -> int:
-        """Return what `ThreadId.key` is for the thread of a host's event loop."""
+        """Return the process-wide unique number that identifies the thread of a host's event loop, as
+        `ThreadId.key` does for other threads.
+        """
         return self._loop_keys.setdefault(host.index, next(_process_keys))
 
     def run_one_thread(self, host: Host) -> bool:
@@ -498,7 +504,9 @@ def _call_site() -> tuple[str, int, int]:
 
 
 def call_ended(result: Any) -> Any:
-    """Pass on the result of a call, after preempting the thread if an input has selected this call."""
+    """Count a function call that has just returned, preempt the running thread if a preemption is
+    scheduled at this count, and return `result` unchanged.
+    """
     thread = running()
     if thread is not None and not thread.dead and thread.host.loop.threads.count_call(thread.host):
         pause(OVERTAKEN)

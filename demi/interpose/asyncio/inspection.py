@@ -55,7 +55,9 @@ _cancelled: list[Suspension] = []
 
 @functools.wraps(asyncio.Task.cancel)  # a timer is named after its callback, which this may be
 def _cancel_and_locate(task: asyncio.Task[Any], msg: object = None) -> bool:
-    """Replace `Task.cancel` during a recorded step: afterwards the task has left its `await`."""
+    """Record where a suspended task is waiting, and then cancel it. This replaces `Task.cancel` during a
+    recorded step, because the location is lost once the task has left its `await`.
+    """
     host, is_running = HOST.get(), getattr(task.get_coro(), "cr_running", False)
     is_suspended = not (task.done() or is_running or _is_connecting(task))
     if host is not None and is_suspended and len(_cancelled) < CANCELLATIONS_MAX:
@@ -88,7 +90,9 @@ def _is_runnable(task: Any) -> bool:
 
 
 class AsyncioInside:
-    """The part of `AsyncioWorld` that implements `Inside` and `SupportsLocations`."""
+    """The mixin of `AsyncioWorld` that lets debuggers and recorders inspect the hosts' variables, stacks
+    and source locations.
+    """
 
     names: Sequence[str]
     hosts: list[Host | None]

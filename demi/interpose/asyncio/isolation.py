@@ -37,6 +37,7 @@ class Absent:
     """The last import finder, which records the modules that do not exist."""
 
     def __init__(self) -> None:
+        """Install this finder at the end of `sys.meta_path`, and a `_KnownMissing` finder at its start."""
         self._first: Any = _KnownMissing()
         self._last: Any = self
         sys.meta_path.insert(0, self._first)
@@ -48,7 +49,7 @@ class Absent:
             self._first.names.add(name)
 
     def close(self) -> None:
-        """Remove both finders."""
+        """Remove this finder and its `_KnownMissing` companion from `sys.meta_path`."""
         sys.meta_path.remove(self._first)
         sys.meta_path.remove(self._last)
 
@@ -113,7 +114,8 @@ class Finder:
 
 
 class Modules:
-    """The isolated packages of a world.
+    """Gives each host its own imported copy of selected packages, so that hosts share no module-level
+    state.
 
     Args:
         roots: The packages of which each host has its own copy.
@@ -131,6 +133,9 @@ class Modules:
         users: Sequence[str],
         notices: Notices,
     ) -> None:
+        """Install the import finder for the isolated packages, and warn if the target also uses a shared
+        copy of one.
+        """
         self.roots = tuple(roots)
         self._without = without
         self._tops = tuple({root.partition(".")[0]: None for root in roots})
@@ -186,7 +191,9 @@ class Modules:
         self._finder.host = host
 
     def _used_twice(self, users: Sequence[str]) -> Iterator[str]:
-        """Yield a warning for each isolated module that a target's coroutine takes from a global."""
+        """Yield a warning for each isolated module that a coroutine in one of the modules `users` reaches
+        through a top-level import, and so bypasses the host's own copy.
+        """
         shared = {id(module): name for name, module in self._before.items()}
         for user in filter(sys.modules.get, users if shared else ()):
             known = vars(sys.modules[user])
@@ -200,7 +207,8 @@ class Modules:
                     )
 
     def mixed(self, host: Host, error: BaseException) -> TargetError | None:
-        """Explain an error that arose because both copies of a package met, or return None.
+        """Return an explanatory TargetError if `error` arose from mixing objects of a host's own copy of
+        a package with the shared copy, or else None.
 
         The copies have distinct classes of equal names, as in "Plugin is not a subclass of Plugin".
         """
@@ -289,7 +297,9 @@ files.register_descriptors(_terminal)
 
 
 class HostGuard(EscapeGuard):
-    """Refuses escapes of hosts. The allowed `kinds` are reported as notices and in the step."""
+    """Stops asyncio hosts from using real resources such as sockets or subprocesses. Uses of the allowed
+    `kinds` are reported as notices and in the host's log instead.
+    """
 
     def __init__(self, kinds: Iterable[str], notices: Notices) -> None:
         super().__init__(reading, kinds, notices)
@@ -314,6 +324,7 @@ class Logs(logging.Handler):
     """Turns what hosts log, from warnings upwards, into lines of their steps."""
 
     def __init__(self) -> None:
+        """Attach this handler to the root logger, at the level WARNING."""
         super().__init__(logging.WARNING)
         self._root = logging.getLogger()
         self._root.addHandler(self)

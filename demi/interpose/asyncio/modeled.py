@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 
 class Alternative(NamedTuple):
-    """One of several possible outcomes, with the client's socket and the deliveries of all."""
+    """One of several outcomes that a service model allows for a request. `end` is the client's socket,
+    and `others` has the delivery events of all the outcomes, of which the scheduler picks one.
+    """
 
     end: ServiceSocket
     outcome: ModelOutcome

@@ -60,7 +60,7 @@ class ServicesView(CachingView):
         return self._calls.now()
 
     def starts(self, node: int) -> None:
-        """Hide a starting node until it is quiescent."""
+        """Mark a node as starting, so that invariants see no state for it until it is quiescent."""
         self._cache[node] = None
 
     def quiescent(self) -> bool:
@@ -85,7 +85,9 @@ def _decode_http(data: bytes) -> bytes:
 
 
 class Reading(Lifecycle):
-    """The part of `AsyncioWorld` that only reads its state."""
+    """The mixin of `AsyncioWorld` with its read-only queries: the view for invariants, event labels,
+    message contents and state digests.
+    """
 
     names: Sequence[str]
     hosts: list[Host | None]

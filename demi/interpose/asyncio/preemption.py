@@ -40,7 +40,9 @@ def _looks(function: Any) -> bool:
 
 
 def _called(looks: bool, result: Any) -> Any:
-    """Offer a preemption point after a call, if `looks` is set, and return the call's result."""
+    """Return a call's `result`, first offering a preemption point if `looks` is true, which means that
+    CPython could switch threads after this call.
+    """
     return call_ended(result) if looks else result
 
 

@@ -77,6 +77,9 @@ class ThreadedHosts:
     timers, modules = host_threads.ThreadTimers, StoppableModule
 
     def __init__(self, known: Mapping[str, bytes]) -> None:
+        """Create the store for the hosts' databases, and install the patches for threads and SQLite.
+        `known` maps each database path to its initial content.
+        """
         self._store = DatabaseStore(known)
         install(*_ALL_PATCHES)
 
@@ -375,7 +378,9 @@ def _random_bytes(count: int) -> bytes:
 
 
 def _redirect_name(name: object, opened: int) -> str:
-    """Implement `REDIRECT_FUNCTION`."""
+    """Map a database file name to the URI of this run's copy, or to "" for a temporary database. This
+    implements the SQL function `demi_path`; `opened` says whether the file is attached.
+    """
     host = HOST.get()
     databases = _databases_of(host)
     if host is None or databases is None or name is None:

@@ -159,6 +159,9 @@ class DatabaseStore:
     """
 
     def __init__(self, known: Mapping[str, bytes]) -> None:
+        """Create a temporary folder for the databases. `known` maps each database path to its initial
+        content.
+        """
         self._known = {os.path.realpath(path): content for path, content in known.items()}
         self._written: dict[str, InitialDatabase] = {}
         self._run_numbers = itertools.count()

@@ -143,7 +143,9 @@ class Timers:
         args: tuple[object, ...],
         context: contextvars.Context,
     ) -> LoopTimer:
-        """Create the next timer of a slot without arming it. `when` is in virtual seconds."""
+        """Create a timer that is due at the virtual time `when`, without arming it. `slot` is the number
+        that stands for its name, and each timer of a slot gets the next sequence number.
+        """
         key = host.index, slot
         self._nth[key] = n = self._nth.get(key, -1) + 1
         timer = LoopTimer()
@@ -184,7 +186,9 @@ class Timers:
             self.calm.clear()
 
     def cut_off(self) -> list[str]:
-        """Return the timers (`host!name`) that only the run's time limit keeps from acting, sorted."""
+        """Return the sorted names (`host!timer`) of the timers that did not fire only because they are
+        due after the run's time limit.
+        """
         return sorted(
             f"{timer.host.name}!{self.names[event[2]]}"
             for event, timer in self._past_limit.items()
@@ -223,7 +227,9 @@ class Timers:
         step.armed = [*step.armed, timer.event]
 
     def disarm_turn(self, host: Host) -> None:
-        """Remove that event, because another event has run the host until it was quiescent."""
+        """Cancel the event that would resume a preempted host, because another event has already run the
+        host until it was quiescent.
+        """
         if host.index in self.turns:
             self.disarm(self.turns[host.index])
 
@@ -393,7 +399,8 @@ def _name_of(file: str, function: str, how: str) -> str:
 
 
 class Turns:
-    """The preemption state of one host.
+    """Tracks after which turns (iterations of the event loop) one host is preempted, and the callbacks
+    that it has yet to run.
 
     Attributes:
         stops: For each of the host's next events, the number of turns after which it is preempted.
@@ -428,7 +435,9 @@ class Turns:
         self._has_sent = False
 
     def begin(self, event: Event) -> None:
-        """Prepare for an event that reaches the host, which may be quiescent or preempted."""
+        """Prepare a host for an event: requeue the callbacks that a preemption has left, and decide after
+        how many loop iterations to preempt it next.
+        """
         loop, left = self._host.loop, self.left
         self._event = event
         self._has_sent = self._has_sent and len(left) > 0
@@ -443,7 +452,9 @@ class Turns:
         self._stop = self.stops.pop(0) if self.stops else int(self.budget > 0)
 
     def _interrupted(self, event: Event) -> None:
-        """Account for an event that reaches the host while it is preempted."""
+        """Record that an event has interrupted the preempted host, in the host's digest and its
+        preemption budget.
+        """
         host = self._host
         host.mix(b"after %d turns" % self.ran)
         if self.budget > 0:

@@ -21,7 +21,9 @@ _Stream = _selector_events._SelectorSocketTransport
 
 
 class _Unnumbered(_selector_events.trsock.TransportSocket):  # type: ignore[misc]
-    """The socket that a program sees under machine version 1, which has no descriptor."""
+    """A transport's socket whose `fileno()` is -1. It reproduces version 1 of demi's simulation, for
+    traces that were recorded with it.
+    """
 
     __slots__ = ()
 
@@ -48,6 +50,9 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         extra: object,
         server: object,
     ) -> None:
+        """Initialize asyncio's transport on a simulated socket, keeping a direct reference to its
+        endpoint for the fast paths.
+        """
         # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
         self.silent: bool = loop.wires.rules.drops_without_reset
@@ -128,7 +133,9 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         super().abort()
 
     def _read_ready__on_eof(self) -> None:
-        """Handle end of file, in the way of the recorded machine version."""
+        """Handle end of file as asyncio does. Under older simulation rules, a connection that closes here
+        drops the peer's later data without a reset.
+        """
         if not self.silent:
             super()._read_ready__on_eof()
         elif self._protocol.eof_received():

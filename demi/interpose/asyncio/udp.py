@@ -11,7 +11,7 @@ from demi.machine.tcp import Address
 
 
 class ServiceDatagrams(DatagramSocket):
-    """A UDP socket of an asyncio host. Its own fields are those of `ServiceSocket`."""
+    """A simulated UDP socket of an asyncio host, with its descriptor number and its event loop callbacks."""
 
     __slots__ = ("number", "plain", "reader", "writer")
 

@@ -40,6 +40,7 @@ class _LoopFinder:
     """
 
     def __init__(self, frame: FrameType | None, finished: Callable[[FrameType], None]) -> None:
+        """Start tracing the lines that `frame` and all of its callers execute."""
         self.site = ""
         """The first line of the loop, or "" if no line was executed, as in a blocking call."""
         self._finished = finished
@@ -75,7 +76,8 @@ class _LoopFinder:
 
 
 class Watchdog:
-    """The watchdog of one world.
+    """Uses SIGALRM to interrupt a step that blocks or loops forever, and to report a run that takes too
+    much wall time.
 
     Args:
         seconds: A step is interrupted after between one and two times this long.

@@ -101,6 +101,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         databases: Mapping[str, bytes] | None = None,
         clients: Sequence[str] = (),
     ) -> None:
+        """Validate the services and options, and set up the simulation. The class docstring describes the
+        arguments.
+        """
         taken = sorted(set(inputs or ()) & set(RESERVED))
         if taken:
             raise TargetError(
@@ -160,7 +163,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             raise
 
     def follow(self, rules: Rules) -> None:
-        """Apply these machine rules from the next reset on."""
+        """Select the version of the simulation's behaviour, including its default timer policy, for all
+        runs from the next reset on.
+        """
         self.rules, timers = rules, self._timers or rules.timers
         self._policy = parse_policy(timers)
         self.capabilities = replace(
@@ -240,7 +245,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._watch.start_after_fork()
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """Make each turn an event, until a host has been preempted as often as its entry allows."""
+        """Make each iteration of a host's event loop a separate event, until host `i` has been
+        interrupted `interruptions[i]` times.
+        """
         self._interruptions = interruptions
         for host in self.hosts:
             if host is not None:
@@ -455,7 +462,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return host.state is None and self._mains[host.index] is not None
 
     def diagnostics(self) -> RunDiagnostics:
-        """Describe the run so far; see `SupportsDiagnostics`."""
+        """Return facts that may explain an uneventful run: unseen task errors, timers past the time
+        limit, nodes that are still starting, and listeners bound only to loopback.
+        """
         starting = {host.name for host in self.hosts if host is not None and self._starting(host)}
         return RunDiagnostics(
             unseen_errors=self.unseen_errors(),

@@ -15,7 +15,9 @@ from typing import IO
 
 
 class Keeper:
-    """The parent's handle on a keeper process, which is started on first use."""
+    """A handle on a helper process that kills demi's child processes if demi dies. The helper is started
+    on first use.
+    """
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None

@@ -88,7 +88,9 @@ class BoxProgram:
 
 
 class Computer(ProcessNode):
-    """A black-box node. `restless` means that it may still do something as time passes."""
+    """A node that runs real processes in real time, without interception. `restless` means that it may
+    still do something as time passes.
+    """
 
     def reset(self, seed: int) -> None:
         """Reset the node for a new run."""
@@ -173,7 +175,9 @@ class BoxWire:
 
 
 class _AllCores(nullcontext[None]):
-    """Takes the place of `OneCore`: black boxes are not pinned, which macOS could not do anyway."""
+    """A context manager that does nothing, used in place of the CPU pinning of `OneCore`. Black-box
+    processes are not pinned, and macOS could not pin them anyway.
+    """
 
     entered = 1
 
@@ -192,6 +196,9 @@ class BoxMachines:
         address: Callable[[int, int], str],
         tell: Callable[[str], None],
     ) -> None:
+        """Create a node for each name. `address(src, dst)` returns the address at which one node sees
+        another, and `tell` receives warnings.
+        """
         self.clock = RealTime()
         self.traps = 0  # No system call is intercepted.
         self.core = _AllCores()

@@ -29,6 +29,9 @@ class BlackBoxWorld(ProcessWorld):
     kernel: Any
 
     def __init__(self, *args: Any, **options: Any) -> None:
+        """Initialize like `ProcessWorld`, and declare in the capabilities that runs cannot be replayed
+        exactly.
+        """
         super().__init__(*args, **options)
         timers, fatal_lines = self.capabilities.timers, self.capabilities.fatal_lines
         self.capabilities = Capabilities(
@@ -57,7 +60,9 @@ class BlackBoxWorld(ProcessWorld):
         self.kernel.find_ports(self.kernel.hosts[node])
 
     def _prepare(self, node: int, folder: Path, fresh: bool) -> None:
-        """Do nothing: black boxes see the real machine."""
+        """Skip the preparation of a node's simulated environment, since black-box programs see the real
+        machine.
+        """
 
     def _start(self, node: int, words: Sequence[str]) -> Any:
         """Start a command in a node's folder, as a real process."""

@@ -57,10 +57,14 @@ class Resting(NamedTuple):
 
 @runtime_checkable
 class Inside(Protocol):
-    """A world whose nodes are Python code in this process."""
+    """The interface through which a debugger inspects the nodes of a world that runs Python code in this
+    process.
+    """
 
     def inside(self, node: int) -> object:
-        """Return the object that expressions see for a node, or None if the node is down."""
+        """Return the object that a node's name stands for in a debugger's expressions, or None if the
+        node is down.
+        """
 
     def resting(self, node: int) -> Sequence[Resting]:
         """Return the suspended threads and tasks of a node."""
@@ -75,11 +79,15 @@ class Inside(Protocol):
         """Return whether a node's own code is running, as opposed to demi's."""
 
     def looking(self, node: int) -> AbstractContextManager[None]:
-        """Return a context in which expressions see a node's clock and files. They must not block."""
+        """Return a context in which a debugger's expressions see a node's clock and files. The
+        expressions must not block.
+        """
 
 
 class WithoutTasks:
-    """Implements most of `Inside` for nodes that are plain objects and are never suspended."""
+    """Default implementations of the debugger interface `Inside`, for nodes that are plain objects
+    without threads or tasks.
+    """
 
     __slots__ = ()
 
@@ -105,7 +113,7 @@ class WithoutTasks:
 
 
 class ObservedNodes(WithoutTasks):
-    """Implements `Inside` for a custom world, by showing what invariants see of its nodes."""
+    """Lets a debugger inspect a custom world, by showing the node states that invariants see."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -148,7 +156,9 @@ class RequestSites:
         self._senders: dict[Event, Suspension] = {}
 
     def before(self, event: Event) -> list[Suspension]:
-        """Set `net.on_request` for the coming step, and return the sender of its request, if any."""
+        """Start recording the stacks that send requests in the coming step. Return a list with the stack
+        that sent the request which `event` delivers, or an empty list.
+        """
         self.net.on_request = self._note_sender
         sender = self._senders.pop(event, None)
         return [sender] if sender else []

@@ -50,6 +50,9 @@ class StubModule(types.ModuleType):
         remedy: str = "",
         why: str = "",
     ) -> None:
+        """Create the module `name` with the attributes in `offers`, plus the constants and exception
+        classes of `real`. `remedy` is the advice given when an unsupported attribute is used.
+        """
         super().__init__(name, real.__doc__ if real is not None else None)
         self.missed: list[MissingError] = []
         self._reals = (
@@ -232,7 +235,8 @@ class PatchTable:
 
 
 def install(*tables: PatchTable) -> bool:
-    """Install tables of patches, and return whether the first was new. Calls may nest.
+    """Apply the monkeypatches of some tables, and return True if the first table was not installed
+    already. Calls may nest.
 
     Several tables are taken at once because searching all modules is the expensive part.
     """
@@ -303,7 +307,9 @@ def _rebind_classes(namespace: dict[str, object], swap: dict[int, Any]) -> None:
 def real_names(
     modules: Mapping[str, types.ModuleType], real: Iterable[object], roots: Iterable[str]
 ) -> list[tuple[str, str]]:
-    """Return (module, name) of each global under `roots` that is still one of the originals."""
+    """Return (module name, variable name) of each global in the packages `roots` that still refers to one
+    of the unpatched objects in `real`.
+    """
     known = {id(candidate) for candidate in real}
     tops = tuple(roots)
     return [

@@ -45,7 +45,8 @@ SEED_MAX = 4294967295  # Python's own limit
 
 
 def pin(seed: str) -> None:
-    """Restart the process under a hash seed, unless it has that seed or the seed is "".
+    """Re-execute this process with `PYTHONHASHSEED` set to `seed`, unless it already has that value or
+    `seed` is empty.
 
     Raises UsageError for an invalid seed.
     """
@@ -65,7 +66,9 @@ def pin(seed: str) -> None:
 
 
 def require(seed: str) -> None:
-    """Raise UsageError if the process, which demi may not restart, has another hash seed."""
+    """Raise UsageError if `seed` is not empty and differs from this process's `PYTHONHASHSEED`. This is
+    for callers that cannot restart the process.
+    """
     here = "none" if sys.flags.ignore_environment else os.environ.get(VARIABLE, "none")
     if seed and here != seed:
         raise UsageError(

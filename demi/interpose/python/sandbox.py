@@ -150,7 +150,8 @@ def watch() -> None:
 
 
 def hold_connectors() -> None:
-    """Make the `CONNECTORS` that are imported from now on refuse to connect while a program runs.
+    """Patch the compiled clients in `CONNECTORS`, such as psycopg2, as they are imported from now on, so
+    that they refuse to connect while a program runs.
 
     Modules that are already loaded cannot be patched, because their importers hold their classes.
     """
@@ -418,7 +419,9 @@ def _mode(flags: object) -> str:
 
 
 def _on_blocked(connection: BlockedConnection) -> None:
-    """Make a connection that the kernel has blocked part of the run that asked for it."""
+    """Report a real connection that the kernel has blocked to the current run: as a notice if an
+    application dialled something other than a database, and otherwise as an EscapeError.
+    """
     if not _guards:
         return
     guard = _guards[-1]
@@ -435,7 +438,9 @@ add_listener(_on_blocked)
 
 
 def note_dial(host: object = "", port: object = 0) -> None:
-    """Restart an application beside a database server if it is dialling one from Python code."""
+    """If the application is connecting to a database at `host` and `port`, request a restart with a
+    database server that demi provides.
+    """
     if scope.can_restart():
         name = os.fsdecode(host) if isinstance(host, str | bytes) else ""
         number = int(str(port)) if str(port).isdigit() else 0
@@ -464,7 +469,9 @@ def refuse_unprotected_clients(loading: str = "") -> None:
 
 
 def _check_foreign_call(event: str, name: str) -> None:
-    """Look at a library that `ctypes` loads, or at a function that it looks up."""
+    """Handle a `ctypes` audit event, and stop an unconfined run that loads a network client library or
+    looks up a networking function.
+    """
     if event == "ctypes.dlopen" and clients.CLIENT_LIBRARIES.search(name):
         refuse_unprotected_clients(os.path.basename(name))
         _repeat_confined(name)
@@ -481,7 +488,9 @@ def _has_network_code() -> bool:
 
 
 def _repeat_confined(what: str) -> None:
-    """End a run in the caller's process before compiled code can connect; a child will repeat it."""
+    """If the run is in the caller's own process, abort it with EscapeError and have it repeated in a
+    confined child process. `what` names the compiled code that could open real connections.
+    """
     if scope.runs_in_caller():
         scope.repeat_call_confined()
         raise record_escape(EscapeError(f"{what} can make connections that demi does not see"))

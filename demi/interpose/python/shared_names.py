@@ -62,7 +62,9 @@ def accessed_names(
 
 
 def lines_before_conflicts(module: ast.Module) -> frozenset[int]:
-    """Return the lines of the statements that use what some function writes, or that precede one."""
+    """Return the lines at which preempting a thread could expose a race: those of each statement that
+    accesses an attribute or shared variable which some function writes, and of the statement before it.
+    """
     variables = module_variables(module)
     blocks = [
         block

@@ -133,7 +133,9 @@ class ThreadHost(NodeHost):
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 
     def next_stop(self) -> None:
-        """Take the count at which the next step is to be preempted, if there is one."""
+        """Load the next queued preemption, which is the number of preemption points after which the
+        coming step stops, or 0 if none is queued.
+        """
         self.stop = self.stops.pop(0) if self.stops else 0
         CURRENT.stopping = self if self.stop and not self.switches else None
 
@@ -196,7 +198,9 @@ class Threadlets(Protocol):
         """Suspend the running thread until it is woken; return False on timeout."""
 
     def watch(self, watches: Sequence[list[Task]], timeout: float | None, waits: str) -> bool:
-        """Suspend the running thread until one of the lists is notified; return False on timeout."""
+        """Add the running thread to each wait queue in `watches`, and suspend it until one is notified;
+        return False on timeout. `waits` describes what it waits for.
+        """
 
 
 class Current:

@@ -321,7 +321,9 @@ class Kernel:
     def wait(
         self, watch: list[Task], ready: Callable[[], Any], timeout: float | None, waits: str
     ) -> bool:
-        """Wait in the list `watch` until `ready()` becomes true. Return False after a timeout."""
+        """Block the running thread in the wait queue `watch` until `ready()` is true, and return False on
+        timeout. `waits` describes what it waits for.
+        """
         end = None if timeout is None else self.now(here()) + timeout
         watches = (watch,)
         while True:
@@ -334,7 +336,9 @@ class Kernel:
                 timeout = end - self.now(here())
 
     def watch(self, watches: Sequence[list[Task]], timeout: float | None, waits: str) -> bool:
-        """Wait until one of several lists is notified. Return False after a timeout."""
+        """Block the running thread until one of the wait queues in `watches` is notified, and return
+        False on timeout. `waits` describes what it waits for.
+        """
         task = CURRENT.task
         if task is None:
             return self.block(timeout, waits)
@@ -350,7 +354,7 @@ class Kernel:
                     watch.remove(task)
 
     def notify(self, watch: list[Task]) -> None:
-        """Wake all threads of a list."""
+        """Wake all threads in a wait queue."""
         for task in watch:
             self.wake(task)
 
@@ -393,7 +397,9 @@ class Kernel:
     # ---- timers
 
     def armed(self) -> Armed:
-        """Return the armed timers in the form that `may_fire` takes."""
+        """Return the (sequence number, thread name, deadline) of each armed timer, keyed by (host index,
+        timer slot).
+        """
         return {key: (t.nth, t.name, t.deadline or 0.0) for key, t in self.sleepers.items()}
 
     def fire(self, host: int, slot: int) -> Task:
@@ -430,7 +436,9 @@ class Kernel:
         host.up = False
 
     def raise_own(self) -> None:
-        """Raise an error of demi's own that has ended a thread, since it is not the program's."""
+        """Re-raise the first DemiError that has ended a thread, so that it is not reported as a failure
+        of the program under test.
+        """
         for _, error in self.failures:
             if isinstance(error, DemiError):
                 raise error

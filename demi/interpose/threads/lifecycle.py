@@ -79,7 +79,9 @@ class ThreadsView(View):
         self.unchanged = [*self._each]
 
     def update(self, node: int, now: Any) -> None:
-        """Take the state that a node shows after a step, if that is not `fixed[node]`."""
+        """Store `now` as a node's observed state after a step, and mark the node as changed unless the
+        state is immutable and equal to the previous one.
+        """
         before = self._seen[node]
         same = now is before or (
             type(now) is type(before) and isinstance(now, tuple) and now == before
@@ -187,7 +189,9 @@ class ThreadLifecycle(ConnectedWorld):
     def _run(
         self, host: ThreadHost, first: Callable[[], Any] | None, task: Task | None = None
     ) -> None:
-        """Call `first` on a node, then run `task` or else the woken threads until they wait."""
+        """Call the optional function `first` on a node. Then run the thread `task`, or all woken threads
+        if it is None, until they block.
+        """
         raise NotImplementedError
 
     def boot(self, node: int) -> None:
@@ -223,7 +227,9 @@ class ThreadLifecycle(ConnectedWorld):
         self._isolate(node, off=disk != "process")
 
     def inject(self, node: int, external: External) -> None:
-        """Run an input in a new thread, or carry out an input with a reserved name."""
+        """Apply an input to a node. Crashes, preemptions and the passing of time are handled directly;
+        any other input runs its function in a new thread.
+        """
         if external.label in CRASHES:
             self.stop(node, CRASHES[external.label])
             self._outside.refresh()
@@ -249,7 +255,9 @@ class ThreadLifecycle(ConnectedWorld):
         self._run(host, lambda: self.kernel.spawn(host, ask, name=external.label))
 
     def _interrupt(self, host: ThreadHost, interrupt: External) -> None:
-        """Set a breakpoint, let timers race, or preempt the next step after a count."""
+        """Apply an `interrupt` input. Depending on its arguments, it sets a breakpoint, lets timers race
+        with other events, or preempts a coming step after a number of preemption points.
+        """
         if has_argument(interrupt, AT_PLACE):
             host.breakpoints.add(interrupt)
         elif has_argument(interrupt, SECONDS):

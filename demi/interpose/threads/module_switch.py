@@ -109,6 +109,9 @@ class ModuleSwitch:
         path: Sequence[str],
         roots: Sequence[str],
     ) -> None:
+        """Attach this switch to `host`, install the import hooks and start capturing output. `path` lists
+        the folders to add to `sys.path`, and `guard` refuses real resources.
+        """
         self.kernel, self.host, self.guard = kernel, host, guard
         self.modules, self._path, self.roots = modules, path, roots
         self.always = True
@@ -171,7 +174,9 @@ class ModuleSwitch:
 
     @contextlib.contextmanager
     def placed(self) -> Iterator[None]:
-        """Keep the node's modules in `sys.modules` inside the context, even if `always` is false."""
+        """Keep the node's modules in `sys.modules` inside this context, even for a node that normally has
+        them there only during imports.
+        """
         if self.always or self._placing is not None:
             yield
             return
@@ -184,7 +189,9 @@ class ModuleSwitch:
             self._placing = None
 
     def left_by(self, task: Task) -> None:
-        """Restore `sys.modules` if a thread that will never resume was inside `placed`."""
+        """Remove the node's modules from `sys.modules` if `task`, a thread that will never resume, had
+        put them there temporarily with `placed`.
+        """
         if self._placing is task:
             self._take_away()
             self._placing = None
@@ -213,7 +220,8 @@ class ModuleSwitch:
 
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
-        """Hide the effects of importing from the preemption counters inside the context.
+        """Suspend preemption during an import inside this context, and do not count the import's
+        statements and lock operations as preemption points.
 
         Only the first run imports a module, and all runs must count the same and see it in the same
         state.

@@ -136,6 +136,9 @@ class Image:
     """
 
     def __init__(self, program: Program, kernel: Kernel, host: ThreadHost) -> None:
+        """Import a private copy of `program` for `host`, with simulated replacements for `_thread`,
+        `_socket`, `time`, `os` and other standard modules.
+        """
         _check(program)
         watch()
         self.program, self.kernel, self.host = program, kernel, host

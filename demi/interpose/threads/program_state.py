@@ -81,6 +81,7 @@ class Snapshot:
     """A snapshot of all mutable state reachable from some modules, which `restore` puts back."""
 
     def __init__(self, modules: Mapping[str, types.ModuleType]) -> None:
+        """Walk the objects that are reachable from `modules`, and save the contents of the mutable ones."""
         self._names = frozenset(modules)
         self._seen: dict[int, Any] = {}
         self._kept: list[_Dict | _Class] = []
@@ -175,7 +176,8 @@ class Snapshot:
 
 
 class _Quiet:
-    """The containers that have never changed, with a fast check for those that may have.
+    """Detects cheaply which saved dicts and classes may have changed, among those that no run has
+    modified so far.
 
     Up to Python 3.11, a dict's version number (PEP 509) shows that it is unchanged without looking at
     its contents.
@@ -184,6 +186,9 @@ class _Quiet:
     __slots__ = ("_cells", "_counted", "_others", "_seen", "_shown", "all")
 
     def __init__(self, kept: Sequence[_Dict | _Class]) -> None:
+        """Record the current version of each saved dict or class, or its contents if it has no version
+        number.
+        """
         self.all = kept
         self._counted = [saved for saved in kept if has_dict_versions(saved.found)]
         self._cells = [version_of(saved.found) for saved in self._counted]
@@ -207,6 +212,7 @@ class _Shown:
     __slots__ = ("_contents", "_places", "_sizes", "_views")
 
     def __init__(self, views: Sequence[Any]) -> None:
+        """Record the size of each view and the identities of its items, for `same` to compare against."""
         self._views = views
         self._sizes = list(map(len, views))
         self._contents = tuple(itertools.chain.from_iterable(views))  # so that places stay taken

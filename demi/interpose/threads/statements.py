@@ -54,7 +54,9 @@ def _before_store(operand: object, index: int) -> object:
 
 
 class _Instrumenter(ast.NodeTransformer):
-    """Inserts the call before each statement of each function of one module."""
+    """An AST transformer that inserts a call to the preemption hook before each statement in a module's
+    functions.
+    """
 
     def __init__(self, tree: ast.Module, module: str, path: str, free_threaded: bool) -> None:
         self._variables = module_variables(tree)
@@ -116,7 +118,9 @@ class _Instrumenter(ast.NodeTransformer):
 
 
 def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) -> ast.expr:
-    """Register a place, and return a call whose last argument is its index."""
+    """Register a preemption point, and return the AST of a call to `function` with the point's index as
+    its last argument.
+    """
     _places.append(place)
     name, index = ast.Name(function, ast.Load()), ast.Constant(len(_places) - 1)
     call = ast.Call(name, [*arguments, index], [])
@@ -150,7 +154,9 @@ class _Loader(importlib.machinery.SourceFileLoader):
 
 
 def instrument(spec: _Spec) -> _Spec:
-    """Give a module's spec the instrumenting loader if the running node has it in `switches`."""
+    """Make a module load with a preemption hook before each statement, if the running node has asked for
+    that in `Program.switches`. Return the spec.
+    """
     host = CURRENT.host
     if spec is None or host is None or not is_under(spec.name, host.switches):
         return spec
@@ -161,12 +167,16 @@ def instrument(spec: _Spec) -> _Spec:
 
 
 class _Finder:
-    """Finds the modules in the running node's `switches`, and no others."""
+    """An import finder for the modules in which the running node's threads may be preempted before every
+    statement (`Program.switches`).
+    """
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return an instrumenting spec if the running node has the module in `switches`, or else None."""
+        """Return a spec that loads the module with preemption hooks, or None if the running node has not
+        asked for them in this module.
+        """
         if CURRENT.host is None or not is_under(name, CURRENT.host.switches):
             return None
         return instrument(importlib.machinery.PathFinder.find_spec(name, path, target))

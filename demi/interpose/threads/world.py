@@ -89,6 +89,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         timers: str = "ordered",
         wall: float = WALL_SECONDS,
     ) -> None:
+        """Validate the options, and import a copy of its program for each node. `wall` is the wall-time
+        limit of one step in seconds; the class docstring describes the other arguments.
+        """
         taken = sorted(set(inputs or ()) & {*RESERVED})
         if taken:
             raise TargetError(
@@ -450,7 +453,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             host.past.append(self.kernel.clocks[0])
 
     def _report_preemptions(self, host: ThreadHost) -> None:
-        """Tell the strategy which events resume preempted threads, and the reader where they stand."""
+        """Record in the current step which events resume the host's preempted threads, and log where
+        threads have stopped at a breakpoint.
+        """
         resumes = [event for event, task in self._resumes.items() if task in host.preempted]
         self.current.preempted = sorted(resumes)
         if self._images[host.index].program.tentative_switches:
@@ -501,7 +506,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._forget_timer(event)
 
     def _forget_timer(self, event: Event) -> None:
-        """Note in the current step that a timer will not become an event."""
+        """Record a timer as cancelled in the current step, or remove it from the step's armed timers if
+        that same step armed it.
+        """
         step = self.current
         if step.armed and event in step.armed:  # armed and cancelled in one step: it never was
             step.armed = [other for other in step.armed if other != event]

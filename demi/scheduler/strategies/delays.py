@@ -78,6 +78,9 @@ class Delayer(_TimerRacer):
         draws: Draws,
         numbers: InputNumbers,
     ) -> None:
+        """Wrap `inner` to delay one event by up to `max_seconds`: the one at `anchor` or, for None, a
+        preempted thread. With `overrides_policy`, even `ordered` timers may overtake it.
+        """
         super().__init__(inner, max_seconds, draws, numbers)
         self._anchor, self._overrides_policy = anchor, overrides_policy
         self._preempted: set[Event] = set()
@@ -173,7 +176,9 @@ class LoopStaller(_TimerRacer):
         self._anchor, self._turn = anchor, turn
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """At the anchor, insert the input that stalls the event loop before the chosen event."""
+        """If the chosen event is the step to stall, return an input that stalls the event loop and plan
+        the event after it. Otherwise return the event.
+        """
         if not self._anchor.is_reached(self._world, event):
             return event
         seconds = self._draw_delay(event, event[1:2])

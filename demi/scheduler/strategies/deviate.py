@@ -101,7 +101,9 @@ class Chosen:
 
 
 class _Clock:
-    """Tracks the current `Moment` of a run."""
+    """Tracks the current point of a run, as its virtual time and the number of events since that time was
+    reached.
+    """
 
     __slots__ = ("_world", "moment")
 
@@ -255,7 +257,9 @@ class Scheduled(Lenient):
         return ordinary
 
     def _adapt(self, planned: Chosen) -> Chosen:
-        """Return the event that takes the place of a planned one, whose moment has come."""
+        """Return the event to execute for a planned one that is now due. This returns it unchanged;
+        subclasses may substitute another.
+        """
         return planned
 
     def _busiest(self) -> str:

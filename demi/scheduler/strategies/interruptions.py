@@ -129,7 +129,8 @@ class _Holder(Inserter):
 
 
 class InputHolder(_Holder):
-    """Gives most inputs as early as possible, and one between two turns of a later step.
+    """A strategy that injects most inputs as early as possible, but holds one back to inject it between
+    two event loop iterations of a later step.
 
     This is how a cancellation or a shutdown meets a task that has been woken but has not run yet, after
     other inputs have filled a queue. `labels` are those of the run's inputs, which must all be offered
@@ -139,6 +140,9 @@ class InputHolder(_Holder):
     def __init__(
         self, inner: Strategy, labels: Sequence[str], draws: Draws, numbers: InputNumbers
     ) -> None:
+        """Draw which of the run's inputs, given by their `labels`, is held back, and which ones are
+        injected early.
+        """
         super().__init__(inner, draws, numbers)
         # A rare kind of input is held as often as another.
         label = draws.choice(sorted(set(labels)))
@@ -201,7 +205,9 @@ class HangUpHolder(_Holder):
         return inputs or urgent or others or enabled
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """With some probability, let one of the hang-ups at its node meet the chosen event."""
+        """With some probability, arrange for a pending connection close to reach the chosen event's node
+        during that step or just before it. Return the event to execute next.
+        """
         waiting = [other for other in self._hang_ups if other[1] == event[1] and other != event]
         if not waiting or (self._meets_only_timers and event[0] != Kind.TIMER):
             return event

@@ -136,7 +136,9 @@ class CountingPreempter(Preempter):
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """Refund a preemption that its step never reached, and then choose as usual."""
+        """Return the next event. If the last step ended before reaching its planned preemption, first
+        give that preemption back to the budget.
+        """
         if last and last.event == self._aimed_at and not last.stopped and self._misses_left:
             self._misses_left -= 1
             self._budget += 1
@@ -161,7 +163,9 @@ class CountingPreempter(Preempter):
 
 
 class SystemCallPreempter(CountingPreempter):
-    """Preempts a thread of a process before one of its first 2, 4, ... or 64 noticeable calls."""
+    """A strategy that preempts a thread of a process before a random one of the step's first 64
+    noticeable system calls, favouring early ones.
+    """
 
     def _is_candidate(self, event: Event) -> bool:
         """Return whether an event is a timer, or a request that another one could overtake."""

@@ -33,7 +33,9 @@ _NUMBERS = re.compile(r"\.?\d+")
 
 
 def kind_of(world: World, event: Event) -> StepKind:
-    """Return the kind of step that a pending event would be."""
+    """Return the key that groups similar steps: the event's kind, its node, its sender (or -1) and its
+    label without numbers.
+    """
     sender = event[2] if event[0] == Kind.DELIVER else -1
     return event[0], event[1], sender, _without_numbers(world.label(event))
 
@@ -179,7 +181,9 @@ class ShapeRecorder:
 
 
 def _names_state(visit: PlaceVisit) -> bool:
-    """Return whether a visit is to a statement, rather than to a lock, whose release is a place anyway."""
+    """Return whether a visited preemption point reads or writes a named variable or attribute, as opposed
+    to only a lock.
+    """
     return any(isinstance(name, str) for name in (*visit.reads, *visit.writes))
 
 

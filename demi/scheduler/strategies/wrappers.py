@@ -105,11 +105,14 @@ class Inserter(Wrapper):
         return enabled
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """Return the chosen event, or the one that comes in its place."""
+        """Return the event to execute after the inner strategy has chosen `event`: either that event or
+        an input inserted before it. Subclasses implement this.
+        """
         raise NotImplementedError
 
     def _insert(self, label: str, args: Mapping[str, object], *following: Event) -> Event:
-        """Return a new input at the node of `following[0]`, and plan the following events.
+        """Offer a new input at the node of `following[0]` and return its event, queueing the events in
+        `following` to be executed right after it.
 
         Where the node is down or paused, the first of those is returned instead.
         """

@@ -34,7 +34,9 @@ FIRST_PID = 1000
 
 
 def entropy(count: int) -> int:
-    """Return random bits for a library that all nodes share, and that may also run outside of them."""
+    """Return `count` random bits from the running node's seeded stream, or from `os.urandom` if no
+    threaded node is running.
+    """
     host = CURRENT.host
     return random_bits(count) if host is None else host.random.getrandbits(count)
 

@@ -134,7 +134,9 @@ class Poll:
                 return found
 
     def _wait_once(self, threads: Threadlets, left: float | None) -> bool:
-        """Wait without registering permanently, since most poll objects are used only once."""
+        """Block until a watched object changes or `left` seconds pass, and return False on timeout. Only
+        the second such wait registers permanently, since most poll objects are used once.
+        """
         woken = threads.watch([target.watch for _, target, _ in self._wanted], left, "a descriptor")
         self._waits += 1
         if self._waits == 2:

@@ -245,7 +245,7 @@ class Lock(BaseLock):
             CURRENT.watching.reach_lock(self, RELEASE)
 
     def save(self) -> bool:
-        """Return the state that `load` restores between runs."""
+        """Return whether the lock is held, so that `load` can restore this between runs."""
         return self._held
 
     def load(self, held: bool) -> None:
@@ -285,7 +285,9 @@ class RLock(BaseRLock):
         return get_ident() if task is None else task.ident
 
     def save(self) -> tuple[bool, int | None, int]:
-        """Return the state that `load` restores between runs."""
+        """Return whether the lock is held, its owner and its recursion count, so that `load` can restore
+        them between runs.
+        """
         return self._lock.save(), self._owner, self._count
 
     def load(self, saved: tuple[bool, int | None, int]) -> None:
