@@ -80,7 +80,9 @@ class BlockedConnection:
         return f"a connection to {self.address} was blocked{origin}"
 
     def asked_from(self, frame: FrameType | None) -> BlockedConnection:
-        """Return a copy that names the innermost line of the project among a frame and its callers."""
+        """Return a copy whose `where` is the call site of the attempt: the innermost line of the user's
+        project in the stack that ends at `frame`.
+        """
         stack = []
         while frame is not None:
             stack.append((frame.f_code.co_filename, frame.f_lineno))
@@ -88,7 +90,9 @@ class BlockedConnection:
         return self.with_call_site(stack)
 
     def with_call_site(self, stack: Iterable[tuple[str, int]]) -> BlockedConnection:
-        """Like `asked_from`, for a stack of files and lines with the innermost first."""
+        """Return a copy that records the innermost project line in a stack of (file, line) pairs,
+        innermost first, and the installed packages that the call passed through.
+        """
         packages: dict[str, None] = {}
         in_library = ""
         for file, line in stack:

@@ -151,6 +151,7 @@ class OutsideObject(Generic[Resource]):
     """An object that the supervisor holds for a confined process, and closes when that has ended."""
 
     def __init__(self, make: Callable[..., Resource], *args: object) -> None:
+        """Have the unconfined supervisor create the object as `make(*args)`, and keep a handle to it."""
         self._handle = call_outside(_make_resource, make, args)
 
     def apply(

@@ -78,7 +78,8 @@ def current_enforcement() -> Enforcement:
 
 
 def confine(policy: Policy) -> Enforcement:
-    """Continue under a policy, and return what is enforced. Call this in a worker with one thread.
+    """Continue execution in a sandbox that follows `policy`, and return which restrictions the kernel
+    enforces. Call this in a worker with one thread.
 
     The function returns in a new child. The calling process supervises it and then exits with its exit
     code, so that whoever started the worker can wait for it, signal it or kill it as before. Where the

@@ -41,7 +41,9 @@ _SYSTEM_SOCKETS = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A system call that waits for the supervisor."""
+    """A system call of a sandboxed thread that seccomp has suspended until the supervisor allows or
+    refuses it.
+    """
 
     thread: int
     name: str
@@ -72,7 +74,9 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The answer to a call."""
+    """The supervisor's verdict on a suspended system call: let it run or return a given result, with any
+    blocked connection to report.
+    """
 
     error: int | None = None
     """None lets the call continue. Otherwise it returns this error, or success for 0, without effect."""

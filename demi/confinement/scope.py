@@ -127,7 +127,9 @@ REDUCERS: dict[type, Callable[[Any], object]] = {}
 
 
 def own_process() -> None:
-    """Declare that this process exists for one operation, so that a child may take its place."""
+    """Declare that this process runs only one operation, so that a confined fork may finish the operation
+    in its place instead of sending a result back.
+    """
     _process.is_owned = True
     _thread.call = None  # of the process that this one was forked from
 
@@ -148,14 +150,18 @@ def is_application_confined() -> bool:
 
 
 def share(record: Any) -> None:
-    """Let the result of the current call refer to a dataclass, and its fields, from before the fork."""
+    """Register a dataclass instance and its field values before the fork, so that a confined child's
+    result refers to the parent's objects instead of pickled copies.
+    """
     if _thread.call is not None and not _thread.call.child:
         values = [record, *(getattr(record, field.name) for field in fields(record))]
         _thread.call.shared.update({id(value): value for value in values})
 
 
 def is_shared(value: object) -> bool:
-    """Return whether the parent knows an object, so that it is sent by reference."""
+    """Return whether an object was registered with `share`, so that a confined child sends its id to the
+    parent instead of a pickled copy.
+    """
     return _thread.call is not None and id(value) in _thread.call.shared
 
 
@@ -198,7 +204,12 @@ def confine_application(escapes: Iterable[str] = ()) -> None:
 
 
 def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
-    """Return whether this process is a new child, or else the restart that its child has asked for."""
+    """Fork into a sandbox if the kernel offers restrictions that are not in force yet, except for the
+    kinds in `escapes`, and record what stays unprotected.
+
+    Return whether this process is the new child and, in the parent, the restart that the child has
+    requested, if any.
+    """
     from demi.confinement import child
 
     allowed = {*escapes, *_process.allowed}
@@ -252,13 +263,17 @@ def run_application(
 
 
 def request_restart(wish: Restart) -> None:
-    """Go back to `run_application` in the parent. Where that is not possible, just return."""
+    """End this confined child, and have `run_application` in the parent load the application again as
+    `wish` describes. If a restart is not possible, just return.
+    """
     if _process.can_restart:
         _end_child(wish)
 
 
 def describe_blocked_connections() -> list[str]:
-    """Return notes on what the last application has dialled while it was loaded, or before its restart."""
+    """Return messages for the user about the connections that were blocked while the last application was
+    loaded, or about the one that caused its restart.
+    """
     cause = _process.restart_cause
     if cause is None:
         return [*_process.blocked]
@@ -271,7 +286,9 @@ def can_restart() -> bool:
 
 
 def restart_if_database(connection: BlockedConnection) -> None:
-    """Ask for a restart beside demi's own server if a connection was meant for a database."""
+    """If a blocked connection was meant for a database, request that the application be loaded again with
+    a database server that demi starts.
+    """
     if connection.server_kind:
         request_restart(Restart(servers=(connection.server_kind,), blocked=connection))
 
@@ -415,7 +432,8 @@ def _run_callback(key: int, args: Sequence[object], kwargs: dict[str, object]) -
 
 
 def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
-    """Let a confined child finish each call that turns out to need confinement.
+    """Decorate a function so that, if a call turns out to need a sandbox, a confined child process
+    finishes the call and sends its outcome back.
 
     The result or the exception is pickled. Whatever else the child changes in memory is lost.
     """
@@ -449,7 +467,9 @@ def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, R
 
 
 def call_separately(function: Callable[..., Result], *args: object) -> Result:
-    """Make a `confinable` call that does not take the rest of an enclosing one into its child."""
+    """Call `function(*args)` as its own `confinable` call and return its result. If it forks a confined
+    child, the enclosing call still continues in this process.
+    """
     enclosing = _thread.call
     if enclosing is not None and not enclosing.child:
         _thread.call = None
@@ -470,7 +490,9 @@ def refusing_to_fork() -> Iterator[None]:
 
 
 def _attempt(call: _Call, operation: Callable[[], object]) -> _Outcome:
-    """Run an operation and return how it ended. In a child that it has forked, never return."""
+    """Run an operation as the thread's current `confinable` call, and return its result or exception. If
+    it forks a confined child, the child sends that outcome to the parent and exits instead of returning.
+    """
     _thread.call = call
     try:
         try:
@@ -520,7 +542,9 @@ class _Pickler(pickle.Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
-    """Reads what this process's own fork has sent."""
+    """Unpickles a confined child's message, resolving references to objects that the parent has shared
+    with it.
+    """
 
     def __init__(self, message: bytes, call: _Call | None) -> None:
         super().__init__(io.BytesIO(message))

@@ -37,6 +37,9 @@ class ScratchFolder:
     """
 
     def __init__(self, prefix: str = "demi-") -> None:
+        """Create the folder, and start a watcher process that removes it if this process dies. Raise
+        EnvironmentFailure if that fails.
+        """
         self._owner = os.getpid()
         try:
             self.path = Path(tempfile.mkdtemp(prefix=prefix)).resolve()

@@ -63,7 +63,9 @@ _IPC_CALLS = (
 
 @dataclass(frozen=True, slots=True)
 class _Equals:
-    """The condition that 32 bits of an argument, after masking, have a value."""
+    """A seccomp condition: the lower or upper 32 bits of a system call's argument, ANDed with `mask`,
+    equal `value`.
+    """
 
     argument: int
     value: int
@@ -165,7 +167,9 @@ def connection_rules(*, supervised: bool, handover: int = -1) -> Iterator[Rule]:
 
 
 def file_rules(abi: int, *, supervised: bool) -> Iterator[Rule]:
-    """Yield the rules that cover what Landlock of this version does not."""
+    """Yield the seccomp rules for what Landlock version `abi` cannot restrict, such as metadata changes,
+    truncation and signals. With `supervised`, the supervisor decides some of these calls.
+    """
     yield from _common_rules(PROBE_FILES)
     for call in METADATA_CALLS:
         if call != "truncate":

@@ -44,7 +44,8 @@ class Access(Enum):
 
 
 class Shadow:
-    """The changes that programs have made outside their run.
+    """A copy-on-write view of the host's file system. Changes that programs make outside the run's folder
+    are redirected to private copies, and the real files stay untouched.
 
     Args:
         root: Where the changes are stored. It lies inside `run` and is made when needed.
@@ -107,7 +108,9 @@ class Shadow:
         return path.startswith(("/proc/", "/sys/", "/dev/")) and not is_inside(path, "/dev/shm")
 
     def _is_shared(self, folder: str) -> bool:
-        """Return whether a folder is a usual temporary one, or the one that demi's own are in."""
+        """Return whether a folder is a system-wide temporary folder, or the folder in which demi keeps
+        its runs' parent folder.
+        """
         return folder in _SHARED_FOLDERS or folder == os.path.dirname(os.path.dirname(self._run))
 
     def _physical(self, virtual: str) -> str:
@@ -130,7 +133,10 @@ class Shadow:
         return False
 
     def _resolve(self, path: str, *, follow: bool, pid: int) -> tuple[str, bool]:
-        """Return the virtual path without links, and whether the kernel would have gone astray."""
+        """Resolve the symbolic links in a path as the program sees them. Return the result, and whether
+        the resolution passed through the private copies, so that the kernel could not resolve the
+        original path correctly.
+        """
         pending, current, links, passed_shadow = path.split("/")[::-1], "", 0, False
         while pending:
             name = pending.pop()
@@ -179,7 +185,9 @@ class Shadow:
             self._copy_tree(path)
 
     def _adopt_folder(self, path: str) -> None:
-        """Let the listing of a merged folder's parent follow when the folder is removed or moved."""
+        """Mirror the parent of a folder in the copy-on-write view, so that the parent's listing changes
+        when the folder is removed or moved.
+        """
         if path != "/" and os.path.isdir(os.path.dirname(path)):
             self._merge(os.path.dirname(path))
 
@@ -237,7 +245,9 @@ class Shadow:
         self._placeholders.discard(path)
 
     def _copy_tree(self, folder: str) -> None:
-        """Copy all that is still real below a folder, since placeholders cannot move with it."""
+        """Replace all placeholders below a folder by copies of the real entries, so that the folder can
+        be moved with its content.
+        """
         below = folder + "/"
         if is_inside(self._run, folder):
             return

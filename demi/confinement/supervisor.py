@@ -136,7 +136,9 @@ class Supervisor:
                 self._interrupted_calls.add(thread)
 
     def _report(self, thread: int, connection: BlockedConnection) -> None:
-        """Report a blocked connection to its process or, for a subprocess, to demi's fork above it."""
+        """Log a blocked connection for the nearest process that is a fork of demi: the calling thread's
+        own process or, for another program, its ancestor.
+        """
         with contextlib.suppress(OSError):  # the caller was killed
             pid = process_of(thread)
             own_command = Path("/proc/self/cmdline").read_bytes()

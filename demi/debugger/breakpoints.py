@@ -241,7 +241,9 @@ class TracedProgram:
         return now != before
 
     def show_earlier(self, is_earlier: bool) -> None:
-        """Make `read` return the value from before the last write, as going backwards to it requires."""
+        """Set whether `read` returns watched memory as it was before the last write, which gdb expects
+        after running backwards to a watchpoint.
+        """
         self._earlier = self._written if is_earlier else None
 
     def in_loader(self, process: Process, address: int) -> bool:

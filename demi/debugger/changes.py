@@ -72,7 +72,9 @@ class _Watch(NamedTuple):
     """The suspended frame that uses the variable."""
 
     def read(self) -> dict[str, object]:
-        """Return the identities of the value and its parts, by how the program would name them."""
+        """Return a change-detecting fingerprint of the watched value and of each of its attributes, keyed
+        by dotted name such as `self.term`.
+        """
         value = self.variables.get(self.path[0])
         for name in self.path[1:]:
             value = _attributes(value).get(name)
@@ -200,6 +202,9 @@ class _ChangeTracer:
     """
 
     def __init__(self, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None) -> None:
+        """Prepare to trace a replay of `trace`. `choose_frames`, if given, selects the suspended frames
+        whose variables are watched.
+        """
         self._trace, self._nodes, self._choose_frames = trace, nodes, choose_frames
         self._tracing = Tracing(lambda code: is_user_file(code.co_filename), self._on_trace_event)
         self._watches: list[_Watch] = []
@@ -213,7 +218,9 @@ class _ChangeTracer:
         self._positions: dict[int, tuple[CodeType, int]] = {}
 
     def before(self, step: int) -> None:
-        """Begin to watch a step."""
+        """Before a step runs, choose the variables to watch on its node, record their values, and start
+        tracing if there are any.
+        """
         names, name = self._trace.header.nodes, self._trace.entries[step - 1].name.node
         if name not in names:
             return
@@ -377,7 +384,9 @@ def _find_lost_update(subject: Subject, trace: Trace, nodes: Inside) -> Iterator
 
 
 def _changes_in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
-    """Yield an actor's first change, and those of the fields that the invariant has read."""
+    """Replay a trace, and yield the source lines in its last step that make the first change to the
+    actor's state or change a field that the violated invariant has read.
+    """
     changes = _replay_traced(subject, trace, nodes, None).changes
     fields = (
         {field.rpartition(".")[2] for field in trace.violation.detail.read}
@@ -391,7 +400,9 @@ def _changes_in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iter
 
 
 def _first_of_each(changes: Sequence[_Change], key: Callable[[_Change], Any]) -> Iterator[_Finding]:
-    """Yield the best few changes in their order, at most one for each line and one for each name."""
+    """Yield findings for up to `CHANGES_PER_STEP` changes, preferring those with the lowest `key`, with
+    at most one for each source line and each variable. They keep their original order.
+    """
     kept: list[_Change] = []
     for change in sorted(changes, key=key):
         if not any(

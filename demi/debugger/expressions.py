@@ -79,6 +79,9 @@ class WatchSet:
     """
 
     def __init__(self, trace: Trace, words: Sequence[str], where: str = "") -> None:
+        """Split `words` into fields that the trace records and expressions, which are compiled. Raise
+        UsageError, located at `where`, for an expression that is invalid or names no node.
+        """
         self._trace, self._words, self._where = trace, words, where
         self._shown = shown_fields(trace)
         self.expressions = {

@@ -107,6 +107,9 @@ class Sampler:
     """
 
     def __init__(self, subject: Subject, trace: Trace) -> None:
+        """Replay the failing trace once to learn its violation, and choose the strategy for the
+        continuations. Raise DivergenceError if it does not replay.
+        """
         seen = replay(subject, trace)
         if seen.divergence is not None:
             raise DivergenceError(seen.divergence.brief(), remedy=seen.divergence.causes)
@@ -124,7 +127,9 @@ class Sampler:
         return self.found.rates.get(step, Rate(0, 0))
 
     def sample(self, step: int, count: int) -> Rate:
-        """Run `count` new futures from the state after step `step`, and return their failure rate."""
+        """Run `count` new random continuations from the state after `step`, add them to the totals, and
+        return the failure rate of these new ones.
+        """
         hits = sum(self._fails(step, self.rate(step).tries + attempt) for attempt in range(count))
         new, old = Rate(hits, count), self.rate(step)
         self.found.rates[step] = Rate(old.hits + hits, old.tries + count)
@@ -222,7 +227,8 @@ def explain(
 
 
 def _next_change(sampler: Sampler, asked: set[int]) -> int:
-    """Return the unconfirmed step that seems to change the rate most, or 0.
+    """Return the step, among those not in `asked`, across which the sampled failure rate changes most, or
+    0 if none changes it enough.
 
     A step that makes the failure certain counts however small its change is.
     """
@@ -275,7 +281,9 @@ def _share(rate: Rate) -> float:
 
 
 def deciding_steps(trace: Trace, found: Futures) -> list[DecidingStep]:
-    """Return the deciding steps, unless they are only the last two, which the trace shows anyway."""
+    """Return the steps that were found to change the failure rate, or an empty list if all of them are
+    among the trace's last two steps, which are shown anyway.
+    """
     early = any(turn.step < len(trace) - 1 for turn in found.turns)
     return found.turns if early else []
 

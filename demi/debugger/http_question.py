@@ -20,6 +20,9 @@ class HttpQuestion:
     """
 
     def __init__(self, text: str) -> None:
+        """Parse `[METHOD] URL [BODY]` and encode it as an HTTP/1.1 request, by default a GET. Raise
+        UsageError unless the URL is an `http://` one with a host.
+        """
         words = text.split(None, 2)
         if words and words[0].upper() not in METHODS:
             words = ["GET", *text.split(None, 1)]

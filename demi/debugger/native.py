@@ -103,6 +103,12 @@ class GdbVisit:
         output: IO[Any] | None = None,
         lenient: bool = False,
     ) -> None:
+        """Prepare a gdb session on a node's program in a replay of `trace`. Raise TargetError if the
+        target does not run as traced processes.
+
+        gdb runs `commands` and then `script`; with `output`, it runs in batch mode and writes there.
+        `lenient` skips recorded events that cannot happen.
+        """
         world = processes(subject.world)
         if world is None:
             raise TargetError(

@@ -17,7 +17,8 @@ from demi.scheduler.sources import is_installed, sources_of
 
 
 class ProgramFiles:
-    """The files in which a debugger stops.
+    """Decides which source files belong to the program under test, so that the debugger stops only in
+    those.
 
     These are the user's own files and the packages that nodes run, or only the code that the target
     names. With `wide`, all installed packages count too.

@@ -131,7 +131,9 @@ class ProgramMoment(NamedTuple):
 
 
 class InStep(NamedTuple):
-    """The first instruction that the program executes in a step, or the end of the step if there is none."""
+    """A place for the debugger to stop: the first instruction that the program executes in a step, or the
+    end of the step if there is none.
+    """
 
     step: int
 
@@ -140,7 +142,9 @@ Goal = ProgramMoment | InStep
 
 
 class LastBefore(NamedTuple):
-    """The last breakpoint that is reached before a moment. The next replay looks at `steps` steps."""
+    """The goal of a reverse continue: the last breakpoint hit before the moment `here`. The next replay
+    searches the preceding `steps` steps for it.
+    """
 
     here: ProgramMoment
     steps: int = 1
@@ -602,7 +606,9 @@ class ProgramVisit:
         return goal is None or moment == goal
 
     def _turn_back(self) -> None:
-        """Restart the replay towards the last stop found, else to look at earlier steps or at the start."""
+        """End one pass of a backward search by raising _RestartReplay. The next replay goes to the last
+        stop that was found or, without one, searches earlier steps or stops at the start of the run.
+        """
         assert isinstance(self._goal, LastBefore)
         if self._found is None and self._attach_step > 1:
             steps = _STRETCH_GROWTH * self._goal.steps
@@ -621,7 +627,9 @@ class ProgramVisit:
     # ---- stops
 
     def _stop(self, stopped: StopEvent, text: str = "") -> None:
-        """Hand control to the debugger. Raise _Again if the user goes to an earlier moment."""
+        """Report a stop to the debugger, and wait for its command to resume. Raise _RestartReplay if the
+        user goes to an earlier moment.
+        """
         at_start = self._goal == ProgramMoment(1) and not text
         counted, self._counted = self._counted, None
         self._goal, self._stopped = None, stopped.thread

@@ -41,7 +41,8 @@ class ExecutedLine(NamedTuple):
 
 
 def line_before(past: Sequence[ExecutedLine]) -> LinePlace | None:
-    """Return where `back` leads from the last line: to the previous one of its function or a caller.
+    """Return the place that the `back` command goes to, given the lines executed so far: the previous
+    line of the current function or of a caller. Return None if no line ran earlier.
 
     If there is none, it leads to whichever line ran before.
     """
@@ -130,6 +131,12 @@ class StepDebugger(pdb.Pdb):
         typed: Sequence[str] | None = None,
         out: int = 1,
     ) -> None:
+        """Set up pdb to write to the descriptor `out`, and to read the `typed` commands or else standard
+        input.
+
+        `title` describes the current step. `go`, `back` and `restart` start another replay that stops
+        elsewhere, and `leave` ends the session.
+        """
         super().__init__(nosigint=True, readrc=False)
         # not `sys.stdout`, which is the node's while its expressions are evaluated
         self.stdout = open(  # noqa: SIM115 - until the process ends

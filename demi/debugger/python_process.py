@@ -51,7 +51,9 @@ Besides the commands of pdb (help pdb):
 
 
 class Mode(StrEnum):
-    """The occasions on which the agent in the process asks whether to stop. It reads these values."""
+    """The kinds of event at which demi's pdb agent inside a Python process asks whether to stop. The
+    agent receives these values as strings.
+    """
 
     LINE = "line"
     """At the start of the line, or of any line of the project if none is given."""
@@ -168,7 +170,8 @@ class _Restart(Exception):
 
 
 class PythonProcessDebugger:
-    """One debugging session on a recorded run.
+    """A pdb session on the Python processes of a recorded run, which replays the trace and talks to an
+    agent inside each process.
 
     Args:
         subject: The target.
@@ -186,6 +189,7 @@ class PythonProcessDebugger:
         read: Callable[[], str],
         write: Callable[[str], object],
     ) -> None:
+        """Prepare a session on `trace`. `read` returns the user's next command, and `write` shows output."""
         self._subject, self._world, self._trace = subject, world, trace
         self._read, self._show = read, write
         self._history: list[str] = []  # the commands that pdb has got since the goal

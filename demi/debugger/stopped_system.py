@@ -70,12 +70,16 @@ class SupportsDisks(Protocol):
 
 @runtime_checkable
 class SupportsNewInputs(Protocol):
-    """A world whose nodes are asyncio services."""
+    """A world of asyncio services that accepts new inputs during a run, which is how a stopped system is
+    queried.
+    """
 
     current: Step
 
     def add_input(self, label: str, call: Callable[[Any, Any], Any]) -> None:
-        """Register a further input."""
+        """Register a new input named `label`, which runs `call(host, args)` on the node that it is
+        injected into.
+        """
 
 
 def _as_queryable_world(world: World) -> ProcessWorld | SupportsNewInputs | None:
@@ -229,7 +233,9 @@ class StoppedSystem:
         return AskedCommand(None, taken, tuple(failures), released)
 
     def _choose_next_event(self, own: list[Event], enabled: list[Event]) -> Event | None:
-        """Choose the question's oldest message, else any other message, else the earliest timer."""
+        """Choose the next event while a query awaits its answer: one of the query's `own` messages or due
+        timers, else any enabled message, else a timer. Return None if there is none.
+        """
         order = self._order[0]
         messages = [event for event in own if event[0] != _TIMER]
         # A timer of the question's is its turn to run if it is due now, and a timeout otherwise.

@@ -95,7 +95,9 @@ class VisitEnd(msgspec.Struct, frozen=True, tag=True):
 
 
 class VisitFailed(msgspec.Struct, frozen=True, tag=True):
-    """An error that has ended a visit. It has a remedy, or a traceback if it is a defect of demi."""
+    """The error that a forked debugger replay sends to its parent process. It has a remedy, or a
+    traceback if it is a defect of demi.
+    """
 
     what: str
     where: str = ""
@@ -122,7 +124,9 @@ EndVisit = Callable[[VisitResult], NoReturn]
 
 
 def _in_a_fork(visiting: Callable[[EndVisit], _VisitRunner]) -> DebuggerVisit | VisitEnd:
-    """Make a visit in a child process, which has the terminal and Ctrl-C, and return its result."""
+    """Run one replay under the debugger in a child process, which gets the terminal and Ctrl-C. Return
+    where the next replay should stop, or how the session has ended.
+    """
     reader, writer = os.pipe()
     sys.stdout.flush()
     before = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -181,6 +185,9 @@ class _VisitRunner:
         visit: DebuggerVisit,
         end_visit: EndVisit,
     ) -> None:
+        """Create the pdb for this replay, and restore the breakpoints and command history from `visit`.
+        `end_visit` sends a result to the parent and exits this process.
+        """
         self._subject, self._trace, self._visit, self._end_visit = subject, trace, visit, end_visit
         self._now = 0
         files = ProgramFiles(subject.target, nodes, visit.wide)

@@ -51,7 +51,8 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
 
 
 def racing_write(trace: Trace) -> str:
-    """Return the number of the step that first runs the racing write of a web application, or "".
+    """Return, as a string, the number of the first step that runs a write statement involved in a web
+    application's race condition, or "" if there is none.
 
     The violating step of such a run only belongs to demi's client, where there is nothing to debug.
     """

@@ -405,6 +405,9 @@ class Raw(io.RawIOBase):
         opened: OpenFile | None = None,
         fd: int = -1,
     ) -> None:
+        """Open `file` in `mode`. `opened` is an existing open file description to share, and `fd` a
+        descriptor to borrow; by default, new ones are created.
+        """
         super().__init__()
         self.disk = disk
         self.name = name

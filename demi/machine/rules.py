@@ -17,7 +17,9 @@ from demi.core.world import World, supports
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The behaviour of one machine version. The defaults are those of the newest version."""
+    """Compatibility switches that select how one version of demi's simulated machine behaves, so that
+    older traces still replay. The defaults are those of the newest version.
+    """
 
     machine: int = 3
     """The version number that traces store."""
@@ -136,7 +138,7 @@ _RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, NEWEST)}
 
 @runtime_checkable
 class SupportsRules(Protocol):
-    """A world that runs on the simulated machine."""
+    """A world that can simulate a chosen version of demi's machine, as described by `Rules`."""
 
     def follow(self, rules: Rules) -> None:
         """Apply these rules from the next reset on."""
@@ -155,7 +157,8 @@ def rules_of(machine: int) -> Rules:
 
 
 def use_machine(world: World, machine: int) -> None:
-    """Make a world follow the rules of a version from its next reset on, if it has a machine.
+    """Make a world simulate version `machine` of demi's machine from its next reset on. Worlds without
+    such versions are left unchanged.
 
     Raises TargetError for an unknown version.
     """

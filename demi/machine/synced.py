@@ -87,6 +87,7 @@ class SyncedFiles:
     """
 
     def __init__(self, folder: str) -> None:
+        """Start tracking a folder, treating all its current contents as synced."""
         self._folder, self._pins = folder, f"{folder}.synced"
         self._open: list[_OpenDirectory] = []
         self.always: set[int] = set()

@@ -88,6 +88,9 @@ class _Message:
     __slots__ = ("cost", "data", "src", "taken", "with_it")
 
     def __init__(self, src: UnixSocket, data: bytes, cost: int, with_it: object) -> None:
+        """Take the sending socket, the bytes, the `cost` in bytes that is charged to the sender's buffer,
+        and the ancillary data `with_it`.
+        """
         self.src, self.data, self.cost, self.with_it = src, data, cost, with_it
         self.taken = 0
 

@@ -64,6 +64,9 @@ class Agent:
     """Traces all threads, and opens pdb where demi wants to stop."""
 
     def __init__(self) -> None:
+        """Give demi the address of the flag by which it arms this agent, and receive the mode, file and
+        line at which to stop.
+        """
         self._is_armed = bytes(bytearray(8))  # demi sets and clears the first byte
         self._mode, line, self._file = request("hello", str(address_of(self._is_armed))).split(
             " ", 2
@@ -73,7 +76,9 @@ class Agent:
         self._stepping_thread = 0
 
     def install(self) -> None:
-        """Start tracing, or wait for an uncaught exception."""
+        """Install the trace function in this and all future threads or, in `exception` mode, an
+        excepthook that opens pdb.
+        """
         if self._mode == "exception":
             sys.excepthook = self._post_mortem
         else:

@@ -34,7 +34,9 @@ class FramingError(Exception):
 
 
 class Decoder(Protocol):
-    """Cuts one direction of one connection.  A fresh one per direction: it keeps what is incomplete."""
+    """Splits the byte stream of one direction of a connection into messages. It buffers incomplete ones,
+    so each direction needs its own instance.
+    """
 
     def feed(self, data: bytes) -> list[Frame]:
         """Add bytes, and return the messages that they complete. Raises FramingError."""
@@ -185,7 +187,9 @@ class Lines:
 
 
 def whole_frames(cut: Iterator[Frame]) -> list[Frame]:
-    """Collect frames up to the first error, which is raised only if no frame precedes it."""
+    """Collect the frames that an iterator yields until it ends or raises. Its error is raised only if no
+    frame came before it.
+    """
     frames: list[Frame] = []
     try:
         frames.extend(cut)

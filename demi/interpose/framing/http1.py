@@ -266,6 +266,9 @@ class _Body:
     """
 
     def __init__(self, label: str, headers: Headers) -> None:
+        """Work out from the headers whether the body is chunked or has a fixed length. `label` is the
+        label of its message.
+        """
         self.label = label
         self._chunked = b"chunked" in headers.get(b"transfer-encoding", b"").lower()
         size = headers.get(b"content-length")

@@ -203,7 +203,9 @@ _Walk = Generator[str, bytes, str]
 
 
 def _packets(asked: _Request) -> _Walk:
-    """Parse the response to a request, one packet at a time; see `_Walk`."""
+    """Parse the response to a request as a generator: it is sent one packet at a time, yields the kind of
+    each, and returns the kind of the last when the response is complete.
+    """
     command = asked.command
     packet = yield ""
     if command == _STATISTICS:

@@ -44,7 +44,9 @@ _Framing = TypeVar("_Framing")
 
 
 def as_version_2(framing: _Framing) -> _Framing:
-    """Return a framing as it labelled messages up to machine version 2."""
+    """Return a copy of a PostgreSQL, MySQL or MongoDB framing that labels messages as versions 1 and 2 of
+    demi's simulated machine did, for older traces. Any other framing is returned unchanged.
+    """
     if isinstance(framing, Postgres | MySql | Mongo):
         framing = copy.copy(framing)
         framing._as_version_2 = True
@@ -115,6 +117,9 @@ class _Connection:
     __slots__ = ("_found", "_known", "_unknown", "exchange")
 
     def __init__(self, unknown: Callable[[], None], known: Sequence[WireProtocol]) -> None:
+        """Take the `known` protocols to try, and a callback `unknown` for when the first bytes match none
+        of them.
+        """
         self.exchange = http1.Exchange()
         self._unknown, self._known = unknown, known
         self._found: Pair | None = None
@@ -154,6 +159,9 @@ class Framed:
     __slots__ = ("_ahead", "_at_once", "_decoder", "_known", "_report", "pending")
 
     def __init__(self, make: MakeDecoder | None, report: Callable[[str], None]) -> None:
+        """Create the decoder with `make`, or for None treat each write as one message. `report` is called
+        with the reason if the decoder fails.
+        """
         self._use(Chunks() if make is None else make())
         self._report = report
         self._ahead = 0  # bytes of the incomplete message that `part` gave
@@ -258,6 +266,9 @@ class RecognizedStream(Framed):
     def __init__(
         self, decoder: Decoder | _Connection, report: Callable[[str], None], answers: bool
     ) -> None:
+        """Use `decoder` or, if it is a `_Connection`, detect the protocol at the first bytes. `report`
+        receives decoder failures, and `answers` is true for the server's direction.
+        """
         self._report, self.answers = report, answers
         self._ahead = self.pending = 0
         self.exchange: http1.Exchange | None = getattr(decoder, "exchange", None)

@@ -137,7 +137,9 @@ class MessageActions:
             self._ports.duplicate(event)
 
     def misdirect(self, src: int, dst: int, seconds: float) -> None:
-        """Mark the traffic from `src` to `dst` as misdirected for the next `seconds`."""
+        """Make new connections from `src` to `dst` fail for the next `seconds`, as with a stale DNS
+        entry.
+        """
         self._net.misdirected[src, dst] = self._ports.now(src) + seconds
 
 

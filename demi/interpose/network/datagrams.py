@@ -33,6 +33,9 @@ class DatagramSocket(UdpSocket):
     __slots__ = ("host", "known", "outgoing", "wires")
 
     def __init__(self, ports: MachinePorts, host: Any, wires: Any) -> None:
+        """Create a UDP socket on the node `host`. `ports` holds that machine's port tables, and `wires`
+        is the run's network (`Ports`).
+        """
         super().__init__(ports)
         self.host, self.wires = host, wires
         self.known: dict[Address, _Way] = {}

@@ -60,7 +60,8 @@ def _number(event: Event) -> int:
 
 
 class ExternalEvents:
-    """The external events that were offered to a world and have not happened yet.
+    """The pending external events ("externals") of a world: the inputs and faults that have been offered
+    to the scheduler and have not happened yet.
 
     Attributes:
         watching: True while a pending external depends on the messages in flight, so that the world
@@ -252,6 +253,9 @@ class Faults(ExternalEvents):
     }
 
     def __init__(self, world: Connected, what: str) -> None:
+        """Take the world to act on, and a phrase such as "a process" that names its kind of node in error
+        messages.
+        """
         super().__init__(world)
         self._system, self._what = world, what
 

@@ -225,7 +225,9 @@ _TURNS = {TURN}
 
 
 def turn_slot(name: str) -> int:
-    """Return the timer slot for resuming a woken thread, and register it as not a real timer."""
+    """Return the timer id for `name`, and register it as one whose events resume a woken thread instead
+    of firing a real timer.
+    """
     slot = timer_slot(name)
     _TURNS.add(slot)
     return slot

@@ -60,6 +60,9 @@ class NodeSocket(StreamSocket):
     __slots__ = ("seats", "serving", "timeout", "watch")
 
     def __init__(self, ports: MachinePorts, host: Any, wires: NodePorts) -> None:
+        """Create a TCP socket on the node `host`. `ports` holds that machine's port tables, and `wires`
+        is the run's network.
+        """
         super().__init__(ports, host, wires)
         self.watch: list[Any] = []
         self.seats: list[Any] = []
@@ -77,7 +80,9 @@ class NodeSocket(StreamSocket):
         self.serving = self.needed_by = self.host.serving
 
     def begins_call(self, alone: bool) -> str:
-        """Return a new call id for an outgoing request, below the call that the node is serving."""
+        """Return a new call id for an outgoing request, as a child in the call tree of the request that
+        the node is serving.
+        """
         host = self.host
         self.serving = serving = host.serving
         call: str = self.wires.new_call(serving or host.name)
@@ -102,7 +107,10 @@ class NodeSocket(StreamSocket):
         StreamSocket.writes(self, data)
 
     def _begin_tls(self) -> bool:
-        """Look inside the connection from now on, if that is possible with this kind of node."""
+        """Set up TLS decryption for both directions of the connection, and return True. Return False if
+        this kind of node cannot supply secrets, this is the server's end, or an incomplete message is
+        buffered.
+        """
         find = self.wires.find_tls_secret
         if find is None or self.framing.answers or self.framing.pending:
             return False
@@ -211,6 +219,10 @@ class NodePorts(Ports):
         report: Callable[[str], None] = lambda why: None,
         one_machine: bool = False,
     ) -> None:
+        """Create the network for the nodes of `kernel`, with `net` holding the messages in flight.
+        `decoder` returns the framing for a port, `report` receives warnings, and `one_machine` makes the
+        nodes share one loopback interface.
+        """
         super().__init__(net, self._up, decoder, rules)
         self.kernel, self.one_machine = kernel, one_machine
         self._report = report
@@ -299,7 +311,9 @@ class NodePorts(Ports):
         return frames[0].label, getattr(frames[0].data, "read", None)
 
     def reports(self, host: Any, port: int) -> tuple[Callable[[str], None], Callable[[], None]]:
-        """Return the callbacks for a framing error, which warns, and an unknown protocol, which does not."""
+        """Return two callbacks for a port's decoder: one that warns the user of a framing error, and one
+        for an unrecognized protocol, which does nothing.
+        """
         return self._report, lambda: None
 
     def tells(self, why: str) -> None:

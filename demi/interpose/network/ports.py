@@ -99,6 +99,10 @@ class Ports:
         framing: Callable[[int], MakeDecoder | None],
         rules: Rules,
     ) -> None:
+        """Create the network on top of `net`, which holds the messages in flight. `host` returns a node
+        by index, or None if it is down, and `framing` returns a port's decoder factory, or None to detect
+        the protocol.
+        """
         self.net, self.rules = net, rules
         self._host, self._framing = host, framing
         self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN

@@ -116,7 +116,9 @@ class ServiceFaults(ExternalEvents):
         return [index[name] for name in external.nodes]
 
     def refresh(self) -> None:
-        """Update which offered events are enabled, and keep watching while a message fault is on offer."""
+        """Update which pending external events are enabled. While a message fault is pending, set
+        `watching`, so that the world calls this after every step.
+        """
         super().refresh()
         self.watching = self.watching or any(
             self._all[event[2]].label in SERVICE or event[0] in _KINDS for event in self._open

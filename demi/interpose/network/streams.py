@@ -95,6 +95,9 @@ class StreamSocket(TcpSocket):
     framing: RecognizedStream
 
     def __init__(self, ports: MachinePorts, host: Any, wires: Any) -> None:
+        """Create an unconnected TCP socket on the node `host`. `ports` holds that machine's port tables,
+        and `wires` is the run's network (`Ports`).
+        """
         TcpSocket.__init__(self, ports)
         self.host = host
         self.wires = wires

@@ -35,7 +35,9 @@ _ALERTS = {
 
 
 class SecretQuery(NamedTuple):
-    """What is known about a secret that is to be found."""
+    """Describes a TLS secret to search for in process memory: its size, the client's random value, and a
+    function `fits` that tests a candidate.
+    """
 
     record: bytes
     """A record that it decrypts, which identifies the query."""

@@ -85,7 +85,9 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     # ---- messages
 
     def _working(self, node: int) -> Sequence[tuple[str, int]] | None:
-        """Report what a node is working on, for `CallTree`."""
+        """Return the calls (requests between services) that a node has worked on in this step, or None if
+        that is unknown. Subclasses implement this for `CallTree`.
+        """
         raise NotImplementedError
 
     def _no_messages(self) -> None:
@@ -128,7 +130,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         return logs
 
     def follow(self, rules: Rules) -> None:
-        """Use the given machine rules from the next reset on."""
+        """Simulate the version of the machine that `rules` describes, from the next reset on."""
         self.rules = rules
         self.capabilities = replace(self.capabilities, machine=rules.machine)
 
@@ -152,7 +154,9 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
             self._timers_race_until = self._seconds() + seconds
 
     def _note_overtaking(self, timer: Event) -> None:
-        """Note the condition of this run if a timer fires that `ordered` would have held back."""
+        """If a timer fires ahead of a deliverable message or a ready thread, record that as a timing
+        condition with which to annotate a later violation.
+        """
         waiting = [
             event for event in self.events if event[0] <= TIMER and event[1] not in self.paused
         ]

@@ -45,14 +45,17 @@ class Assertion(NamedTuple):
 
 
 class AssertionStatus(NamedTuple):
-    """What invariants and conditions ask of an `AssertionLog`."""
+    """The first Antithesis SDK assertion that has failed, if any, and whether a program has called
+    `setup_complete`.
+    """
 
     failure: Assertion | None
     is_set_up: bool
 
 
 class AssertionLog:
-    """What the SDK has reported in one run, on all nodes.
+    """Collects the assertions that the programs of all nodes report through the Antithesis SDK in one
+    run.
 
     Attributes:
         goals: For each assertion that should be reached or be true at some time, whether it has been.

@@ -81,6 +81,7 @@ class ProcessClock:
     __slots__ = ("_now", "address", "descriptor", "page", "words")
 
     def __init__(self) -> None:
+        """Create and map the one-page memory file through which traced processes read the virtual time."""
         # `os.memfd_create` is missing in builds of Python for old systems, such as conda-forge's.
         self.descriptor = libc().syscall(NUMBERS["memfd_create"], b"clock", _CLOSED_BY_EXEC)
         os.ftruncate(self.descriptor, mmap.PAGESIZE)

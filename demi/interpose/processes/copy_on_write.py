@@ -97,13 +97,17 @@ UNCOUNTED = frozenset(NUMBERS[name] for name in _PATHS if name in KERNEL)
 
 
 def confined(command: Command, run_folder: str) -> Command:
-    """Return a command whose program stops for the `UNCOUNTED` calls and writes only inside its run."""
+    """Return a copy of a command that may write only inside `run_folder`, with an extra seccomp filter
+    that traps the path-taking calls which would otherwise go straight to the kernel.
+    """
     stops = seccomp.compile_uniform(UNCOUNTED, seccomp.TRACE)
     return replace(command, writable=run_folder, second_filter=stops)
 
 
 def with_copy_on_write(name: str, answer: Answer) -> Answer:
-    """Return an answer to a call that uses the physical paths of the node's shadow, if it has one."""
+    """Wrap the handler of the system call `name` so that its path arguments are redirected to the node's
+    copy-on-write view of the host's files. A handler of a call without paths is returned unchanged.
+    """
     if name not in _PATHS:
         return answer
 
@@ -118,7 +122,9 @@ def with_copy_on_write(name: str, answer: Answer) -> Answer:
 
 
 def pass_uncounted(thread: Thread) -> int:
-    """Make one of the `UNCOUNTED` calls, and return the status of the thread's next stop."""
+    """Execute a trapped path-taking call that does not count toward the thread's time slice, redirecting
+    its paths for copy-on-write. Return the wait status of the thread's next stop.
+    """
     machine, shadow = thread.machine, node_of(thread).shadow
     name, arguments = NAMES[machine.regs[NR]], [machine.regs[register] for register in _REGISTERS]
     answer: Answer = read_link if name in READS_LINK else _pass
@@ -209,7 +215,9 @@ def _path_of_descriptor(process: Process, descriptor: int) -> str:
 def _replaced(
     thread: Thread, arguments: Sequence[int], physical: dict[int, str]
 ) -> Iterator[list[int]]:
-    """Point arguments of the trapped call to other paths, and yield all its arguments."""
+    """Within this context, point the trapped call's path arguments to the paths in `physical`, which is
+    keyed by argument position. Yield the changed argument list.
+    """
     texts = [os.fsencode(path) + b"\0" for path in physical.values()]
     registers, changed = thread.machine.regs, [*arguments]
     with thread.holding(b"".join(texts)) as address:

@@ -44,6 +44,7 @@ class ElfFile:
     """A program or shared library. Raises OSError, ValueError or struct.error for any other file."""
 
     def __init__(self, path: str) -> None:
+        """Map the 64-bit ELF file at `path`, and parse its loadable segments and section headers."""
         with open(path, "rb") as file:
             self._image = image = mmap(file.fileno(), 0, access=ACCESS_READ)
         if image[: len(_MAGIC)] != _MAGIC:

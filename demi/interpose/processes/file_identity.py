@@ -32,7 +32,9 @@ class FileKey(NamedTuple):
 
 
 def inode_of_path(path: str) -> int:
-    """Return the usual inode number of a path. It has 48 bits, which JavaScript can hold exactly."""
+    """Return a deterministic virtual inode number, which is a hash of the path. It has 48 bits, which
+    JavaScript can hold exactly.
+    """
     return int.from_bytes(blake2b(os.fsencode(path), digest_size=6).digest(), "little") | 1
 
 
@@ -52,7 +54,9 @@ class InodeNumbers:
         self._used: set[int] = set()
 
     def number(self, descriptor: int, path: str) -> int:
-        """Return the number of the file that demi has open, given its portable path."""
+        """Return the virtual inode number of the file open at `descriptor`. On first use, an unused
+        number is derived from `path`, as returned by `portable_path`.
+        """
         key = file_key(descriptor)
         if key not in self._by_file:
             number = inode_of_path(path)
@@ -71,14 +75,16 @@ _numbers_by_disk = WeakKeyDictionary[SyncedFiles, InodeNumbers]()
 
 
 def inode_numbers(disk: SyncedFiles) -> InodeNumbers:
-    """Return the numbers of a node's disk, which outlives restarts of the node but not the run."""
+    """Return the table of virtual inode numbers for a node's disk, creating it on first use. It outlives
+    restarts of the node but not the run.
+    """
     if disk not in _numbers_by_disk:
         _numbers_by_disk[disk] = InodeNumbers()
     return _numbers_by_disk[disk]
 
 
 def file_key(descriptor: int) -> FileKey:
-    """Return what identifies a file for good.
+    """Return an identity for an open file that a file created later will not reuse.
 
     The real inode number does not: ext4 gives that of a deleted file to the next new one. A file handle
     also contains the inode's generation.

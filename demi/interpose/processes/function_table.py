@@ -69,6 +69,9 @@ def read_functions(elf: ElfFile, pattern: str) -> FunctionTable:
 
 
 def _read_functions(elf: ElfFile, pattern: str) -> FunctionTable:
+    """Build the table of a program's functions that match `pattern`, from its Go line table or else from
+    its ELF symbols. This is the uncached part of `read_functions`.
+    """
     spans = go_functions(elf)
     if not spans:
         wanted = re.compile(pattern or OWN_NATIVE_FUNCTIONS).search
@@ -77,6 +80,9 @@ def _read_functions(elf: ElfFile, pattern: str) -> FunctionTable:
     text, text_start = elf.section(".text"), elf.section_address(".text")
 
     def code_of(name: str) -> tuple[int, bytes]:
+        """Return the start address and machine code of a Go function; the code is empty for an unknown
+        name.
+        """
         start, end = spans.get(name, (text_start, text_start))
         return start, text[start - text_start : end - text_start]
 
@@ -93,11 +99,14 @@ def _read_functions(elf: ElfFile, pattern: str) -> FunctionTable:
 
 
 def _by_entry(functions: dict[str, Function]) -> dict[int, str]:
+    """Map each function's entry address to its name."""
     return {function.entry: name for name, function in functions.items()}
 
 
 def _go_function(entry: int, code: bytes, morestack: int) -> Function | None:
-    """Return None for a closure, and for a function that is too small to check its stack."""
+    """Find in a Go function's machine code its entry, its stack-growth path and its call of `morestack`.
+    Return None for a closure, and for a function that is too small to check its stack.
+    """
     check = _STACK_CHECK.search(code, 0, _PROLOGUE_BYTES)
     if check is None:
         return None

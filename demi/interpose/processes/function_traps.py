@@ -57,6 +57,9 @@ class FunctionTraps:
 
 
 def _traps_of(node: ProcessNode, process: Process) -> FunctionTraps | None:
+    """Return a process's set of function breakpoints, reading its program's function table on first use.
+    Return None if the program is not a readable ELF file.
+    """
     if process.function_traps is None:
         program = next((one for one in mapped(process.pid) if one.inode and not one.offset), None)
         elf = elf_of(process.pid, program) if program else None
@@ -164,6 +167,10 @@ def leave_breakpoint(node: ProcessNode, thread: Thread) -> int | None:
 def _begin_stall(
     node: ProcessNode, thread: Thread, name: str, function: Function, end: int
 ) -> int | None:
+    """Delay the thread or goroutine that is entering `function` until the virtual time `end`. A goroutine
+    is diverted into `time.Sleep`, and the wait status of the next stop is returned; a native thread is
+    suspended, and None is returned.
+    """
     traps: FunctionTraps = thread.process.function_traps
     nanoseconds = end - node.time.now
     who = "goroutine" if function.grow_call else "thread"
@@ -188,6 +195,7 @@ def end_stalls(node: ProcessNode) -> list[str]:
 
 
 def _resume(node: ProcessNode, thread: Thread) -> None:
+    """Make a stalled thread runnable again, unless its process has ended or it has already resumed."""
     if thread.process.ended is None and thread.aside:
         node.ready(thread)
 

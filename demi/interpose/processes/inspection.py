@@ -35,7 +35,9 @@ class ProcessInspection(ProcessLifecycle):
             host.on_send = None
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
+        """Return the source location of the thread that an event resumes, or that sent its message. Also
+        start recording where the coming step sends messages.
+        """
         host = self.kernel.hosts[event[1]]
         # Watching slows a node down, so servers in C are left alone. An input may start any program.
         if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
@@ -59,7 +61,9 @@ class ProcessInspection(ProcessLifecycle):
             self._senders.update(dict.fromkeys(new, sender))
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
-        """Return the threads that the watched step has preempted."""
+        """Stop the recording that `locate_before` began, and return the source locations of the threads
+        that the step has preempted.
+        """
         self.kernel.hosts[step.event[1]].on_send = None
         aside = self._aside
         return [self._locate(PREEMPTED, aside[event]) for event in step.preempted if event in aside]
@@ -125,7 +129,9 @@ class ProcessInspection(ProcessLifecycle):
         return self._servers[self.index[node]].environment
 
     def set_environment(self, node: str, environment: Mapping[str, str]) -> None:
-        """Replace those variables for the programs that start from now on."""
+        """Replace the environment variables that the target gives to a node, for the programs that start
+        from now on.
+        """
         servers, index = [*self._servers], self.index[node]
         servers[index] = replace(servers[index], environment=environment)
         self._servers = servers

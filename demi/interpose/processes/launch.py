@@ -164,6 +164,7 @@ class _LaunchResources:
     """
 
     def __init__(self) -> None:
+        """Open `/dev/null`, a pipe and, if there is one, the controlling terminal."""
         self._buffers: list[Any] = []
         self.ruleset: landlock.Ruleset | None = None
         self.nothing, self.ends = os.open("/dev/null", os.O_RDWR), os.pipe()
@@ -278,7 +279,9 @@ def can_fix_addresses() -> bool:
 
 
 def _restrict_writes(folder: str, kept: _LaunchResources) -> list[tuple[int, ...]]:
-    """Return the call that keeps a new process from writing outside a folder, if Landlock can."""
+    """Return a list with the Landlock system call that keeps a new process from writing outside `folder`.
+    The list is empty if no folder is given or Landlock is missing or too old.
+    """
     abi = landlock.abi_version() if folder else 0
     if (
         abi < landlock.ABI_REFER

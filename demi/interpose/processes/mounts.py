@@ -140,7 +140,9 @@ def upper_layers(place: str, folders: tuple[str, ...]) -> dict[str, str]:
 
 
 class Overlay(NamedTuple):
-    """The paths by which demi reaches a node's layer above a folder of the host."""
+    """The merged, upper and lower directories of an overlay file system that a node has over a folder of
+    the host.
+    """
 
     merged: str
     upper: str
@@ -151,6 +153,9 @@ class _Space:
     """The mount namespace of one node, held open by descriptors."""
 
     def __init__(self, pid: int, layers: str) -> None:
+        """Open the mount namespace and root of process `pid`, and record the initial state of its overlay
+        folder `layers`, which is "" if it has none.
+        """
         self.mounts = self._open(f"/proc/{pid}/ns/mnt")
         self._root = self._open(f"/proc/{pid}/root")
         self._layers = self._open(f"/proc/{pid}/root{layers}") if layers else -1

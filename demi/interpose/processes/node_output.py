@@ -49,6 +49,9 @@ class NodeOutput:
     )
 
     def __init__(self, server: Server) -> None:
+        """Start with no output, and compile the server's `shows` and `fatal` patterns, which are matched
+        against printed lines.
+        """
         self.lines: list[str] = []
         self.journal = Journal()
         self.replies: list[Reply] = []
@@ -120,6 +123,8 @@ class NodeOutput:
             self.replies.append(Reply(operation, False, str(answer[FAIL]), cause))
 
     def shown(self) -> dict[str, object]:
-        """Return what invariants see by default: the fields or else the last line, and the history."""
+        """Return the node's default state for invariants: the values captured by its `shows` patterns, or
+        without any its last output line, and its history of operations.
+        """
         last = {} if self.fields else {"says": self.lines[-1] if self.lines else ""}
         return {**self.fields, **last, "history": self.journal.events}

@@ -118,7 +118,8 @@ NONE_YET = -1  # the value of `source` before any data has moved in a step
 
 
 class SyscallBuffer:
-    """The part of the shared page from which the running thread answers its own system calls.
+    """The memory shared with traced processes, from which injected code answers frequent system calls
+    without a ptrace stop, and in which it buffers writes.
 
     Attributes:
         given: How many calls it was allowed to answer; 0 for none.
@@ -213,7 +214,9 @@ class SyscallBuffer:
         return found
 
     def may_write(self, process: Process | None) -> None:
-        """Allow a process to write where it wrote first in earlier steps; with None, allow no writes."""
+        """Let a process buffer writes to the connections that it wrote to in earlier steps before any
+        other I/O. With None, let no writes be buffered.
+        """
         self._words[_WRITABLE] = (
             _writable_mask(process, NONE_YET) if process and NONE_YET in process.written else 0
         )
@@ -244,7 +247,9 @@ class SyscallBuffer:
 
 
 def _note_write(process: Process, fd: int, source: int) -> bool:
-    """Remember that a process wrote to `fd` after `source`; return whether `fd` leads to another node."""
+    """Remember that a process wrote to `fd` after I/O on the descriptor `source`, so that such writes can
+    be buffered in future. Return whether `fd` is a network connection that qualifies for buffering.
+    """
     opened = process.files.get(fd)
     if opened is None or not isinstance(opened.pollable, NodeSocket) or not opened.pollable.joined:
         return False
@@ -260,7 +265,9 @@ def _note_write(process: Process, fd: int, source: int) -> bool:
 
 
 def _writable_mask(process: Process, source: int) -> int:
-    """Return a bit mask of the connections written after `source` that still have room."""
+    """Return a bit mask of the descriptors whose writes may be buffered after I/O on the descriptor
+    `source`: the connections that were written at that point before and still have room.
+    """
     found = 0
     for fd, opened in process.written[source].items():
         if _has_room(opened.pollable) and process.files.get(fd) is opened:
@@ -287,7 +294,9 @@ def _is_polled(opened: OpenFileDescription | None) -> bool:
 
 
 def could_answer(node: ProcessNode, thread: Thread) -> None:
-    """Count a call that a thread could have answered itself, and patch its call site once it is frequent."""
+    """Count a trapped system call that injected code could have answered without a ptrace stop, and patch
+    its call site to use that code once this has happened often.
+    """
     process = thread.process
     site = thread.machine.regs[RIP] - SYSCALL_SIZE
     if site in process.sites or process.startup is not None:

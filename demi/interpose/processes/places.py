@@ -56,7 +56,9 @@ def next_call(thread: Thread) -> str:
 
 
 def visit_of(node: int, thread: Thread) -> PlaceVisit:
-    """Return the place of the call that a thread is about to make, and the file that it uses."""
+    """Describe the system call that a thread is about to make as a visit to a preemption point, such as
+    `write stock.db`, with the file that it reads or writes.
+    """
     registers = thread.machine.regs
     if registers[NR] in POLLS:
         return PlaceVisit(node, POLL_PLACE, thread.number)

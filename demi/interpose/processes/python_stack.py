@@ -27,7 +27,9 @@ _TAG_BITS = 7  # Python 3.14 keeps flags in the low bits of a frame's pointer to
 
 
 class Layout(NamedTuple):
-    """The offsets of the fields that lead from the runtime to a line number."""
+    """The byte offsets within one CPython version's internal structures that are needed to read a
+    thread's frames and line numbers from outside the process.
+    """
 
     interpreters: int
     threads: int
@@ -64,7 +66,7 @@ _IS_FREE_THREADED = 16
 
 
 class PythonInterpreter:
-    """The interpreter of one process."""
+    """Reads Python stack traces from the memory of a traced CPython process."""
 
     def __init__(self, process: Process, minor: int, runtime: int, code_type: int) -> None:
         """Store Python's minor version, and the addresses of `_PyRuntime` and of the code type."""

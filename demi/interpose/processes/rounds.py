@@ -114,7 +114,8 @@ class RunningThread(NamedTuple):
 
 
 class Loop:
-    """The machine-code loop for idle rounds, and the table that it shares with Python.
+    """A fast path in machine code for an idle node, whose threads only wake, poll and wait again (an
+    "idle round"). It answers their system calls without returning to Python.
 
     Attributes:
         traps: The number of calls that it answered in its last run.
@@ -122,6 +123,9 @@ class Loop:
     """
 
     def __init__(self, clock: ProcessClock, answers: SyscallBuffer) -> None:
+        """Load the loop's machine code, and allocate the table of node and thread state that it shares
+        with Python.
+        """
         self._page, self._answers = clock.address, answers
         self._table = (c_longlong * ((_NODE.size + _MAX_THREADS * _THREAD.size) // 8))()
         self._at = byref(self._table)
@@ -130,7 +134,12 @@ class Loop:
         self.going: RunningThread | None = None
 
     def run(self, node: ProcessNode, until: int, naps: int) -> Rounds | None:
-        """Run idle rounds of a node up to the time `until`; return None if Python has to do it instead."""
+        """Let an idle node's threads wake, poll and wait again in machine code up to the virtual time
+        `until`, and return the progress made. Return None if the node is not eligible, so that Python
+        must run it.
+
+        `naps` is how many very short sleeps may end before the next timeout.
+        """
         if node.rounds < 0:
             node.rounds += 1
             return None

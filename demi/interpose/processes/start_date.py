@@ -55,7 +55,9 @@ def format_date(seconds: int) -> str:
 
 
 def choose_date(certificates: Iterable[Validity]) -> int:
-    """Return the usual date, unless more of the certificates are valid at another one."""
+    """Return the date, in seconds since 1970, at which simulated runs start: the default one, unless more
+    of the certificates are valid at another.
+    """
     periods = sorted(certificates)
     dates = [EPOCH_SECONDS, *(period.first + _MARGIN_SECONDS for period in periods)]
     return max(dates, key=lambda date: sum(first <= date <= last for first, last in periods))

@@ -52,9 +52,12 @@ _GRND_NONBLOCK = 1
 
 
 class StartupState:
-    """The state of a process that nobody has noticed yet."""
+    """The random stream and clock state of a process during its start-up, which lasts until its first
+    system call that other processes can notice.
+    """
 
     def __init__(self, node: ProcessNode, seed: int) -> None:
+        """Seed the start-up's random stream, which is the same for `SEEDS_ALIKE` consecutive seeds."""
         self._block = seed // SEEDS_ALIKE
         self._random = Stream(stream_seed(self._block, f"{node.name}/young"))
         self._has_own_stream = False
@@ -77,7 +80,9 @@ class StartupState:
         return self._random.randbytes(size)
 
     def note_counter_read(self, process: Process, address: int) -> None:
-        """Note that an instruction has read the time-stamp counter. The loader only measures itself."""
+        """Record that the instruction at `address` has read the CPU's time-stamp counter. This counts as
+        reading the clock unless it is in the dynamic loader, which only times itself.
+        """
         if self._loader is None:
             found = [part for part in mapped(process.pid) if part.first <= address < part.last]
             is_loader = found and os.path.basename(found[0].path).startswith("ld")
@@ -85,7 +90,9 @@ class StartupState:
         self.has_read_clock |= address not in self._loader
 
     def ends_at(self, thread: Thread) -> bool:
-        """End the start-up if others can notice the call that a thread is about to make, and say so."""
+        """End the process's start-up phase if other processes can notice the system call that a thread is
+        about to make. Return whether the phase has ended.
+        """
         process, is_over = thread.process, not _is_unnoticed(thread)
         self.has_read_clock |= thread.machine.regs[NR] in _CLOCK_READS
         if self.traps_clock and (is_over or self.has_read_clock):

@@ -26,7 +26,9 @@ class AimedFaults(ConnectionFaults):
         self._aimed = aimed
 
     def _holds(self, event: Event) -> bool:
-        """Return whether an external event is possible. A fault waits for the interruption of its group."""
+        """Return whether an external event is enabled. A fault that is grouped with an `interrupt` input
+        stays disabled until that interrupt has taken effect.
+        """
         external = self._all[event[2]]
         if external.group and external.label != INTERRUPT:
             for other in (*self.open(), *self._aimed):

@@ -34,7 +34,9 @@ _candidates_by_chunk: dict[tuple[int, int], list[bytes]] = {}
 
 
 class SecretFinder:
-    """Searches the nodes of one run."""
+    """Finds the secrets of TLS connections by searching the memory of the processes at both ends, so that
+    demi can decrypt their messages.
+    """
 
     def __init__(self, nodes: Sequence[ProcessNode], notices: Notices) -> None:
         self._nodes, self._notices = nodes, notices

@@ -54,6 +54,12 @@ class Workspace:
     """
 
     def __init__(self, *, follows_tmpdir: bool = False) -> None:
+        """Lock and empty the first free numbered folder in the temporary directory. Raise TargetError if
+        all are in use.
+
+        Programs see the folder at `seen_as`, which is under `/tmp` if possible, or under TMPDIR with
+        `follows_tmpdir`.
+        """
         self.spaces, self.layered = Spaces(), tuple[str, ...]()
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}

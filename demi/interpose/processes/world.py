@@ -230,7 +230,9 @@ class ProcessWorld(ProcessInspection):
         )
 
     def reseed(self, seed: int) -> None:
-        """Let the rest of a run depend on its own seed, after a `SharedStart`."""
+        """Switch to the random streams of `seed` in mid-run, so that runs which have shared their
+        start-up differ from here on.
+        """
         self.seed = seed
         self.net.whole = seed % 2 == 1
         for host in self.kernel.hosts:
@@ -301,7 +303,9 @@ class ProcessWorld(ProcessInspection):
         }
 
     def batch(self) -> AbstractContextManager[object]:
-        """Keep all steps on one core; see `SupportsBatching`."""
+        """Return a context manager that pins demi and its programs to one CPU core while many steps are
+        executed.
+        """
         core: AbstractContextManager[object] = self.kernel.core
         return core
 
@@ -419,14 +423,19 @@ class ProcessWorld(ProcessInspection):
         return index < len(events) and events[index] == event
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """Preempt request handling at each `NOTICED` system call for the rest of the run.
+        """For the rest of the run, preempt request handlers at each system call whose effects other
+        threads can notice.
 
         `interruptions` limits, for each node, how many other events may come in between.
         """
         self._interruptions = [*interruptions]
 
     def _next_turn(self, event: Event) -> None:
-        """Schedule the next preemption of `by_turns` for an event, and count its node's interruptions."""
+        """In `by_turns` mode, arrange to preempt the request handler that an event starts or resumes at
+        its next noticeable system call, unless its node has no interruptions left.
+
+        An event that runs while another thread of the node is preempted uses up one interruption.
+        """
         node, left = event[1], self._interruptions
         is_continuation = event in self._aside
         if left[node] and not is_continuation and any(aside[1] == node for aside in self._aside):
@@ -498,14 +507,18 @@ class ProcessWorld(ProcessInspection):
         self._advance_time(node)
 
     def _is_overtaking(self, node: int) -> bool:
-        """Return whether the timer of a node may fire only because timers were allowed to race."""
+        """Return whether firing a node's timer now would overtake a deliverable message or a preempted
+        thread that is due to resume.
+        """
         has_message = any(
             event[0] == DELIVER for event in without_paused_nodes(self.events, self.paused)
         )
         return has_message or self._due[node] > self._held_until()
 
     def _end_stall(self, host: ProcessNode, stall: Stall) -> None:
-        """Forget the stall of a step, and report it if the step has come that far."""
+        """Clear a node's injected event-loop stall at the end of a step, and log the delay if it took
+        effect.
+        """
         host.stall = None
         if stall.turns_left > 0:
             return

@@ -86,6 +86,9 @@ class _Position:
     )
 
     def __init__(self, parent: _Position | None, operation: _Operation, result: Any) -> None:
+        """Create a node in the tree of known states: the one reached from `parent` by `operation`, which
+        returned `result`.
+        """
         self.parent, self.operation, self.result = parent, operation, result
         self.successors: dict[Hashable, weakref.ref[_Position]] = {}
         self.answers: dict[Hashable, Any] = {}
@@ -119,6 +122,9 @@ class BranchingWorld:
     shared_start: SharedStart | None = None
 
     def __init__(self, world: ProcessWorld) -> None:
+        """Wrap a `ProcessWorld` (the "real world"), starting with no checkpoints and an empty tree of the
+        states that runs have reached.
+        """
         self._world = world
         self.names, self.index, self.notices = world.names, world.index, world.notices
         self.capabilities = world.capabilities
@@ -152,7 +158,9 @@ class BranchingWorld:
             self._take_checkpoint(here, is_required=True)
 
     def take_over(self) -> None:
-        """Take a checkpoint here, and let the real world run the rest without further ones."""
+        """Checkpoint the current state, then run the rest of this run directly on the wrapped
+        `ProcessWorld`, without further checkpoints.
+        """
         self.mark_branch_point()
         self.unwrap()
 
@@ -235,12 +243,16 @@ class BranchingWorld:
         return step
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
+        """Return the source location of the thread that an event resumes, or that sent its message. Also
+        start recording locations for the coming step.
+        """
         self._is_located = True
         return self._apply(("locate_before", event), "locate_before", event)  # type: ignore[no-any-return]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
-        """Return the threads that the watched step has preempted."""
+        """Return the source locations of the threads that were preempted in the step announced by
+        `locate_before`.
+        """
         return self._locations_after
 
     def locate_unfinished(self) -> Sequence[Suspension]:
@@ -260,7 +272,9 @@ class BranchingWorld:
         self._apply(("withdraw", event), "withdraw", event)
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """Preempt request handling at system calls, as often as each node's entry allows."""
+        """Preempt request handlers at their system calls for the rest of the run. `interruptions` limits,
+        for each node, how many other events may come in between.
+        """
         self._apply(("by_turns", *interruptions), "by_turns", tuple(interruptions))
 
     def watch_functions(self) -> None:
@@ -272,7 +286,7 @@ class BranchingWorld:
         self.unwrap().record_places(visits)
 
     def follow(self, rules: Rules) -> None:
-        """Use the given machine rules from the next reset on."""
+        """Simulate the version of the machine that `rules` describes, from the next reset on."""
         self._world.follow(rules)
         self.capabilities = self._world.capabilities
 
@@ -292,7 +306,12 @@ class BranchingWorld:
         self._world.close()
 
     def _apply(self, key: Hashable, method: str, *arguments: object) -> Any:
-        """Perform an operation, or only move along the tree if a checkpoint lies ahead."""
+        """Call a state-changing method of the wrapped world, record it under `key` in the tree of states,
+        and return its result.
+
+        If an earlier run made the same call and took a checkpoint at or after it, return the recorded
+        result without executing anything.
+        """
         if self._position is not None:
             known = self._position.successor(key)
             if self._is_behind and known is not None and known.checkpoints_ahead:
@@ -415,7 +434,9 @@ class BranchingWorld:
         self.notices.add(f"every run starts cold, because checkpoints are prevented by {cause}")
 
     def _catch_up(self) -> None:
-        """Bring the real world to the current position."""
+        """Bring the wrapped world up to date after skipped operations: restore the nearest earlier
+        checkpoint and repeat the operations since. Raise DivergenceError if their results differ.
+        """
         if not self._is_behind or self._position is None:
             return
         target, self._position, self._is_behind = self._position, None, False
@@ -652,7 +673,9 @@ def with_branching(world: World) -> World:
 
 
 class _Observation(NamedTuple):
-    """The contents of a `ProcessView`."""
+    """A copy of what invariants see at one point: each node's state, the nodes that the last step
+    changed, and those whose program has finished.
+    """
 
     states: Sequence[object]
     touched: Sequence[int]

@@ -35,6 +35,9 @@ class ClusterCheckpoint:
     """
 
     def __init__(self, world: ProcessWorld) -> None:
+        """Inspect the world's processes and snapshot demi's own objects; `freeze` completes the
+        checkpoint. Raise CheckpointError if some state could not be restored.
+        """
         self._world, self._workspace = world, world.workspace
         self._nodes = [
             [FrozenProcess(process, _saved_paths(self._workspace)) for process in node.processes]
@@ -152,7 +155,7 @@ def _kill_forks(forks: list[tuple[int, int]], owner: int) -> None:
 
 
 def _saved_paths(workspace: Workspace) -> tuple[str, ...]:
-    """Return how the paths begin under which processes see the files that a checkpoint saves."""
+    """Return the path prefixes, as the processes see them, of the files that a checkpoint saves."""
     folders = os.path.realpath(workspace.seen_as), os.path.realpath(workspace.path)
     return *(f"{folder}/" for folder in folders), *workspace.layered
 

@@ -39,7 +39,7 @@ def _data_offsets(descriptor: int) -> Iterator[int]:
 
 
 def read_blocks(path: str) -> Blocks:
-    """Return the content of a regular file."""
+    """Return the blocks of a regular file by offset, leaving out holes and blocks of zeros."""
     with open(path, "rb", buffering=0) as file:
         descriptor = file.fileno()
         blocks = (
@@ -75,7 +75,9 @@ class Folder(NamedTuple):
 
 @dataclass(slots=True)
 class _SavedFile:
-    """A file, folder, link or socket as it was, and the file that stands for it now."""
+    """The saved metadata and content of a file, folder, link or socket. `key` identifies the file on
+    disk, and differs from `original_key` once a restore has recreated it.
+    """
 
     status: os.stat_result
     original_key: FileKey
@@ -101,6 +103,9 @@ class FolderSnapshot:
     def __init__(
         self, folder: Folder, mapped_inodes: Collection[int], earlier: FolderSnapshot | None
     ) -> None:
+        """Save all entries of a folder, reusing the contents in the `earlier` snapshot for unchanged
+        files. `mapped_inodes` are the files that processes have mapped as shared memory.
+        """
         self.folder, self.size = folder, 0
         self._mapped_inodes = mapped_inodes
         self._files: dict[str, _SavedFile] = {}  # A folder comes before its entries.
@@ -151,7 +156,9 @@ class FolderSnapshot:
         return bool(is_unstamped) and stat.S_ISREG(status.st_mode)
 
     def restore(self) -> dict[FileKey, FileKey]:
-        """Put the folder back. Return, for each file that is a new one now, its old and its new key."""
+        """Restore the folder to its saved state. Return the old and the new `FileKey` of each file that
+        had to be recreated.
+        """
         present = self._remove_others()
         paths = {id(self._files[name]): self.folder.path + name for name in present}
         touched: dict[int, _SavedFile] = {}
@@ -179,7 +186,9 @@ class FolderSnapshot:
         return {saved.original_key: saved.key for saved in files if saved.key != saved.original_key}
 
     def _remove_others(self) -> dict[str, os.stat_result]:
-        """Remove every entry that is not the saved file of its name, and return the others."""
+        """Delete the entries that were created or replaced since the snapshot, and return the status of
+        the surviving saved entries by name.
+        """
         present = {}
         for name, status in self._walk(""):
             saved, path = self._files.get(name), self.folder.path + name
@@ -210,7 +219,9 @@ def _key_of(path: str) -> FileKey:
 
 
 def _create(path: str, saved: _SavedFile) -> None:
-    """Create an empty file of the saved kind, which stands for the saved file from now on."""
+    """Recreate a saved file, folder, link or socket at `path`, without its content, and record its new
+    identity in `saved.key`.
+    """
     status = saved.status
     if stat.S_ISDIR(status.st_mode):
         os.makedirs(path, exist_ok=True)  # An overlay may show the host's folder there.

@@ -82,6 +82,9 @@ class _SavedThread:
     """What the kernel knows about a thread. Reading it cancels the call that the thread waits in."""
 
     def __init__(self, thread: Thread) -> None:
+        """Save a thread's registers, name, signal state and robust futex list, then block its signals and
+        cancel the system call that it waits in.
+        """
         machine, tid = thread.machine, thread.machine.tid
         self.thread, self.registers, self.clear_tid_address = thread, machine.regs[:], thread.clears
         self.stops_at_calls = machine.at_calls
@@ -102,7 +105,9 @@ class _SavedThread:
         self._signal_stack = b"" if stack[8] & _SS_DISABLE else bytes(stack)
 
     def apply(self, new: Injector, pid: int) -> None:
-        """Give a new thread the state that needs system calls."""
+        """Restore the saved name, signal stack, robust futex list and pending signals in the thread `new`
+        of process `pid`, by injecting system calls.
+        """
         new.call("prctl", _PR_SET_NAME, new.put(self._name + b"\0"))
         if self._signal_stack:
             new.call("sigaltstack", new.put(self._signal_stack), 0)
@@ -112,7 +117,9 @@ class _SavedThread:
             new.call("rt_tgsigqueueinfo", pid, new.machine.tid, info[0], new.put(info))
 
     def resume_waiting(self, new: Injector) -> None:
-        """Leave a new thread at the call that the saved one waited in."""
+        """Restore the saved registers and signal mask in the thread `new`, and stop it in the system call
+        that the saved thread was waiting in.
+        """
         _transfer_extended_state(_SETREGSET, new.machine.tid, self._extended_state)
         new.repeat_call()
         swap_signal_mask(new.machine.tid, self._blocked)
@@ -156,6 +163,10 @@ class FrozenProcess:
     """The stopped fork, which never runs any code of the program."""
 
     def __init__(self, process: Process, own_paths: tuple[str, ...]) -> None:
+        """Record a process's open files, mappings and working directory without changing it. `own_paths`
+        are the prefixes of the files that the checkpoint saves. Raise CheckpointError if the process
+        cannot be saved.
+        """
         _require_waiting_threads(process)
         self.process, self.original_pid = process, process.pid
         self.files = inspect_open_files(process, own_paths)
@@ -239,7 +250,9 @@ class FrozenProcess:
             saved.resume_waiting(new)
 
     def attach(self, restored: RestoredProcess) -> None:
-        """Make demi's record of the process, which has been restored too, refer to the new process."""
+        """Point demi's `Process` and `Thread` objects at the newly restored operating-system process and
+        its threads.
+        """
         process = self.process
         process.continue_as(restored.pid, restored.memory)
         process.parent_death_signal = self._parent_death_signal

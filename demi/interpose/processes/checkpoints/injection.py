@@ -56,7 +56,8 @@ def swap_signal_mask(tid: int, mask: int) -> int:
 
 
 class Injector:
-    """A stopped thread that blocks all signals and is not in the middle of a system call.
+    """Executes system calls inside a stopped, traced thread. The thread must block all signals and must
+    not be in the middle of a system call.
 
     Args:
         machine: The thread.

@@ -43,7 +43,9 @@ class ForkAdvice(NamedTuple):
 
 
 def inspect_regions(pid: int) -> tuple[list[ForkAdvice], int]:
-    """Return the regions of a process that have such advice, and the bytes of its private memory."""
+    """Return the memory regions that `madvise` has told a fork to omit or zero, and the size in bytes of
+    the process's anonymous memory.
+    """
     with open(f"/proc/{pid}/smaps", encoding="utf-8", errors="replace") as file:
         text = file.read()
     size = 1024 * sum(map(int, re.findall(r"\nAnonymous: +(\d+)", text)))
@@ -81,6 +83,7 @@ class SharedMemory:
     """
 
     def __init__(self, frozen: Injector, mapping: Mapping) -> None:
+        """Copy the used parts of a shared mapping out of the frozen process."""
         self._frozen, self._mapping = frozen, mapping
         self._parts = {
             address: os.pread(frozen.memory, size, address) for address, size in self._used_parts()
@@ -120,7 +123,7 @@ def _may_be_swapped() -> bool:
 
 
 def remap_replaced_files(thread: Injector, files: Iterable[tuple[Mapping, int]]) -> dict[int, int]:
-    """Map the files that have been created anew in place of the old ones.
+    """In a restored process, renew the shared mappings of those files that the restore had to recreate.
 
     Args:
         thread: That of a restored process.

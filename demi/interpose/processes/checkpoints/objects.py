@@ -115,6 +115,9 @@ class ObjectSnapshot:
     def __init__(
         self, roots: Iterable[object], excluded: Iterable[object], excluded_types: tuple[type, ...]
     ) -> None:
+        """Save the state of every object reachable from `roots`, without entering the `excluded` objects
+        or instances of `excluded_types`.
+        """
         self._mappings: list[tuple[dict[Any, Any], list[tuple[Any, Any]]]] = []
         self._sequences: list[tuple[Any, Any]] = []
         self._sets: list[tuple[set[Any], list[Any]]] = []

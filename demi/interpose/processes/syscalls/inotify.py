@@ -36,6 +36,9 @@ class FileWatch(Pollable):
     __slots__ = ("__weakref__", "_cookies", "descriptor", "told")
 
     def __init__(self, node: ProcessNode) -> None:
+        """Create a real, non-blocking inotify instance and register it with the node. Raise OSError if
+        the kernel refuses.
+        """
         super().__init__(node)
         self.descriptor = libc().inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self.descriptor < 0:

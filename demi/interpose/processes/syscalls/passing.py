@@ -65,6 +65,9 @@ class Parcel:
     def __init__(
         self, process: Process, sent: list[OpenFileDescription | PassedFile], owner: bytes = b""
     ) -> None:
+        """Take the sending process, the open files that it passes (SCM_RIGHTS), and its credentials as a
+        packed `struct ucred`.
+        """
         self.process, self.sent, self.owner = process, sent, owner
 
     def keep(self) -> list[OpenFileDescription | PassedFile]:

@@ -144,7 +144,9 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
 
 
 def _physical(process: Process, path: str, access: Access, *, follow: bool) -> str:
-    """Return the path that stands for another in the node's copy-on-write view, if it has one."""
+    """Return where a process's path really lies once the node's copy-on-write view is applied, or the
+    path unchanged if it is not redirected.
+    """
     node: Any = process.host
     shadow: Shadow | None = node.shadow
     if shadow is None or (access is Access.READ and shadow.is_empty):
