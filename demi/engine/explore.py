@@ -310,7 +310,9 @@ def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
 
 
 def load_checkpoint(path: Path | None) -> dict[str, object] | None:
-    """Read what an earlier exploration left, if the file exists. Raise UsageError if it is none."""
+    """Read the state that an earlier exploration has saved, or return None if there is no such file.
+    Raise UsageError if the file holds something else.
+    """
     import msgspec
 
     if path is None or not path.exists():

@@ -368,7 +368,7 @@ class SandwichCache:
 
     def __init__(self) -> None:
         self._bits: dict[tuple[object, ...], int] = {}
-        self._failed: deque[tuple[int, int, tuple[Match, ...]]] = deque(maxlen=KEPT_MAX)
+        self._passed: deque[tuple[int, int, tuple[Match, ...]]] = deque(maxlen=KEPT_MAX)
 
     def add(
         self, plan: Sequence[RequestedEvent], used: Sequence[int], ways: tuple[Match, ...]
@@ -376,16 +376,16 @@ class SandwichCache:
         """Record a replay without the violation, the positions that it used and its matching modes."""
         asked = self._bits_of(plan)
         if asked and len(used) < len(plan):
-            self._failed.append((asked, self._bits_of([plan[position] for position in used]), ways))
+            self._passed.append((asked, self._bits_of([plan[position] for position in used]), ways))
 
     def implies_pass(self, plan: Sequence[RequestedEvent], way: Match) -> bool:
         """Return whether a replay of the plan under this matching mode is known to show no violation."""
-        if not self._failed:
+        if not self._passed:
             return False
         asked = self._bits_of(plan)
         return bool(asked) and any(
             asked | more == more and asked & used == used and way in ways
-            for more, used, ways in self._failed
+            for more, used, ways in self._passed
         )
 
     def _bits_of(self, plan: Sequence[RequestedEvent]) -> int:

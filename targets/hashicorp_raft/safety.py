@@ -28,9 +28,11 @@ class Agreement:
         self._members = members
 
     def start(self) -> _Claims:
+        """Return the memory of a run in which no member has printed anything."""
         return _Claims((None,) * len(self._members), (0,) * len(self._members), {})
 
     def check(self, view: View, memory: _Claims) -> tuple[_Claims, Detail | None]:
+        """Read the members' new lines, and return the updated memory and the first contradiction, if any."""
         shown = tuple(view.state(node) for node in range(len(self._members)))
         if shown == memory.shown:
             return memory, None

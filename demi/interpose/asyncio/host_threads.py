@@ -254,9 +254,9 @@ class HostThreads:
         self.stops: dict[int, list[int]] = {}
         """For each host, the numbers of further calls after which a thread is preempted."""
         self.calls: Counter[int] = Counter()
+        """For each host, the number of calls so far after which a thread could be preempted."""
         self.call_sites: list[tuple[str, int, int]] | None = None
         """While it is a list: the file, line and instruction of each call that has ended."""
-        """For each host, the number of calls so far after which a thread could be preempted."""
         self._threads: list[HostThread] = []
         self._pools: dict[tuple[int, Hashable], WorkerPool] = {}
         self._count = 0

@@ -45,8 +45,6 @@ def time_monitors(node: ProcessNode) -> bool:
     """Set when the sleeping Go monitors of an idle node wake; return True if a delayed one must wake now.
 
     A monitor that is the node's only sleeper is not delayed, because its sleep is an event.
-
-    A monitor that is the node's only sleeper is not delayed, because its sleep is an event.
     """
     sooner = False
     for thread in node.sleepers:

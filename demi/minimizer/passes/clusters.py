@@ -316,7 +316,10 @@ def subject_without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subj
 
 
 def try_adopt_subject(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) -> bool:
-    """Replay the best run in another subject, and switch to that subject if it still fails the same way.
+    """Replay the best run on a smaller system, such as one with fewer nodes, and go on minimizing there
+    if it still fails. Return whether it does.
+
+    `ways` are the rules by which recorded messages are matched to those of the smaller system.
 
     Ways of matching that would repeat an earlier replay are skipped.
     """

@@ -213,7 +213,9 @@ class _Remover:
                 yield from self._try(rest, attempts)
 
     def remove_stretches(self, attempts: int) -> Questioning[None]:
-        """Remove halves, quarters and so on. Late ones come first, since the run before them stays."""
+        """Try to remove each half of the inputs and faults, then each quarter, and so on, with up to
+        `attempts` replays each. Late ones come first, since the run before them stays the same.
+        """
         length = len(groups_of(self._drawn()))
         while length := length // 2:
             end = len(groups_of(self._drawn()))

@@ -66,7 +66,7 @@ class ClientLog:
         return self.moment
 
     def results(self, part: str) -> dict[int, HttpResult]:
-        """Return the results of one part of the scenario by position."""
+        """Return the responses to the set-up, concurrent or final requests, by their index in that part."""
         return {entry.position: entry.result for entry in self.exchanges if entry.part == part}
 
 

@@ -111,8 +111,10 @@ class Producers:
         return found[:GUESSES_MAX]
 
     def _by_field(self, name: str, path: str, turn: int) -> list[ApiOperation]:
-        """Return at most one POST that probably creates the value `name`, because it has such a field
-        other than as a foreign key. `turn` breaks ties.
+        """Return at most one POST operation that probably creates values for the parameter `name`,
+        because its body or response has a field of that name which is not a foreign key.
+
+        Among equally likely ones, that at `path` is preferred, and otherwise `turn` rotates through them.
         """
         if name in _BARE_IDS:
             return []
