@@ -165,7 +165,8 @@ def test_a_campaign_that_dies_takes_its_screen_along(tmp_path: Path) -> None:
 
 def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
     words = ("raft", "--set", "nodes=3", "--bound", "timers=4", "--bound", "steps=40")
-    terminal = Terminal("explore", *words, "--out", tmp_path, "--ui")
+    # `auto` may have moved on to a search without a tree by the time that the screen appears.
+    terminal = Terminal("explore", *words, "--algorithm", "source", "--out", tmp_path, "--ui")
     terminal.wait_for("explore raft")
     terminal.wait_for("running for")
     terminal.wait_for("of the tree")  # only the search says it: the screen may be there before that
