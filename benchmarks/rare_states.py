@@ -2,7 +2,7 @@
 
     python benchmarks/rare_states.py SEED... [--events 200000] [--fresh-every 4]
 
-demi's search does not do this, because it has not paid. A state counts as rare if it logs a kind of line
+demi's search does not do this, which has not been shown to pay. A state is rare if it logs a kind of line
 that few runs have logged. After ten fresh runs, all but every fourth run continue from the rarest state with
 new random choices. Only the events after that state are counted, as if its checkpoint cost nothing.
 `--fresh-every 1` gives the same figures for the ordinary search.
