@@ -11,7 +11,6 @@ import re
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from pathlib import Path
-from typing import Any
 from urllib.parse import unquote
 
 from demi.core.errors import TraceError
@@ -28,7 +27,7 @@ FILES = "x-files"
 _FORMATS = "give a Swagger 2.0 or OpenAPI 3 document, or a HAR file"
 
 
-def read_api_document(path: Path, host: str = "") -> dict[str, Any]:
+def read_api_document(path: Path, host: str = "") -> dict[str, object]:
     """Read an API description from a file. `host` selects the requests of a HAR file.
 
     Raises TraceError with the file, line and field of whatever keeps requests from being generated.
@@ -53,7 +52,7 @@ def read_api_document(path: Path, host: str = "") -> dict[str, Any]:
     return convert_swagger(document) if "swagger" in document else document
 
 
-def normalize_document(given: Mapping[str, Any]) -> dict[str, Any]:
+def normalize_document(given: Mapping[str, object]) -> dict[str, object]:
     """Return a normalized OpenAPI 3 copy of the Swagger or OpenAPI document that an application
     generates.
 
@@ -64,11 +63,11 @@ def normalize_document(given: Mapping[str, Any]) -> dict[str, Any]:
     return convert_swagger(document) if "swagger" in document else document
 
 
-def _include_files(document: dict[str, Any], path: Path) -> list[Path]:
+def _include_files(document: dict[str, object], path: Path) -> list[Path]:
     """Copy the local files that `$ref`s name into the document, and return their paths."""
     files: list[Path] = []
-    included: dict[str, Any] = {}
-    pending: list[tuple[Any, Path]] = [(document, path)]
+    included: dict[str, object] = {}
+    pending: list[tuple[object, Path]] = [(document, path)]
     while pending:
         value, source = pending.pop()
         if isinstance(value, list):

@@ -52,7 +52,7 @@ class Browser:
     _links: list[str] = field(default_factory=list)
     _forms: list[Form] = field(default_factory=list)
 
-    def complete(self, request: ServiceRequest) -> dict[str, Any]:
+    def complete(self, request: ServiceRequest) -> dict[str, object]:
         """Return a request with this user's cookies and tokens, and with the redirects, links and form
         fields of earlier pages filled in.
         """
@@ -84,7 +84,7 @@ class Browser:
             headers["host"] = done["host"]
         return {**done, "headers": headers}
 
-    def record(self, request: ServiceRequest, headers: Mapping[str, str], content: Any) -> None:
+    def record(self, request: ServiceRequest, headers: Mapping[str, str], content: object) -> None:
         """Store the cookies, access and CSRF tokens, links and forms of a response for this user's later
         requests.
         """
@@ -165,7 +165,7 @@ class Browser:
                 segments[index] = "1"
         return "/".join(segments) + separator + query
 
-    def _submit(self, request: ServiceRequest) -> dict[str, Any]:
+    def _submit(self, request: ServiceRequest) -> dict[str, object]:
         """Return the body that the form for this path would send; without such a form, the request's own."""
         options, path = request["submit"], str(request["path"]).partition("?")[0]
         own = request.get("body")
@@ -201,7 +201,7 @@ class Browser:
         return {"body": fields, "form": encoding, "files": files}
 
 
-def _suitability(form: Form, options: Mapping[str, Any]) -> tuple[bool, int]:
+def _suitability(form: Form, options: Mapping[str, object]) -> tuple[bool, int]:
     """Rank a form for a request: a password form first when logging in, then by number of controls."""
     has_password = any(control.kind == "password" for control in form.controls)
     return has_password and "name" in options, len(form.controls)
@@ -224,7 +224,7 @@ def _path_of(base: str, location: str) -> str:
         return base
 
 
-def find_token(content: Any, headers: Mapping[str, str]) -> str:
+def find_token(content: object, headers: Mapping[str, str]) -> str:
     """Return the access token in the response to a login, or ""."""
     for name in ("authorization", "x-auth-token", "access-token"):
         if headers.get(name):
@@ -238,7 +238,7 @@ def find_token(content: Any, headers: Mapping[str, str]) -> str:
     return _older_token(content)
 
 
-def _older_token(content: Any) -> str:
+def _older_token(content: object) -> str:
     """Return the access token in a login response, or "", by the legacy rule that replays of traces with
     `"login": true` need.
     """

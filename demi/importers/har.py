@@ -150,7 +150,7 @@ def _span(entry: Mapping[str, Any], number: int) -> Span:
 BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def _content(recorded: Any) -> dict[str, Any]:
+def _content(recorded: Any) -> dict[str, object]:
     """Return `{"body": ...}` with a recorded body as JSON or text, or {} if none was recorded."""
     text = recorded.get("text") if isinstance(recorded, Mapping) else None
     if not text or recorded.get("encoding"):
@@ -161,14 +161,14 @@ def _content(recorded: Any) -> dict[str, Any]:
         return {"body": text}
 
 
-def as_asked(request: Mapping[str, Any]) -> str:
+def as_asked(request: Mapping[str, object]) -> str:
     """Format a request for display, shortening long generated identifiers."""
     body = f" {json.dumps(request['body'], ensure_ascii=False)}" if "body" in request else ""
     whole = f"{request['method']} {request['path']}{body}"
     return re.sub(r"(?=[\w-]*\d)([\w-]{6})[\w-]{14,}", r"\1…", whole)
 
 
-def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
+def _times(entry: Mapping[str, object], number: int) -> tuple[datetime, datetime]:
     """Return when a HAR entry's request was sent, and the latest time its response can have arrived."""
     begin, lasted = entry.get("startedDateTime"), entry.get("time")
     if (
@@ -191,7 +191,7 @@ def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
     """Convert the request of a HAR entry to a scenario request; raise TraceError if that is impossible."""
     url = urlsplit(asked["url"])
     method, path = asked["method"].upper(), url.path or "/"
-    request: dict[str, Any] = {
+    request: dict[str, object] = {
         "method": method,
         "path": f"{path}?{url.query}" if url.query else path,
         "headers": {"host": url.netloc}
@@ -240,7 +240,7 @@ def _headers(message: Mapping[str, Any]) -> list[tuple[str, str]]:
     return [(str(header["name"]), str(header["value"])) for header in message.get("headers") or ()]
 
 
-def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, dict[str, str]]:
+def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[object, dict[str, str]]:
     """Return the decoded content and the headers of a HAR entry's response."""
     said = entry["response"]
     content = said.get("content") or {}
@@ -271,7 +271,7 @@ class _MadeUp:
         self._numbers: dict[tuple[str, str], list[tuple[datetime, WordPlace]]] = {}
         self._asked: set[str] = set()
 
-    def of(self, request: Mapping[str, Any], sent: datetime) -> list[list[WordPlace]]:
+    def of(self, request: Mapping[str, object], sent: datetime) -> list[list[WordPlace]]:
         """Return a pair [place in the request, place in an earlier response] for each server-generated
         identifier that the request uses.
         """
@@ -297,7 +297,7 @@ class _MadeUp:
     def add(
         self,
         request: Mapping[str, Any],
-        answer: Any,
+        answer: object,
         headers: Mapping[str, str],
         answered: datetime,
     ) -> None:
@@ -321,7 +321,7 @@ class _MadeUp:
 LONG = 8  # letters and digits, from which on a word is no name that people give
 
 
-def _object_kind(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
+def _object_kind(path: Sequence[object], there: Sequence[str], nth: int) -> str:
     """Return the kind of object that a number identifies: `item` for `/items/3` or `{"item_id": 3}`."""
     if path == ("path",):
         before = there[nth - 1] if nth else ""
@@ -335,7 +335,9 @@ def _stem(word: str) -> str:
     return word.lower().rstrip("s")
 
 
-def leaves(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
+def leaves(
+    value: object, path: tuple[object, ...] = ()
+) -> Iterator[tuple[tuple[object, ...], object]]:
     """Yield (path, value) for each non-null scalar in a JSON value."""
     if isinstance(value, Mapping):
         for name, child in value.items():

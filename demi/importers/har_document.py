@@ -24,7 +24,7 @@ _SECRET_FIELD = re.compile(r"csrf|xsrf|authenticity|nonce", re.I)
 _TYPES = {bool: "boolean", int: "integer", float: "number", str: "string"}
 
 
-def document_from_har(archive: Any, path: Path, host: str = "") -> dict[str, Any]:
+def document_from_har(archive: Any, path: Path, host: str = "") -> dict[str, object]:
     """Return the OpenAPI document of the requests to one host.
 
     Without `host`, that is the only host that received writing requests. Raises TraceError otherwise.
@@ -37,7 +37,7 @@ def document_from_har(archive: Any, path: Path, host: str = "") -> dict[str, Any
             and 0 < int(entry["response"]["status"]) < 400
         ]
         host = _select_host(entries, path, host)
-        paths: dict[str, dict[str, Any]] = {}
+        paths: dict[str, dict[str, object]] = {}
         for entry in entries:
             url = urlsplit(entry["request"]["url"])
             if url.netloc == host and not _ASSET.search(url.path):
@@ -76,7 +76,7 @@ def _select_host(entries: list[Any], path: Path, wanted: str) -> str:
     )
 
 
-def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, object]]:
     """Derive (path template, OpenAPI operation) from one recorded request."""
     url = urlsplit(entry["request"]["url"])
     segments, parameters = (url.path or "/").split("/"), list[dict[str, Any]]()
@@ -89,7 +89,7 @@ def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
             segments[index] = f"{{{name}}}"
     for name, value in parse_qsl(url.query):
         parameters.append({"name": name, "in": "query", "required": True, "schema": _schema(value)})
-    operation: dict[str, Any] = {"parameters": parameters}
+    operation: dict[str, object] = {"parameters": parameters}
     if sent := entry["request"].get("postData"):
         media_type = str(sent.get("mimeType") or "").partition(";")[0].strip().lower()
         schema = _body_schema(media_type, sent)
@@ -97,7 +97,7 @@ def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     return "/".join(segments), operation
 
 
-def _body_schema(media_type: str, sent: Mapping[str, Any]) -> dict[str, Any]:
+def _body_schema(media_type: str, sent: Mapping[str, Any]) -> dict[str, object]:
     """Derive a JSON schema from a recorded request body, leaving out CSRF fields."""
     text = sent.get("text") or ""
     if "form" in media_type:
@@ -110,7 +110,7 @@ def _body_schema(media_type: str, sent: Mapping[str, Any]) -> dict[str, Any]:
         return _schema(text)
 
 
-def _schema(value: Any) -> dict[str, Any]:
+def _schema(value: Any) -> dict[str, object]:
     """Return a schema with the shape of a recorded value, and with its parts as examples."""
     if isinstance(value, dict):
         properties = {name: _schema(entry) for name, entry in value.items()}

@@ -58,7 +58,7 @@ class HttpSession:
 
     _responses: Responses = field(default_factory=Responses)
     _browsers: dict[int, Browser] = field(default_factory=dict)
-    _recorded: dict[int, Mapping[str, Any]] = field(default_factory=dict)
+    _recorded: dict[int, Mapping[str, object]] = field(default_factory=dict)
 
     def build_request(self, request: ServiceRequest) -> tuple[str, str, dict[str, str], bytes]:
         """Return the method, path, headers and body of a request, with its references resolved."""
@@ -77,7 +77,7 @@ class HttpSession:
         headers: Mapping[str, str],
         body: bytes,
         number: int | None = None,
-    ) -> Any:
+    ) -> object:
         """Record a response and return its content. `number` is the position of a setup request."""
         try:
             content = json.loads(body) if body else None
@@ -142,7 +142,7 @@ def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
     return encoding, (json.dumps(body) if "json" in encoding else str(body)).encode()
 
 
-def _multipart(body: Mapping[str, Any], files: Sequence[str]) -> bytes:
+def _multipart(body: Mapping[str, object], files: Sequence[str]) -> bytes:
     """Encode fields as a multipart form, sending those named in `files` as text files."""
     lines = []
     for name, values in body.items():

@@ -23,7 +23,7 @@ from demi.importers.spans import CLIENT, CONSUMER, INTERNAL, PRODUCER, SERVER, S
 _CLOSE = {"{": "}", "[": "]"}
 
 
-def read_json(text: str, notes: Notes) -> list[Any]:
+def read_json(text: str, notes: Notes) -> list[object]:
     """Parse a text as one JSON value or as JSON lines, adding what cannot be read to `notes`.
 
     Raises TraceError if nothing can be read.
@@ -44,7 +44,7 @@ def read_json(text: str, notes: Notes) -> list[Any]:
     return found or [_cut_off(text, notes)]
 
 
-def _cut_off(text: str, notes: Notes) -> Any:
+def _cut_off(text: str, notes: Notes) -> object:
     """Parse truncated JSON up to its last complete value, by closing the open brackets."""
     open_: list[str] = []
     best: tuple[int, str] | None = None
@@ -162,7 +162,7 @@ def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -
     )
 
 
-def _kind(given: Any, where: str, notes: Notes) -> str:
+def _kind(given: object, where: str, notes: Notes) -> str:
     """Parse an OTLP span kind given by number or name; an unknown kind counts as internal."""
     given = int(given) if isinstance(given, float) and given.is_integer() else given
     told = str(given).upper().removeprefix("SPAN_KIND_")
@@ -173,7 +173,7 @@ def _kind(given: Any, where: str, notes: Notes) -> str:
     return _NAMES.get(told, INTERNAL)
 
 
-def _otlp_event(event: Mapping[str, Any]) -> str:
+def _otlp_event(event: Mapping[str, object]) -> str:
     """Format a span event as a log line, including any exception that it reports."""
     facts = attributes(event)
     told = [str(facts[key]) for key in ("exception.type", "exception.message") if key in facts]
@@ -186,7 +186,7 @@ def _list(value: Any, key: str) -> list[Any]:
     return found if isinstance(found, list) else []
 
 
-def _of(value: Any, key: str) -> Mapping[str, Any]:
+def _of(value: object, key: str) -> Mapping[str, Any]:
     """Return `value[key]` if it is an object, and otherwise an empty one."""
     found = value.get(key) if isinstance(value, Mapping) else None
     return found if isinstance(found, Mapping) else {}
@@ -242,7 +242,7 @@ def _message(facts: Mapping[str, Any]) -> Any:
         return facts.get("demi.payload")
 
 
-def _ids(facts: Mapping[str, Any], key: str) -> tuple[str, ...]:
+def _ids(facts: Mapping[str, object], key: str) -> tuple[str, ...]:
     """Return the valid event ids in a list attribute."""
     told = [
         element.get("stringValue")
@@ -373,26 +373,26 @@ def read_chrome(text: str) -> ImportedRecording:
     return ImportedRecording(seen, notes.told, notes.whole)
 
 
-def _time(event: Mapping[str, Any]) -> float | None:
+def _time(event: Mapping[str, object]) -> float | None:
     """Return the timestamp of a trace event, or None if it has none."""
     found = event.get("ts")
     return float(found) if isinstance(found, int | float) else None
 
 
-def _thread(event: Mapping[str, Any]) -> Thread:
+def _thread(event: Mapping[str, object]) -> Thread:
     """Return the (process id, thread id) of a trace event."""
     return event.get("pid"), event.get("tid")
 
 
 def _flows(
-    events: list[Mapping[str, Any]], slices: list[Mapping[str, Any]], notes: Notes
+    events: list[Mapping[str, object]], slices: list[Mapping[str, object]], notes: Notes
 ) -> dict[int, int]:
     """Map the index of each slice that a flow ends in to the slice that the flow starts from."""
     rows: dict[Thread, list[tuple[float, int]]] = {}
     for slice_index, event in enumerate(slices):
         rows.setdefault(_thread(event), []).append((_time(event) or 0, slice_index))
 
-    def around(flow_event: Mapping[str, Any]) -> int | None:
+    def around(flow_event: Mapping[str, object]) -> int | None:
         """Return the index of the last slice that starts on a flow event's thread at or before it."""
         row = rows.get(_thread(flow_event), [])
         place = bisect_right(row, (_time(flow_event) or 0, len(slices)))

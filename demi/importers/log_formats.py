@@ -266,28 +266,28 @@ def _note_lost_messages(lines: list[tuple[int, bool, Message]], notes: Notes) ->
         notes.add(f"{lost} of {len(sent)} messages were sent and never arrived")
 
 
-def _argument(body: Message) -> Any:
+def _argument(body: Message) -> object:
     """Return the argument of a Maelstrom client request; `[from, to]` for a `cas`."""
     if body.get("type") == "cas":
         return [body.get("from"), body.get("to")]
     return _value(body)
 
 
-def _value(body: Message) -> Any:
+def _value(body: Message) -> object:
     """Return the value that a Maelstrom message body carries, or None."""
     return next(
         (body[key] for key in ("txn", "value", "element", "delta", "message") if key in body), None
     )
 
 
-def _ended(client: str, begun: Message, body: Message) -> dict[str, Any]:
+def _ended(client: str, begun: Message, body: Message) -> dict[str, object]:
     """Return the history event that a response ends a client's operation with: ok, fail or info."""
     if body.get("type") != "error":
         return _operation(client, begun, OK, _value(body))
     return _operation(client, begun, INFO if body.get("code") in _UNKNOWN else FAIL, None)
 
 
-def _operation(client: str, begun: Message, kind: str, value: Any) -> dict[str, Any]:
+def _operation(client: str, begun: Message, kind: str, value: object) -> dict[str, object]:
     """Return the state change that appends one event to a client's history."""
     event = {
         "process": client,

@@ -145,7 +145,7 @@ class _Document:
                         self._api.routes[f"{method.upper()} {name}"] = statuses
         return self._api
 
-    def _statuses(self, operation: Mapping[str, Any], place: str) -> dict[int, Any]:
+    def _statuses(self, operation: Mapping[str, Any], place: str) -> dict[int, object]:
         """Return an example body for each response status of an operation."""
         responses = self._table(operation.get("responses"), place)
         found: dict[int, Any] = {}

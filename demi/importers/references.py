@@ -32,7 +32,7 @@ class Responses:
 
     exchanges: dict[int, tuple[Mapping[str, Any], Any]] = field(default_factory=dict)
 
-    def resolve(self, value: Any) -> Any:
+    def resolve(self, value: object) -> Any:
         """Return a path, body or header with its references replaced."""
         if isinstance(value, dict):
             return {name: self.resolve(entry) for name, entry in value.items()}
@@ -48,13 +48,13 @@ class Responses:
         value = _BY_POINTER.sub(lambda match: str(self._by_pointer(match)), value)
         return _BY_NAME.sub(lambda match: str(self._by_name(match)), value)
 
-    def _by_pointer(self, reference: re.Match[str]) -> Any:
+    def _by_pointer(self, reference: re.Match[str]) -> object:
         """Resolve a `${N#/pointer}` reference in response N, falling back to 1."""
         _, response = self.exchanges.get(int(reference[1]), ({}, None))
         found = at_pointer(response, reference[2])
         return 1 if found is None else found
 
-    def _in_any(self, name: str, default: str) -> Any:
+    def _in_any(self, name: str, default: str) -> object:
         """Return the first field with this name in any response or request body, or else `default`."""
         ordered = [self.exchanges[number] for number in sorted(self.exchanges)]
         bodies = [response for _, response in ordered] + [sent.get("body") for sent, _ in ordered]
@@ -94,7 +94,7 @@ def path_values(template: str, path: str) -> dict[str, str]:
     }
 
 
-def _most_similar_row(listing: Any, sent: Any) -> Any:
+def _most_similar_row(listing: object, sent: object) -> Any:
     """Return the last of the rows that share the most fields with the body that was sent."""
     while isinstance(listing, dict):
         listing = next((entry for entry in listing.values() if isinstance(entry, list)), None)
@@ -123,7 +123,7 @@ def _rank(name: str, wanted: str) -> int:
     return next((index for index, passed in enumerate(tests) if passed), _UNRELATED)
 
 
-def _find_field(body: Any, name: str, exact: bool) -> Any:
+def _find_field(body: object, name: str, exact: bool) -> Any:
     """Return the field of that name in the top three levels, or unless `exact` the one most like it."""
     for _ in range(3):
         if isinstance(body, list):

@@ -43,7 +43,7 @@ class RecordedAnswer:
     status: int = 0
     heard: bool = False
     body: Any = None
-    before: tuple[Mapping[str, Any], ...] = ()
+    before: tuple[Mapping[str, object], ...] = ()
 
 
 @dataclass(slots=True)
@@ -57,7 +57,7 @@ class ModelRoute:
     """
 
     name: str
-    documented: Mapping[int, Any] = field(default_factory=dict)
+    documented: Mapping[int, object] = field(default_factory=dict)
     seen: list[RecordedAnswer] = field(default_factory=list)
 
 
@@ -139,7 +139,7 @@ def _route(routes: Mapping[str, ModelRoute], method: str, path: str) -> str:
     return f"{method} {'/'.join('*' if _VARIES.match(part) else part for part in path.split('/'))}"
 
 
-def _values(entry: Entry) -> Mapping[str, Any]:
+def _values(entry: Entry) -> Mapping[str, object]:
     """Return the fields of a message's JSON body, or an empty dict."""
     body = entry.msg.get("body")
     return body if isinstance(body, dict) else {}

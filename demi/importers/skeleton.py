@@ -57,7 +57,7 @@ class Route:
     method: str
     path: str
     body: Any = None
-    answer: Any = None
+    answer: object = None
     calls: list[Made] = field(default_factory=list)
     most: dict[tuple[str, str], int] = field(default_factory=dict)
 
@@ -108,10 +108,10 @@ def skeleton(trace: Trace, file: str, source: str) -> str:
     return "\n".join(_text(routes, services, clients, failed, file, source)) + "\n"
 
 
-def _calls(trace: Trace) -> tuple[dict[str, Asked], dict[str, Any]]:
+def _calls(trace: Trace) -> tuple[dict[str, Asked], dict[str, object]]:
     """Return the requests of a trace by call id, and the response bodies of those that succeeded."""
     asked: dict[str, Asked] = {}
-    answers: dict[str, Any] = {}
+    answers: dict[str, object] = {}
     for entry in trace:
         call = entry.msg.get("call") if isinstance(entry.msg, dict) else None
         if not isinstance(call, str) or entry.name.kind is not Kind.DELIVER:
@@ -135,13 +135,15 @@ def _place(label: str) -> tuple[str, str]:
     )
 
 
-def _said(entry: Entry) -> Any:
+def _said(entry: Entry) -> object:
     """Return the recorded body of a message, or None."""
     said = {key: value for key, value in entry.msg.items() if key not in _NOT_SAID}
     return said.get("body", said.get("data", said or None))
 
 
-def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tuple[str, str], Route]:
+def _routes(
+    asked: Mapping[str, Asked], answers: Mapping[str, object]
+) -> dict[tuple[str, str], Route]:
     """Summarize the recorded calls as one `Route` per (service, route)."""
     routes: dict[tuple[str, str], Route] = {}
     children = _children(asked, answers)
@@ -157,7 +159,7 @@ def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tupl
     return routes
 
 
-def _children(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[str, list[Made]]:
+def _children(asked: Mapping[str, Asked], answers: Mapping[str, object]) -> dict[str, list[Made]]:
     """Return the calls that each call made, in order, with retries merged."""
     children: dict[str, list[Made]] = {}
     failed: set[str] = set()  # calls of which the last call so far has failed

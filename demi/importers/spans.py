@@ -63,8 +63,8 @@ class Span:
     facts: Mapping[str, Any] = field(default_factory=dict)
     failed: bool = False
     said: tuple[str, ...] = ()
-    asked: Mapping[str, Any] = field(default_factory=dict)
-    answered: Mapping[str, Any] = field(default_factory=dict)
+    asked: Mapping[str, object] = field(default_factory=dict)
+    answered: Mapping[str, object] = field(default_factory=dict)
 
     def fact(self, names: Iterable[str]) -> str:
         """Return the value of the first of these attributes that the span has, or ""."""

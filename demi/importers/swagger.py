@@ -18,7 +18,7 @@ _FLOWS = {"application": "clientCredentials", "accessCode": "authorizationCode"}
 URLENCODED, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 
-def convert_swagger(document: _Object) -> dict[str, Any]:
+def convert_swagger(document: _Object) -> dict[str, object]:
     """Return the OpenAPI 3 form of a Swagger 2.0 document."""
     paths = {}
     for path, given in document["paths"].items():

@@ -159,7 +159,7 @@ class _Reader:
 
     def __init__(self, variables: Mapping[str, str]) -> None:
         self._variables = variables
-        self._documents: dict[Path, tuple[Table, Any]] = {}
+        self._documents: dict[Path, tuple[Table, object]] = {}
         self.left_out: set[str] = set()
 
     def document(self, path: Path) -> tuple[Table, Any]:
@@ -320,7 +320,7 @@ def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
         yield name, value if equals else None
 
 
-def _said(value: Any) -> str | None:
+def _said(value: object) -> str | None:
     """Format a YAML value as Compose writes it into an environment variable."""
     if value is None or isinstance(value, str):
         return value
@@ -338,7 +338,7 @@ def _said(value: Any) -> str | None:
     return str(value)
 
 
-def _in_texts(value: Any, variables: Mapping[str, str]) -> Any:
+def _in_texts(value: object, variables: Mapping[str, str]) -> object:
     """Substitute variables in every string of a value; raise VariableError for one without a value."""
     if isinstance(value, dict):
         return {name: _in_texts(child, variables) for name, child in value.items()}

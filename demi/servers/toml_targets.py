@@ -234,7 +234,7 @@ class TargetFile:
             raise self.wrong(f"{path[-1]} is a table", f"as in [{'.'.join(path)}]", *path)
         return found
 
-    def know(self, given: Mapping[str, Any], known: Iterable[str], *path: str) -> None:
+    def know(self, given: Mapping[str, object], known: Iterable[str], *path: str) -> None:
         """Raise TargetError for a field of the table at `path` that is not `known`."""
         for name in given:
             if name not in known:
@@ -244,7 +244,7 @@ class TargetFile:
         """Return a TargetError located at the line of the field at `path`."""
         return TargetError(what, where=f"{self._place}:{self._line(path)}", remedy=remedy)
 
-    def _at(self, path: tuple[str, ...], make: Callable[[], Any]) -> Any:
+    def _at(self, path: tuple[str, ...], make: Callable[[], object]) -> Any:
         """Call `make`, and add the line of the field at `path` to any error that it raises."""
         try:
             return make()
@@ -279,14 +279,14 @@ def _free_names(expression: str) -> list[str]:
     return [node.id for node in names if node.id not in given]
 
 
-def _taking(names: Sequence[str], function: Callable[..., Any]) -> Callable[..., Any]:
+def _taking(names: Sequence[str], function: Callable[..., object]) -> Callable[..., Any]:
     """Give a function a signature with these keyword-only parameters, and return it."""
     parameters = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
     function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     return function
 
 
-def _filled(text: Any, values: Mapping[str, Any]) -> Any:
+def _filled(text: object, values: Mapping[str, object]) -> Any:
     """Substitute `{name}` placeholders in a string, or in every string of a table or list."""
     if isinstance(text, dict):
         return {name: _filled(child, values) for name, child in text.items()}

@@ -6,7 +6,6 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from demi.core.errors import UsageError, nearest
 from demi.history.anomaly import Anomaly, Difference, Grade
@@ -90,7 +89,7 @@ def format_entry(anomaly: Anomaly) -> str:
     return "\n".join([f"[[{KEY}]]", *lines])
 
 
-def _read_entry(table: Mapping[str, Any], location: str) -> AcceptedEntry:
+def _read_entry(table: Mapping[str, object], location: str) -> AcceptedEntry:
     """Validate one `[[tool.demi.accept]]` table; raise UsageError with its location if it is malformed."""
 
     def refuse(what: str, remedy: str) -> UsageError:

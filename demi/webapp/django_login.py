@@ -21,7 +21,7 @@ from demi.webapp.routes import TEST_LOGIN_PATH
 WsgiApp = Callable[[Any, Any], Iterable[bytes]]
 
 
-def is_django(app: Any) -> bool:
+def is_django(app: object) -> bool:
     """Return whether an application is a Django one, possibly wrapped in middleware."""
     return any(framework_of(inner) == "django.BaseHandler" for _, inner in find_applications(app))
 
@@ -46,7 +46,7 @@ def with_test_login(app: WsgiApp) -> WsgiApp:
     return serve
 
 
-def _warm_up(app: WsgiApp, environ: dict[str, Any], cookie: str) -> None:
+def _warm_up(app: WsgiApp, environ: dict[str, object], cookie: str) -> None:
     """Send the new user's first request through the middleware, to a path that has no view.
 
     Middleware often creates a profile or settings on first use. A user who has signed up has these rows;
@@ -74,7 +74,7 @@ def simplify_error_reports() -> None:
     """
     server_error = importlib.import_module("django.http").HttpResponseServerError
 
-    def respond(request: Any, kind: type, *_: Any, status_code: int = 500) -> Any:
+    def respond(request: object, kind: type, *_: object, status_code: int = 500) -> object:
         """Return a plain-text error response that names only the exception type."""
         return server_error(kind.__name__, content_type="text/plain", status=status_code)
 
@@ -110,7 +110,7 @@ def _log_in(request: Any) -> tuple[str, dict[str, str]]:
     return f"{settings.SESSION_COOKIE_NAME}={request.session.session_key}", body
 
 
-def _create_user(model: Any, username: str, password: str) -> Any:
+def _create_user(model: Any, username: str, password: str) -> object:
     """Create or update an active Django superuser with this name and password, and return it."""
     email = f"{username}@example.com"
     login_field = model.USERNAME_FIELD

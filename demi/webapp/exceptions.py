@@ -8,7 +8,6 @@ import re
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
 
 from demi.core.errors import is_user_file
 from demi.interpose.asyncio.serving import error_listeners
@@ -71,7 +70,7 @@ def collect_exceptions() -> Iterator[list[str]]:
         """Record the description of an exception."""
         found.append(describe_exception(error))
 
-    def noting_factory(*args: Any, **options: Any) -> logging.LogRecord:
+    def noting_factory(*args: object, **options: object) -> logging.LogRecord:
         """Create a log record as usual, and record the exception attached to it, if any."""
         record = make_record(*args, **options)
         if isinstance(record.exc_info, tuple) and record.exc_info[1] is not None:

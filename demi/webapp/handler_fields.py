@@ -43,13 +43,13 @@ class RequestFields:
     body: dict[str, Any] = field(default_factory=dict)
     """The schema of each field."""
     optional: set[str] = field(default_factory=set)
-    query: dict[str, Any] = field(default_factory=dict)
+    query: dict[str, object] = field(default_factory=dict)
     is_form: bool = False
     has_body: bool = False
     has_files: bool = False
 
 
-def read_view_class(owner: Any, options: Mapping[str, Any], found: RequestFields) -> None:
+def read_view_class(owner: object, options: Mapping[str, object], found: RequestFields) -> None:
     """Add the fields of the serializer, form or model that a Django view names."""
     for name in ("serializer_class", "form_class", "model"):
         named = options.get(name) or getattr(owner, name, None)
@@ -100,7 +100,7 @@ _SCHEMA_BY_CLASS_NAME: dict[str, dict[str, str]] = {
 }
 
 
-def _field_schema(name: str, declared: Any) -> dict[str, Any]:
+def _field_schema(name: str, declared: object) -> dict[str, Any]:
     """Return the JSON schema for a field of a Django model, form or serializer, judged by its class."""
     lineage = " ".join(base.__name__ for base in type(declared).__mro__)
     if re.search(
@@ -132,7 +132,7 @@ def _field_schema(name: str, declared: Any) -> dict[str, Any]:
     return {**schema, **{key: value for key, value in values.items() if isinstance(value, int)}}
 
 
-def body_schema(found: RequestFields) -> dict[str, Any]:
+def body_schema(found: RequestFields) -> dict[str, object]:
     """Return the JSON Schema of the fields of a body."""
     required = [name for name in found.body if name not in found.optional]
     return {"type": "object", "properties": found.body, "required": required}
@@ -187,7 +187,9 @@ def source_of(function: Any) -> str:
         return ""
 
 
-def read_handler(function: Any, found: RequestFields, bodies: tuple[str, ...], depth: int) -> None:
+def read_handler(
+    function: object, found: RequestFields, bodies: tuple[str, ...], depth: int
+) -> None:
     """Add the fields that a function reads from the request, or from its parameters named in `bodies`."""
     plain = inspect.unwrap(function) if callable(function) else function
     try:
@@ -214,7 +216,7 @@ def read_handler(function: Any, found: RequestFields, bodies: tuple[str, ...], d
             read_handler(inside, found, (), depth + 1)
 
 
-def closure_values(function: Any) -> Iterator[Any]:
+def closure_values(function: object) -> Iterator[object]:
     """Yield the values that a function has captured."""
     for cell in function.__closure__ or () if type(function) is FunctionType else ():
         with suppress(ValueError):  # a variable that was never assigned
@@ -225,7 +227,7 @@ class _SourceReader:
     """Collects the fields that one function reads."""
 
     def __init__(
-        self, found: RequestFields, bodies: set[str], known: Mapping[str, Any], depth: int
+        self, found: RequestFields, bodies: set[str], known: Mapping[str, object], depth: int
     ) -> None:
         """Prepare to add fields to `found`. `bodies` names the variables that hold the request body,
         `known` resolves the names that the function uses, and `depth` bounds the following of calls.
@@ -235,7 +237,7 @@ class _SourceReader:
         self._kinds: dict[str, str] = {}  # of fields that are numbers
         self._iterated: dict[str, ast.AST] = {}  # what each loop variable runs over
         self._choices: dict[
-            str, dict[str, Any]
+            str, dict[str, object]
         ] = {}  # schemas of fields with a fixed set of values
 
     def bind(self, node: Any) -> None:

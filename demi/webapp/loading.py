@@ -31,7 +31,7 @@ class MissingNameError(AttributeError):
         super().__init__(f"there is no {name}", name=name, obj=owner)
 
 
-def evaluate_name(module: ModuleType, expression: str) -> Any:
+def evaluate_name(module: ModuleType, expression: str) -> object:
     """Return `app`, `api.app`, or what a factory returns: `create_app`, `create_app('test')`.
 
     The result is a coroutine if the factory is one.
@@ -88,7 +88,7 @@ def interface_of(app: Any) -> str:
     return ""
 
 
-def prepare_for_serving(app: Any) -> Any:
+def prepare_for_serving(app: Any) -> object:
     """Return an application whose parameters have the usual names, with the test login if it is Django's."""
     interface = interface_of(app)
     if interface != "aiohttp" and is_django(app):
@@ -101,7 +101,7 @@ def prepare_for_serving(app: Any) -> Any:
         """Forward an ASGI call to the application."""
         await app(scope, receive, send)
 
-    def wsgi(environ: Any, start_response: Any) -> Any:
+    def wsgi(environ: Any, start_response: object) -> object:
         """Forward a WSGI call to the application."""
         return app(environ, start_response)
 

@@ -20,7 +20,7 @@ class TomlFile:
 
     path: Path
     text: str
-    data: Mapping[str, Any]
+    data: Mapping[str, object]
 
     @classmethod
     def read(cls, path: Path) -> TomlFile:
@@ -63,7 +63,7 @@ class TomlFile:
 
     def entries(
         self, dotted_key: str, keys: Collection[str]
-    ) -> list[tuple[Mapping[str, Any], str]]:
+    ) -> list[tuple[Mapping[str, object], str]]:
         """Return the tables of an array with their locations. Raises UsageError for an unknown key."""
         tables = self.get(dotted_key)
         if tables is None:

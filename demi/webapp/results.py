@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
-from typing import Any
 
 from demi.history.serial import FILES, OUTGOING, TABLE, HttpResult, ServiceRequest
 
@@ -26,19 +25,19 @@ def describe_request(method: str, path: str, body: str) -> str:
     return " ".join(part for part in (method, path, body) if part)
 
 
-def with_location(body: Any, headers: Mapping[str, str]) -> Any:
+def with_location(body: object, headers: Mapping[str, str]) -> object:
     """Add a response's Location header to its body, because it is often the only place of a new id."""
     if "location" in headers and (body is None or isinstance(body, dict)):
         return {"location": headers["location"], **(body or {})}
     return body
 
 
-def table_results(tables: Mapping[str, Any]) -> list[HttpResult]:
+def table_results(tables: Mapping[str, object]) -> list[HttpResult]:
     """Return the rows of each table as a piece of state."""
     return [HttpResult(TABLE + name, 200, tables[name]) for name in sorted(tables)]
 
 
-def outgoing_results(messages: Mapping[str, Sequence[Any]]) -> list[HttpResult]:
+def outgoing_results(messages: Mapping[str, Sequence[object]]) -> list[HttpResult]:
     """Return the messages that the stub has recorded for each destination as a piece of state."""
     return [HttpResult(OUTGOING + name, 200, [*messages[name]]) for name in sorted(messages)]
 
@@ -53,7 +52,7 @@ def file_results(files: Mapping[str, bytes]) -> list[HttpResult]:
     return [HttpResult(FILES, 200, rows)] if rows else []
 
 
-def _file_content(data: bytes) -> Any:
+def _file_content(data: bytes) -> object:
     """Return a file's lines, whose order then does not count, or a digest if it is not text."""
     if len(data) <= FILE_TEXT_MAX:
         try:

@@ -31,17 +31,17 @@ class Route:
 
     path: str
     method: str
-    handler: Any
+    handler: object
     schemas: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Of the path parameters whose type the framework knows."""
-    view_class: Any = None
-    view_options: Mapping[str, Any] = field(default_factory=dict)
+    view_class: object = None
+    view_options: Mapping[str, object] = field(default_factory=dict)
     host: str = ""
     left_out: str = ""
     """Why no request is sent to it."""
 
 
-def framework_of(app: Any) -> str:
+def framework_of(app: object) -> str:
     """Return the framework whose application this is, or "". No attribute of `app` is read.
 
     A project may bring its own copy of a framework, in a module such as `shop.vendor.bottle`.
@@ -54,7 +54,7 @@ def framework_of(app: Any) -> str:
     return next((name for name in _READERS if name in names), "")
 
 
-def find_applications(outer: Any) -> Iterator[tuple[str, Any]]:
+def find_applications(outer: object) -> Iterator[tuple[str, Any]]:
     """Yield the framework applications that `outer` is or wraps, each after its mount path."""
     pending, seen = [("", outer)], {id(outer)}
     for prefix, candidate in pending:
@@ -67,7 +67,7 @@ def find_applications(outer: Any) -> Iterator[tuple[str, Any]]:
                 pending.append((prefix + mount, inner))
 
 
-def _wrapped_by(wrapper: Any) -> Iterator[tuple[str, Any]]:
+def _wrapped_by(wrapper: object) -> Iterator[tuple[str, object]]:
     """Yield the objects that a wrapper or middleware holds, each after its mount path.
 
     Only types are tested, since `isinstance` and `getattr` would wake lazy proxies.
@@ -93,12 +93,12 @@ def _wrapped_by(wrapper: Any) -> Iterator[tuple[str, Any]]:
             yield "", value
 
 
-def list_routes(app: Any) -> Iterator[Route]:
+def list_routes(app: object) -> Iterator[Route]:
     """Yield the routes of a framework application, without those of applications mounted in it."""
     return (route for route in _READERS[framework_of(app)](app) if route.method in METHODS)
 
 
-def mounted_in(app: Any) -> Iterator[tuple[str, str, Any]]:
+def mounted_in(app: Any) -> Iterator[tuple[str, str, object]]:
     """Yield the host, path and object of each application that is mounted in a framework application."""
     if framework_of(app) in ("starlette.Starlette", "starlette.Router"):
         for route in app.routes:
@@ -165,7 +165,7 @@ def _starlette(app: Any) -> Iterator[Route]:
                 yield Route(path, method.lower(), route.endpoint, schemas)
 
 
-def _is_of_fastapi(route: Any) -> bool:
+def _is_of_fastapi(route: object) -> bool:
     """Return whether a route is one of the documentation pages that FastAPI adds."""
     return str(getattr(getattr(route, "endpoint", None), "__module__", "")).startswith("fastapi.")
 
@@ -215,7 +215,7 @@ def _pyramid(app: Any) -> Iterator[Route]:
             yield Route(path, method.lower(), handler, schemas)
 
 
-def _django(app: Any) -> Iterator[Route]:
+def _django(app: object) -> Iterator[Route]:
     """Yield the routes of a Django application."""
     return _django_patterns(importlib.import_module("django.urls").get_resolver().url_patterns, "/")
 
@@ -256,7 +256,7 @@ def _django_view(path: str, view: Any, schemas: Mapping[str, Any]) -> Iterator[R
             yield Route(path, method, handler, schemas, owner, options)
 
 
-def _guess_methods(view: Any) -> list[str]:
+def _guess_methods(view: object) -> list[str]:
     """Return the methods that a Django function view mentions."""
     source = source_of(view)
     named = [

@@ -44,7 +44,7 @@ TEST_LOGIN_PATH = "/.demi/login"
 MOUNTS_MAX = 50
 
 
-def document_of(app: Any) -> dict[str, Any]:
+def document_of(app: object) -> dict[str, object]:
     """Return the API document of an application, its middleware and its mounts. It may have no paths.
 
     What cannot be read is listed under `LEFT_OUT`; no exception leaves this function.
@@ -60,11 +60,11 @@ def document_of(app: Any) -> dict[str, Any]:
     _share_fields_with_updates(builder.paths)
     document = {"paths": builder.paths, LEFT_OUT: builder.left_out, **builder.extensions}
     document |= {"components": {"securitySchemes": builder.schemes}, "x-files": builder.parts}
-    plain: dict[str, Any] = json.loads(json.dumps(document, default=str))
+    plain: dict[str, object] = json.loads(json.dumps(document, default=str))
     return plain
 
 
-def _applications(outer: Any) -> Iterator[tuple[str, str, Any]]:
+def _applications(outer: object) -> Iterator[tuple[str, str, object]]:
     """Yield the host, path and object of every framework application that is reached from `outer`."""
     pending = [("", "", outer)]
     for host, base, wrapper in pending:
@@ -82,11 +82,11 @@ class _DocumentBuilder:
     parts: dict[str, Any] = field(default_factory=dict)
     """The components of each merged document, kept apart because their names may clash."""
     schemes: dict[str, Any] = field(default_factory=dict)
-    extensions: dict[str, Any] = field(default_factory=dict)
+    extensions: dict[str, object] = field(default_factory=dict)
     left_out: dict[str, str] = field(default_factory=dict)
     source: str = ""
 
-    def add(self, app: Any, prefix: str, host: str) -> None:
+    def add(self, app: object, prefix: str, host: str) -> None:
         """Add an application's documented operations, and infer those of its undocumented routes."""
         for document in _own_documents(app):
             self._merge(document, prefix, host)
@@ -100,14 +100,14 @@ class _DocumentBuilder:
                 )
 
     def _add_operation(
-        self, path: str, method: str, operation: Mapping[str, Any], host: str
+        self, path: str, method: str, operation: Mapping[str, object], host: str
     ) -> None:
         """Add an operation unless the path already has one for this method."""
         self.paths.setdefault(path, {}).setdefault(
             method, {**operation, **({HOST: host} if host else {})}
         )
 
-    def _merge(self, document: Mapping[str, Any], prefix: str, host: str) -> None:
+    def _merge(self, document: Mapping[str, object], prefix: str, host: str) -> None:
         """Add the operations of an OpenAPI document under a path prefix, keeping its components separate."""
         key = str(len(self.parts))
         text = json.dumps(document, default=str).replace('"#/components/', f'"#/x-files/{key}/')
@@ -120,7 +120,7 @@ class _DocumentBuilder:
                     inherited = {"security": moved.get("security") or []}
                     self._add_operation(prefix + path, method, {**inherited, **operation}, host)
 
-    def _infer(self, route: Route, prefix: str) -> dict[str, Any]:
+    def _infer(self, route: Route, prefix: str) -> dict[str, object]:
         """Return an OpenAPI operation for a route, inferred from the source code of its handler."""
         self.source = self.source or application_source(route.view_class or route.handler)
         found = RequestFields(self.source)
@@ -132,14 +132,14 @@ class _DocumentBuilder:
         schemas = {name: {**guess_schema(name), GUESSED: True} for name in names} | {
             **route.schemas
         }
-        parameters: list[dict[str, Any]] = [
+        parameters: list[dict[str, object]] = [
             {"name": name, "in": "path", "schema": schemas[name]} for name in names
         ]
         parameters += [
             {"name": name, "in": "query", "required": True, "schema": schema}
             for name, schema in found.query.items()
         ]
-        operation: dict[str, Any] = {"parameters": parameters}
+        operation: dict[str, object] = {"parameters": parameters}
         if route.method not in ("get", "delete") and (found.body or found.has_body):
             media_type = "application/json"
             if found.has_files:
@@ -150,7 +150,7 @@ class _DocumentBuilder:
         return operation
 
 
-def _own_documents(app: Any) -> Iterator[Mapping[str, Any]]:
+def _own_documents(app: Any) -> Iterator[Mapping[str, object]]:
     """Yield the OpenAPI documents that a FastAPI or Litestar application generates for itself."""
     if framework_of(app) == "litestar.Litestar":
         yield app.openapi_schema.to_schema()
@@ -162,7 +162,7 @@ def _own_documents(app: Any) -> Iterator[Mapping[str, Any]]:
                 yield get_openapi(title="hidden", version="1", routes=hidden)
 
 
-def _hidden_routes(routes: Iterable[Any]) -> Iterator[Any]:
+def _hidden_routes(routes: Iterable[Any]) -> Iterator[object]:
     """Yield copies of the FastAPI routes that are left out of the application's OpenAPI document."""
     for route in routes:
         if hasattr(route, "dependant") and getattr(route, "include_in_schema", True) is False:
@@ -171,7 +171,7 @@ def _hidden_routes(routes: Iterable[Any]) -> Iterator[Any]:
             yield shown
 
 
-def _extensions(app: Any) -> dict[str, Any]:
+def _extensions(app: object) -> dict[str, object]:
     """Return the `x-` entries that describe the framework: HTML templates, CSRF cookie and test login."""
     framework = framework_of(app)
     if framework != "django.BaseHandler":
@@ -180,7 +180,7 @@ def _extensions(app: Any) -> dict[str, Any]:
         )
         return {HAS_PAGES: True} if templates is not None and templates.list_templates() else {}
     settings = importlib.import_module("django.conf").settings
-    found: dict[str, Any] = {HAS_PAGES: True} if settings.TEMPLATES else {}
+    found: dict[str, object] = {HAS_PAGES: True} if settings.TEMPLATES else {}
     if any("csrf" in name.lower() for name in settings.MIDDLEWARE or ()):
         found[CSRF_COOKIE] = settings.CSRF_COOKIE_NAME
     if importlib.import_module("django.apps").apps.is_installed("django.contrib.auth"):
@@ -188,7 +188,7 @@ def _extensions(app: Any) -> dict[str, Any]:
     return found
 
 
-def framework_facts(document: Mapping[str, Any]) -> dict[str, Any]:
+def framework_facts(document: Mapping[str, object]) -> dict[str, object]:
     """Return the framework's `x-` entries of an inferred document, which also apply to a user-given one."""
     return {key: document[key] for key in (CSRF_COOKIE, TEST_LOGIN) if key in document}
 

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 from random import Random
-from typing import Any
 
 from demi.core.target import Config
 from demi.history.serial import JOB, Scenario, ServiceRequest
@@ -65,7 +64,7 @@ class Pair:
         )
 
 
-def read_catalog(config: Config, own_document: Mapping[str, Any] | None) -> Catalog:
+def read_catalog(config: Config, own_document: Mapping[str, object] | None) -> Catalog:
     """Return the catalog of API operations for a web target.
 
     `--api` replaces the application's own document.

@@ -34,7 +34,7 @@ _DOCUMENT_ROUTE = re.compile(r"/(openapi|swagger|apispec\w*|api-docs|schema|__ap
 
 def complete_document(
     inferred: Mapping[str, Any] | None, backend: Backend
-) -> Mapping[str, Any] | None:
+) -> Mapping[str, object] | None:
     """Return the API document of an application's routes, improved by one that the application serves.
 
     Without readable routes, the usual paths are tried. None means that there is no document at all.
@@ -54,7 +54,7 @@ def complete_document(
     return inferred if routes else None
 
 
-def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping[str, Any]:
+def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping[str, object]:
     """Drop an API document's base path if it belongs to a proxy, so that the paths work only without it."""
     base = base_of(document, usual=True)
     plain = next((path for path in document["paths"] if "{" not in path), None)
@@ -63,7 +63,7 @@ def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping
     return document
 
 
-def _merge(inferred: Mapping[str, Any], served: Mapping[str, Any]) -> Mapping[str, Any]:
+def _merge(inferred: Mapping[str, Any], served: Mapping[str, Any]) -> Mapping[str, object]:
     """Return the served OpenAPI document, extended by the inferred operations that it lacks."""
     base = base_of(served, usual=True)
     paths = {base + path: dict(item) for path, item in served["paths"].items()}

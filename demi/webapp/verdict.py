@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Any
 
 from demi.core.invariant import Detail, Severity
 from demi.history.anomaly import Anomaly, Grade
@@ -66,7 +65,7 @@ class WebChecker:
         run: SerialRun | None,
         rules: int,
         accepted: AcceptedList,
-        recorded: Mapping[str, Any] | None = None,
+        recorded: Mapping[str, object] | None = None,
         *,
         seeded: bool = False,
     ) -> None:
@@ -111,6 +110,6 @@ class WebChecker:
         """Return whether a scenario was left unchecked because its statuses depend on chance or time."""
         return self._checker.is_unsteady(scenario)
 
-    def evidence(self, scenario: Scenario) -> dict[str, Any]:
+    def evidence(self, scenario: Scenario) -> dict[str, object]:
         """Return the sequential runs of a scenario as JSON data, so that a replay needs no backend."""
         return self._checker.runs.evidence(scenario)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 Ask = Callable[[str], Sequence[str]]
 """Sends one query to the client program and returns its output lines, without the final `DONE`.
@@ -39,7 +39,7 @@ class StoredRows(Protocol):
         """Replace what is stored by what `keep` saved."""
 
 
-def shown(rows: StoredRows, ask: Ask) -> dict[str, Any]:
+def shown(rows: StoredRows, ask: Ask) -> dict[str, object]:
     """Return the rows that are stored now, by table."""
     text = "".join(ask(rows.question))
     return {name: found or [] for name, found in json.loads(text or "{}").items()}

@@ -118,7 +118,7 @@ class InProcessBackend:
             self._world.close()
             self._world = None
 
-    def _input(self, label: str, args: Any) -> None:
+    def _input(self, label: str, args: object) -> None:
         """Give the first client an input, and run the world until it is quiescent."""
         made = External(Kind.INJECT, (CLIENTS[0],), label, args)
         self._world.step(self._world.offer((made,))[0])

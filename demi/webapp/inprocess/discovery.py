@@ -344,7 +344,7 @@ class _NotOnHosts:
     def call(self) -> Any:
         """The wrapper as a plain function, so that it binds like a method when set on a class."""
 
-        def call(*args: Any, **options: Any) -> Any:
+        def call(*args: Any, **options: Any) -> object:
             """Call the real function outside hosts; on a host, only close any coroutine arguments."""
             if HOST.get() is None:
                 return self._real(*args, **options)

@@ -72,7 +72,7 @@ class Template:
         return self._files.lock()
 
     def call(
-        self, function: Callable[[], Result], answer: Callable[[Any], Any] | None = None
+        self, function: Callable[[], Result], answer: Callable[[Any], object] | None = None
     ) -> Result:
         """Return the result of a function that runs in a fork. `answer` serves the fork's `ask_parent`."""
         self._files.restore()
@@ -103,7 +103,7 @@ class Template:
         result: Result = message[1]
         return result
 
-    def ask_parent(self, question: Any) -> Any:
+    def ask_parent(self, question: object) -> Any:
         """Have the parent compute something in another fork, and keep this fork's database files."""
         assert self.parent is not None  # this is a fork
         own = _DatabaseFiles(self._files.folder, "-of-fork")
@@ -113,7 +113,7 @@ class Template:
         return answer
 
     def _run_in_fork(
-        self, function: Callable[[], Any], parent: Connection, parent_pid: int
+        self, function: Callable[[], object], parent: Connection, parent_pid: int
     ) -> NoReturn:
         """In the forked child, call the function, send its result or error to the parent, and exit."""
         try:

@@ -46,7 +46,7 @@ class _RecordedIdsRun:
         return replace(run, first=tuple(first))
 
 
-def _renamed(value: Any, names: Mapping[str, str]) -> Any:
+def _renamed(value: object, names: Mapping[str, str]) -> object:
     """Replace words according to `names` in every string and key of a JSON value."""
     if isinstance(value, dict):
         return {_renamed(name, names): _renamed(child, names) for name, child in value.items()}

@@ -27,7 +27,7 @@ class _TooLargeError(Exception):
     """A variable has more than `VALUES_MAX` values."""
 
 
-def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, Any], list[str]]:
+def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, object], list[str]]:
     """Return the variables of an application's own modules as JSON data, and the names of the too large.
 
     The attributes of the application's own classes and objects, and of `app.state`, count as variables.
@@ -53,8 +53,8 @@ def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, Any], l
 
 
 def _flatten(
-    prefix: str, namespace: Mapping[str, Any], own: Collection[str], visited: set[int]
-) -> Iterator[tuple[str, Any]]:
+    prefix: str, namespace: Mapping[str, object], own: Collection[str], visited: set[int]
+) -> Iterator[tuple[str, object]]:
     """Yield the variables of a namespace. An object that has several names gets the first."""
     for name, value in [*namespace.items()]:
         kind = type(value)  # `isinstance` would ask a proxy, which may run the application's code
@@ -74,7 +74,7 @@ def _flatten(
         yield from _flatten(f"{prefix}.{name}", inner, own, visited)
 
 
-def _attributes(value: Any, own: Collection[str]) -> dict[str, Any] | None:
+def _attributes(value: object, own: Collection[str]) -> dict[str, object] | None:
     """Return the attributes of an object of the application, or None for any other value."""
     kind = type(value)
     if kind.__name__ == "State" and kind.__module__.startswith("starlette"):
@@ -100,7 +100,7 @@ class _Copier:
         self._count = 0
         self._enclosing: list[int] = []
 
-    def copy(self, value: Any) -> Any:
+    def copy(self, value: Any) -> object:
         """Convert a value to JSON data, or to `_OPAQUE` if it cannot be compared."""
         self._count += 1
         if self._count > VALUES_MAX:
@@ -122,7 +122,7 @@ class _Copier:
         finally:
             self._enclosing.pop()
 
-    def _copy_container(self, value: Any) -> Any:
+    def _copy_container(self, value: Any) -> object:
         """Convert a collection, queue or object of the application to JSON data."""
         kind = type(value)
         if kind.__module__ in ("queue", "asyncio.queues"):

@@ -38,7 +38,7 @@ def objects_of(module: str, name: str) -> list[Any]:
     )
 
 
-def make_tables(app: Any, roots: Collection[str]) -> None:
+def make_tables(app: object, roots: Collection[str]) -> None:
     """Add the tables that are missing in the application's SQLite files. Raises MigrationError."""
     try:
         if is_django(app):

@@ -126,7 +126,7 @@ def build_services(
     )
 
 
-def _run_hook(hook: str, app: Any, host: Host) -> None:
+def _run_hook(hook: str, app: object, host: Host) -> None:
     """Run one `--setup` hook, an SQL file or Python code; raise TargetError if it fails."""
     try:
         if is_sql_hook(hook):

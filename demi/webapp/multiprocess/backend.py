@@ -83,7 +83,7 @@ class WorkerEndedError(NoAnswerError):
 class Heard(NamedTuple):
     """The messages and output lines that were captured from an application during some requests."""
 
-    messages: list[dict[str, Any]]
+    messages: list[dict[str, object]]
     """The content of the messages between it, its workers and its databases."""
     output: list[str]
 
@@ -346,7 +346,7 @@ class ProcessBackend:
             by_job = node != self.deployment.service
             yield from (replace(access, by_job=by_job) for access in accesses_in_traffic(own))
 
-    def _fields_of(self, message: Event) -> dict[str, Any]:
+    def _fields_of(self, message: Event) -> dict[str, object]:
         """Return the payload of a message as a dictionary."""
         payload = self.world.payload(message)
         return payload if isinstance(payload, dict) else {"data": payload}
@@ -365,7 +365,7 @@ class ProcessBackend:
         """Execute events until no message is in flight."""
         self._until(lambda: not any(event[0] == Kind.DELIVER for event in self._candidates()))
 
-    def _offer(self, *given: tuple[str, str, Mapping[str, Any]]) -> None:
+    def _offer(self, *given: tuple[str, str, Mapping[str, object]]) -> None:
         """Offer several inputs at once, each given as (node, label, args)."""
         made = []
         for node, label, args in given:
@@ -530,7 +530,7 @@ class ProcessBackend:
         del lines[before:]
         return output[:-1]
 
-    def _show(self, store: str) -> dict[str, Any]:
+    def _show(self, store: str) -> dict[str, object]:
         """Return the current rows of a store, by table."""
         return shown(self.rows[store], partial(self.query_database, looks_into(store)))
 
@@ -797,7 +797,7 @@ def _advise_on_start(output: Sequence[str]) -> str:
     return "try starting it by hand in its folder; you can put the variables it needs in .env"
 
 
-def _differing_tables(first: Mapping[str, Any], second: Mapping[str, Any]) -> list[str]:
+def _differing_tables(first: Mapping[str, Any], second: Mapping[str, object]) -> list[str]:
     """Return the sorted names of the tables whose rows differ between two states."""
     names = sorted(first.keys() | second.keys())
     return [name for name in names if first.get(name, []) != second.get(name, [])]

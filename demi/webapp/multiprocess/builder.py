@@ -41,7 +41,7 @@ class StoredData:
 class _Tables(dict[str, Any]):
     """The tables by name; a missing name raises TargetError with a suggestion."""
 
-    def __missing__(self, name: str) -> Any:
+    def __missing__(self, name: str) -> object:
         raise TargetError(
             f"an invariant reads the table {name!r}, which does not exist",
             remedy=nearest(name, self),

@@ -74,7 +74,7 @@ class Deployment:
     servers: Mapping[str, Server]
     service: str
     databases: Mapping[str, DatabaseNode]
-    document: Mapping[str, Any] | None = None
+    document: Mapping[str, object] | None = None
     folder: Path = field(default_factory=Path)
     one_machine: bool = True
     subfolder: Path = field(default_factory=Path)
@@ -149,7 +149,7 @@ class Deployment:
         return made.make({name: config[name] for name in made.unlisted if name in config})
 
     def _built(
-        self, clients: Sequence[str], looked_into: Sequence[str] | Mapping[str, Any]
+        self, clients: Sequence[str], looked_into: Sequence[str] | Mapping[str, object]
     ) -> TargetBuilder:
         """Return the builder of all nodes: the servers, `clients`, and a client for each store to read."""
         why, _ = missing()
@@ -210,7 +210,7 @@ def deployment_target(
     name: str,
     stack_of: Callable[[Config], Deployment],
     project: Path,
-    settings: Mapping[str, Any] = MappingProxyType({}),
+    settings: Mapping[str, object] = MappingProxyType({}),
 ) -> Target:
     """Return the target of a deployment, in which each run starts all servers.
 
@@ -225,7 +225,7 @@ def deployment_target(
         """Return the deployment for a configuration, with an effects node under the graded rules."""
         return replace(stack_of(config), has_effects_node=config[RULES] >= GRADED_RULES)
 
-    def look_in(draw: Any, names: Any, number: int) -> list[External]:
+    def look_in(draw: object, names: object, number: int) -> list[External]:
         """Return a placeholder request as the only generated input."""
         return [External(Kind.INJECT, (CLIENTS[0],), "ask", {"request": PLACEHOLDER_REQUEST})]
 
@@ -262,7 +262,7 @@ def _documented(stack: Deployment, config: Config) -> Deployment:
     return replace(stack, document=read_api_document(Path(config["api"]), config.get("host", "")))
 
 
-def ask(request: dict[str, Any]) -> dict[str, Any]:
+def ask(request: dict[str, object]) -> dict[str, object]:
     """The input that makes a client send a request, in the form that `http_client.py` reads."""
     return request
 
@@ -293,7 +293,7 @@ def stack_of(
     folder: Path,
     addresses: Sequence[str],
     environment: Mapping[str, str],
-    document: Mapping[str, Any] | None = None,
+    document: Mapping[str, object] | None = None,
     *,
     workers: Sequence[str] = (),
     hooks: Sequence[str] = (),

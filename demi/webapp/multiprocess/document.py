@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any
 
 from demi.core.errors import TargetError
 from demi.webapp.multiprocess.backend import ProcessBackend
@@ -14,7 +13,7 @@ from demi.webapp.routes import framework_facts
 from demi.webapp.served_document import complete_document, without_wrong_base
 
 
-def find_document(backend: ProcessBackend, deployment: Deployment) -> Mapping[str, Any]:
+def find_document(backend: ProcessBackend, deployment: Deployment) -> Mapping[str, object]:
     """Return the OpenAPI document that the user gave, or else one built from the running application.
 
     Raises TargetError if there is none.

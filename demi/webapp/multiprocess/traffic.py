@@ -37,7 +37,7 @@ class PreparedStatements:
         return executed
 
 
-def is_write(message: Mapping[str, Any]) -> bool:
+def is_write(message: Mapping[str, object]) -> bool:
     """Return whether a message asks a database to change or commit something."""
     sql, words = str(message.get("sql", "")), message.get("data")
     accesses = (
@@ -48,7 +48,7 @@ def is_write(message: Mapping[str, Any]) -> bool:
     )
 
 
-def is_job_statement(message: Mapping[str, Any]) -> bool:
+def is_job_statement(message: Mapping[str, object]) -> bool:
     """Return whether a worker's message to Redis concerns the application's data, and not a task queue."""
     words = message.get("data")
     if not isinstance(words, list) or not words or is_taking_job(str(words[0])):

@@ -40,7 +40,7 @@ def divert_connections(
         is_own = name in own_hosts or name in ("", "localhost", socket.gethostname())
         return "" if is_own or _is_address(name) else name
 
-    def diverted_resolve(host: Any, port: Any, *args: Any, **options: Any) -> Any:
+    def diverted_resolve(host: Any, port: Any, *args: Any, **options: Any) -> object:
         """Resolve an outside host name to a reserved address, and any other name as usual."""
         name = outside_name(host)
         if not name:
@@ -59,19 +59,21 @@ def divert_connections(
         else:
             connect(sock, address)
 
-    def diverted_wrap_socket(context: Any, sock: socket.socket, *args: Any, **options: Any) -> Any:
+    def diverted_wrap_socket(
+        context: object, sock: socket.socket, *args: Any, **options: Any
+    ) -> object:
         """Skip TLS for a socket to an outside host, since the stub speaks plain text."""
         name = outside_name(options.get("server_hostname"))
         return _PlainSocket(sock, name) if name else wrap_socket(context, sock, *args, **options)
 
     def diverted_wrap_bio(
-        context: Any,
+        context: object,
         incoming: Any,
         outgoing: Any,
         server_side: bool = False,
-        server_hostname: Any = None,
-        session: Any = None,
-    ) -> Any:
+        server_hostname: object = None,
+        session: object = None,
+    ) -> object:
         """Skip TLS for a memory BIO to an outside host, since the stub speaks plain text."""
         name = outside_name(server_hostname)
         if name:
@@ -103,7 +105,7 @@ class _FakeTlsSession:
         """Do nothing: the simulated connection is not encrypted."""
         pass
 
-    def getpeercert(self, binary_form: bool = False) -> Any:
+    def getpeercert(self, binary_form: bool = False) -> object:
         """Return a minimal certificate for the requested host name, or None in binary form."""
         return None if binary_form else {"subjectAltName": (("DNS", self.server_hostname),)}
 
@@ -153,7 +155,7 @@ class _PlainObject(_FakeTlsSession):
         """Pass data on to the outgoing buffer unencrypted."""
         return self._outgoing.write(data)
 
-    def read(self, size: int = 1024, buffer: Any = None) -> Any:
+    def read(self, size: int = 1024, buffer: Any = None) -> object:
         """Read from the incoming buffer. Raise SSLWantReadError if it is empty and still open."""
         data = self._incoming.read(size)
         if not data and not self._incoming.eof:

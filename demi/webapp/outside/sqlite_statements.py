@@ -50,7 +50,7 @@ class StatementPeer:
 
 def make_announcer(address: tuple[str, int]) -> Callable[[object], None]:
     """Return a function that announces a statement to the peer at an address, and waits for the reply."""
-    idle: dict[int, list[Any]] = {}  # by process, since a fork must not use its parent's sockets
+    idle: dict[int, list[object]] = {}  # by process, since a fork must not use its parent's sockets
     open_socket = _socket.socket  # gevent does not replace it, and SQLite does not yield either
 
     def exchange(connection: Any, message: bytes) -> None:
@@ -89,18 +89,18 @@ def announce_statements(announce: Callable[[object], None]) -> None:
     connect = module.connect
 
     @cache
-    def announcing_cursor(base: Any) -> Any:
+    def announcing_cursor(base: Any) -> object:
         """Return a subclass of a cursor class that announces its statements."""
 
         class Cursor(base):  # type: ignore[misc]
             """An SQLite cursor that announces each statement before it runs."""
 
-            def execute(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+            def execute(self, sql: str, /, *arguments: object, **options: object) -> Any:
                 """Announce a statement, then execute it."""
                 announce(sql)
                 return super().execute(sql, *arguments, **options)
 
-            def executemany(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+            def executemany(self, sql: str, /, *arguments: object, **options: object) -> object:
                 """Announce a statement once, then execute it for all rows."""
                 announce(sql)
                 return super().executemany(sql, *arguments, **options)
@@ -108,13 +108,13 @@ def announce_statements(announce: Callable[[object], None]) -> None:
         return Cursor
 
     @cache
-    def announcing_connection(base: Any) -> Any:
+    def announcing_connection(base: Any) -> object:
         """Return a subclass of a connection class that announces its statements."""
 
         class Connection(base):  # type: ignore[misc]
             """An SQLite connection that announces each statement before it runs."""
 
-            def cursor(self, factory: Any = None) -> Any:
+            def cursor(self, factory: Any = None) -> object:
                 """Return a cursor that announces its statements."""
                 if factory is None and base.cursor is not module.Connection.cursor:
                     return super().cursor()  # the application's own class chooses the cursor
@@ -122,12 +122,12 @@ def announce_statements(announce: Callable[[object], None]) -> None:
                 is_class = isinstance(factory, type)
                 return super().cursor(announcing_cursor(factory) if is_class else factory)
 
-            def execute(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+            def execute(self, sql: str, /, *arguments: object, **options: object) -> Any:
                 """Announce a statement, then execute it."""
                 announce(sql)
                 return super().execute(sql, *arguments, **options)
 
-            def executemany(self, sql: str, /, *arguments: Any, **options: Any) -> Any:
+            def executemany(self, sql: str, /, *arguments: object, **options: object) -> object:
                 """Announce a statement once, then execute it for all rows."""
                 announce(sql)
                 return super().executemany(sql, *arguments, **options)
@@ -139,7 +139,7 @@ def announce_statements(announce: Callable[[object], None]) -> None:
 
         return Connection
 
-    def announcing_connect(*arguments: Any, **options: Any) -> Any:
+    def announcing_connect(*arguments: object, **options: object) -> object:
         """Call `sqlite3.connect` with a connection class that announces its statements."""
         factory = options.get("factory", module.Connection)
         if len(arguments) < 6 and isinstance(factory, type):  # the factory is the sixth argument

@@ -166,7 +166,7 @@ class Stub:
         return "stub_" + sha256(f"{self._salt}/{source}".encode()).hexdigest()[:16]
 
 
-def _default_response(path: str, content: Any, new_id: str) -> Response:
+def _default_response(path: str, content: object, new_id: str) -> Response:
     """Return a success that repeats the request's fields and adds those that clients usually read."""
     resource = re.sub(r"\W", "_", path.rstrip("/").rpartition("/")[2]).removesuffix("s")
     ids = dict.fromkeys((*_ID_FIELDS, f"{resource}_id"), new_id)
@@ -178,7 +178,7 @@ def _default_response(path: str, content: Any, new_id: str) -> Response:
     return Response(200, {"content-type": "application/json"}, json.dumps(data).encode())
 
 
-def _decode_body(content_type: str, body: bytes) -> Any:
+def _decode_body(content_type: str, body: bytes) -> object:
     """Decode a request body as multipart, JSON, a form or text, for recording."""
     if content_type.startswith("multipart/"):
         head = f"content-type: {content_type}\r\n\r\n".encode("latin1", "replace")

@@ -40,7 +40,7 @@ def install(
             os.dup2(client.fileno(), sock.fileno(), inheritable=False)
         threading.Thread(target=_serve, args=(server, peer), daemon=True).start()
 
-    def set_option_if_supported(sock: socket.socket, *args: Any) -> None:
+    def set_option_if_supported(sock: socket.socket, *args: object) -> None:
         """Set a socket option, ignoring those that a diverted socket does not support."""
         try:
             set_option(sock, *args)
@@ -48,10 +48,10 @@ def install(
             if error.errno != errno.EOPNOTSUPP:
                 raise
 
-    def with_internet_address(get_name: Callable[[socket.socket], Any]) -> Any:
+    def with_internet_address(get_name: Callable[[socket.socket], object]) -> object:
         """Wrap `getsockname` or `getpeername` so that a diverted socket reports an IPv4 address."""
 
-        def get(sock: socket.socket) -> Any:
+        def get(sock: socket.socket) -> object:
             """Return a socket's address, or a loopback address if the socket has been diverted."""
             name = get_name(sock)
             is_diverted = sock.family == socket.AF_INET and not isinstance(name, tuple)

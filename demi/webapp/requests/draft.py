@@ -242,7 +242,9 @@ class Draft:
         self.setup[positions[-1]] = {**self.setup[positions[-1]], "holds_job": positions[-1]}
         return {"operation": JOB + operation.name, "job": positions[-1]}
 
-    def refer_to_any(self, operation: ApiOperation, name: str, default: Any, depth: int) -> Any:
+    def refer_to_any(
+        self, operation: ApiOperation, name: str, default: object, depth: int
+    ) -> object:
         """Return a reference to the field `name` of any response, after requests that may have one."""
         guesses = self.catalog.producers.guess(name, operation.path)
         if depth or not guesses or not re.fullmatch(r"\w+", name):
@@ -351,7 +353,7 @@ class _RequestBuilder:
                 value = self._parameter(parameter, name.lower().replace("-", "_"))
                 headers[name.lower()] = encode_simple(value)
         query += [f"{quote(name)}={quote(value)}" for name, value in credentials["query"].items()]
-        request: dict[str, Any] = {
+        request: dict[str, object] = {
             "operation": operation.name,
             "method": operation.method,
             "path": path + ("?" + "&".join(query) if query else ""),
@@ -383,13 +385,13 @@ class _RequestBuilder:
             optionals == Optionals.SOME and self._draft.random.random() < 0.5
         )
 
-    def _draw_parameter(self, parameter: Schema, name: str) -> Any:
+    def _draw_parameter(self, parameter: Schema, name: str) -> object:
         """Generate a value for a parameter from its schema and examples."""
         document = self._catalog.document
         media = resolve(document, next(iter(parameter.get("content", {}).values()), parameter))
         return self._values.draw(media.get("schema", {}), name, example_of(document, media))
 
-    def _parameter(self, parameter: Schema, name: str) -> Any:
+    def _parameter(self, parameter: Schema, name: str) -> object:
         """Return a parameter's value: from an OpenAPI link, or generated with references to earlier
         responses.
         """
@@ -427,7 +429,7 @@ class _RequestBuilder:
 
         return PARAMETER.sub(fill, self._operation.path)
 
-    def _body(self) -> dict[str, Any]:
+    def _body(self) -> dict[str, object]:
         """Generate the request's body, and return its `body`, `form` and `files` keys."""
         operation, style, document = self._operation, self._style, self._catalog.document
         media_type = style.media_type or operation.media_type
@@ -454,7 +456,7 @@ class _RequestBuilder:
         body = replace_identifiers(body, self._reference)
         return encode_body(media_type or "application/json", body, files)
 
-    def _session_fields(self, body: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    def _session_fields(self, body: Mapping[str, object]) -> Iterator[tuple[str, object]]:
         """Yield the fields that only the logged-in user knows: the password, and tokens from responses."""
         for name, value in body.items():
             if (linked := self._linked(name)) is not None:
@@ -497,7 +499,7 @@ class _RequestBuilder:
         position = self._draft.produce(producer, nth, self._depth)
         return f"${position}.{re.sub(r'[^A-Za-z0-9_]', '_', identifier.name)}"
 
-    def _linked(self, name: str) -> Any:
+    def _linked(self, name: str) -> object:
         """Return the reference that an OpenAPI link gives for a parameter or field, or None."""
         source_name, expression = self._operation.links.get(name, ("", ""))
         source = self._catalog.by_name.get(source_name)
@@ -511,7 +513,7 @@ class _RequestBuilder:
         return f"${position}.{re.split(r'[^A-Za-z0-9_]', expression)[-1] or 'id'}"
 
 
-def _require_credentials(document: Schema, schema: Any, registers: bool, depth: int = 2) -> Any:
+def _require_credentials(document: Schema, schema: object, registers: bool, depth: int = 2) -> Any:
     """Return the schema of a login or registration in which the fields for credentials are required."""
     properties = properties_of(document, schema)
     if not properties or not depth:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from typing import Any
 from urllib.parse import quote
 
 from demi.importers.swagger import MULTIPART, URLENCODED
@@ -15,7 +14,7 @@ _DELIMITERS = {"spaceDelimited": "%20", "pipeDelimited": "%7C", "tabDelimited": 
 _REFERENCE = re.compile(r"\$(\d+\.\w+|\{\d+#[^{}]*\})")
 
 
-def encode_simple(value: Any) -> str:
+def encode_simple(value: object) -> str:
     """Return a value as it stands in a path, header or cookie."""
     if isinstance(value, dict):
         value = [part for pair in value.items() for part in pair]
@@ -24,7 +23,7 @@ def encode_simple(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def encode_query(parameter: Schema, value: Any) -> list[str]:
+def encode_query(parameter: Schema, value: object) -> list[str]:
     """Return the `name=value` pairs of a query parameter, escaped."""
     name, style = parameter["name"], str(parameter.get("style", "form"))
     explode = parameter.get("explode", style == "form")
@@ -38,13 +37,13 @@ def encode_query(parameter: Schema, value: Any) -> list[str]:
     return [f"{quote(name)}={_escape(value)}"]
 
 
-def _escape(value: Any) -> str:
+def _escape(value: object) -> str:
     """Percent-encode a query value, leaving references to earlier responses intact."""
     text = encode_simple(value)
     return text if _REFERENCE.fullmatch(text) else quote(text, safe=",@:/")
 
 
-def encode_body(media_type: str, body: Any, files: Sequence[str]) -> dict[str, Any]:
+def encode_body(media_type: str, body: object, files: Sequence[str]) -> dict[str, object]:
     """Return the keys `body`, `form` and `files` of a request."""
     if media_type == "application/json":
         return {"body": body}
@@ -57,7 +56,7 @@ def encode_body(media_type: str, body: Any, files: Sequence[str]) -> dict[str, A
     return {"body": fields, "form": MULTIPART, **({"files": list(files)} if files else {})}
 
 
-def _form_value(value: Any) -> Any:
+def _form_value(value: object) -> object:
     """Convert a value for a form field; booleans and objects become JSON."""
     if isinstance(value, list):
         return [_form_value(entry) for entry in value]

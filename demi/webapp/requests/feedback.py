@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Any
 
 from demi.history.serial import ServiceRequest
 from demi.webapp.handler_fields import guess_schema
@@ -35,7 +34,7 @@ _HINTS: dict[str, Schema] = {
 
 
 def correct_style(
-    style: RequestStyle, request: ServiceRequest, response_body: Any
+    style: RequestStyle, request: ServiceRequest, response_body: object
 ) -> RequestStyle | None:
     """Return a style in which the fields that a response complains about are added, retyped or dropped.
 
@@ -57,7 +56,7 @@ def correct_style(
     return None if fields == style.fields else replace(style, fields=fields)
 
 
-def _complaints(body: Any) -> Iterator[tuple[str, str]]:
+def _complaints(body: object) -> Iterator[tuple[str, str]]:
     """Yield the name of each field that an error mentions, with the message."""
     if isinstance(body, str) and len(body) < TEXT_MAX:
         for quoted, plain in _NAMED_IN_TEXT.findall(body):

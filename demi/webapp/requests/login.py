@@ -305,7 +305,7 @@ def _api_key_placement(scheme: Schema) -> dict[str, str] | None:
     return {"in": location, "name": str(name).lower() if location == "header" else str(name)}
 
 
-def with_credentials(body: Any, user: User, by_email: bool, is_typed: bool = True) -> Any:
+def with_credentials(body: object, user: User, by_email: bool, is_typed: bool = True) -> Any:
     """Return a generated body with a user's credentials in the fields that take them, at any depth.
 
     Unless `is_typed`, the types of its values were only guessed, so a name may replace a number.

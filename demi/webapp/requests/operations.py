@@ -134,7 +134,7 @@ def properties_of(document: Schema, schema: Any, depth: int = 3) -> dict[str, An
     return found
 
 
-def _nested_field_names(document: Schema, schema: Any) -> Iterator[str]:
+def _nested_field_names(document: Schema, schema: object) -> Iterator[str]:
     """Yield the property names of a schema and of its direct children."""
     for name, inner in properties_of(document, schema).items():
         yield name

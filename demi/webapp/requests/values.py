@@ -47,11 +47,11 @@ class Identifier:
     """A field that names something which an earlier request creates."""
 
     name: str
-    stand_in: Any
+    stand_in: object
     """A value that fits the field's schema."""
 
 
-def replace_identifiers(value: Any, replacement: Callable[[Identifier], Any]) -> Any:
+def replace_identifiers(value: object, replacement: Callable[[Identifier], object]) -> object:
     """Return a generated value with each `Identifier` replaced."""
     if isinstance(value, dict):
         return {name: replace_identifiers(entry, replacement) for name, entry in value.items()}
@@ -60,7 +60,7 @@ def replace_identifiers(value: Any, replacement: Callable[[Identifier], Any]) ->
     return replacement(value) if isinstance(value, Identifier) else value
 
 
-def find_schema_error(document: Schema, schema: Any, value: Any) -> str:
+def find_schema_error(document: Schema, schema: object, value: object) -> str:
     """Return why a value does not fit a schema of the API document, or "" if it fits."""
     from jsonschema import Draft202012Validator  # takes 60 ms to import
 
@@ -78,7 +78,7 @@ def find_schema_error(document: Schema, schema: Any, value: Any) -> str:
 _REFERABLE = ("components", "definitions", "$defs", "paths", "parameters", "x-files")
 
 
-def _local_registry() -> Any:
+def _local_registry() -> object:
     """Return an empty schema registry, since by default the library downloads remote references."""
     from referencing import Registry
 
@@ -102,7 +102,7 @@ class ValueGenerator:
     """The second of the two sample words is the first party of a transfer."""
     _size: int = 0
 
-    def draw(self, schema: Any, name: str, example: Any = None) -> Any:
+    def draw(self, schema: object, name: str, example: object = None) -> object:
         """Return a value for a field. `example` is one that the API document gives beside the schema."""
         self._size = 0
         return self._draw(schema, name, example, 0)
@@ -160,7 +160,7 @@ class ValueGenerator:
             schema = _merge(schema, self._flatten(part, inherited))
         return schema
 
-    def _object(self, schema: Schema, example: Any, depth: int) -> dict[str, Any]:
+    def _object(self, schema: Schema, example: Any, depth: int) -> dict[str, object]:
         """Generate an object with a schema's required properties and the wanted optional ones."""
         properties, shown = schema.get("properties", {}), example or {}
         required = schema.get("required", ())
@@ -193,14 +193,14 @@ class ValueGenerator:
             return self.random.random() < OPTIONAL_SHARE
         return not example or name in example
 
-    def _array(self, schema: Schema, name: str, example: Any, depth: int) -> list[Any]:
+    def _array(self, schema: Schema, name: str, example: Any, depth: int) -> list[object]:
         """Generate a short array that satisfies a schema's length and uniqueness constraints."""
         prefix = schema.get("prefixItems", ())
         wanted = 0 if self.optionals == Optionals.NONE and depth > 1 else 1
         length = min(
             max(schema.get("minItems", 0), len(prefix), wanted), schema.get("maxItems", SIZE_MAX)
         )
-        found: list[Any] = []
+        found: list[object] = []
         for index in range(length if depth < DEPTH_MAX else 0):
             if self._size > SIZE_MAX:
                 break
@@ -217,7 +217,9 @@ class ValueGenerator:
             found.append(value)
         return found
 
-    def _number(self, schema: Schema, name: str, examples: list[Any], whole: bool) -> int | float:
+    def _number(
+        self, schema: Schema, name: str, examples: list[object], whole: bool
+    ) -> int | float:
         """Generate a number that satisfies a schema: an example, or one near the smallest allowed."""
         shown = [
             Fraction(str(entry))
@@ -236,7 +238,7 @@ class ValueGenerator:
                 picked = self.random.choice([picked, picked, *others])
         return int(picked) if picked.denominator == 1 else float(picked)
 
-    def _text(self, schema: Schema, name: str, examples: list[Any]) -> str:
+    def _text(self, schema: Schema, name: str, examples: list[object]) -> str:
         """Generate a string that satisfies a schema's format, length and pattern."""
         variant = self.random.randrange(2)
         if FIRST_PARTY.search(name) or SECOND_PARTY.search(name):  # the two parties must differ
@@ -255,7 +257,7 @@ class ValueGenerator:
         return next((text for text in candidates if _fits_text(schema, text)), padded)
 
 
-def _examples(schema: Schema) -> list[Any]:
+def _examples(schema: Schema) -> list[object]:
     """Return a schema's example, examples and default, which may include None."""
     listed = schema.get("examples")
     return [
@@ -265,7 +267,7 @@ def _examples(schema: Schema) -> list[Any]:
     ]
 
 
-def _first(values: list[Any], kind: type) -> Any:
+def _first(values: list[object], kind: type) -> object:
     """Return the first value of the given type, or None."""
     return next((value for value in values if isinstance(value, kind)), None)
 
@@ -279,7 +281,7 @@ _IMPLIED_TYPES = {
 }
 
 
-def _type_of(schema: Schema, examples: list[Any]) -> str:
+def _type_of(schema: Schema, examples: list[object]) -> str:
     """Return a schema's JSON type, inferring it from its keywords or examples if it is not declared."""
     declared = schema.get("type")
     if isinstance(declared, list):
@@ -288,7 +290,7 @@ def _type_of(schema: Schema, examples: list[Any]) -> str:
     return declared or implied or _JSON_TYPES.get(type(examples[0]) if examples else str, "string")
 
 
-def _discriminator(schema: Schema, branch: Any) -> Schema | None:
+def _discriminator(schema: Schema, branch: object) -> Schema | None:
     """Return a schema that fixes the property by which a server tells the chosen subtype."""
     discriminator = schema.get("discriminator")
     if not (
@@ -303,7 +305,7 @@ def _discriminator(schema: Schema, branch: Any) -> Schema | None:
     return {"properties": {name: {"default": tag}}, "required": [name]}
 
 
-def _merge(first: Schema, second: Schema) -> dict[str, Any]:
+def _merge(first: Schema, second: Schema) -> dict[str, object]:
     """Return a schema with the constraints of both."""
     merged = {**second, **first}
     for key in (key for key in first if key in second):
@@ -322,13 +324,13 @@ def _merge(first: Schema, second: Schema) -> dict[str, Any]:
     return merged
 
 
-def _is_unknown_reference(name: str, value: Any) -> bool:
+def _is_unknown_reference(name: str, value: object) -> bool:
     """Return whether a field is the id of a row that no request creates; an invented id would be refused."""
     inner = value[0] if isinstance(value, list) and value else value
     return re.search(r"(_id|[a-z]I[dD])s?$", name) is not None and not isinstance(inner, Identifier)
 
 
-def _make_distinct(value: Any, index: int) -> Any:
+def _make_distinct(value: Any, index: int) -> object:
     """Vary a number or string by `index`, so that the items of an array differ."""
     if type(value) in (int, float):
         return value + index

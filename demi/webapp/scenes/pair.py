@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from typing import Any
 
 import msgspec
 
@@ -43,7 +42,7 @@ class PairConfig(msgspec.Struct):
     manage_py: str = ""
     """The script that runs the test, if that is not pytest."""
 
-    def as_settings(self) -> dict[str, Any]:
+    def as_settings(self) -> dict[str, object]:
         """Return the fields as the settings of a target."""
         return dict(sorted(msgspec.structs.asdict(self).items()))
 

@@ -70,7 +70,7 @@ class RaceSession:
         real = getattr(unittest.TestCase, "_callTestMethod")  # noqa: B009 - typeshed does not know it
         recorder = self.recorder
 
-        def call_test_method(case: Any, method: Any) -> None:
+        def call_test_method(case: Any, method: object) -> None:
             """Run a unittest method, and then race the scenes of its requests if it passed."""
             __tracebackhide__ = True
             has_passed = False

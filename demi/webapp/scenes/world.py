@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 from hashlib import blake2b
-from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
@@ -138,7 +137,7 @@ class SceneWorld(View):
         """Return the world itself, which is its own view."""
         return self
 
-    def state(self, node: int) -> dict[str, Any]:
+    def state(self, node: int) -> dict[str, object]:
         """Return the status of a request, or for a database the number of writes per table."""
         if node >= len(REQUEST_NODES):
             workers = self.execution.workers.values()

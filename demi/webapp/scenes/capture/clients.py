@@ -45,7 +45,7 @@ class ClientHooks:
         """Patch Django's test client so that its requests are observed and can be sent again."""
         real = module.ClientHandler.__call__
 
-        def call(handler: Any, environ: dict[str, Any]) -> Any:
+        def call(handler: Any, environ: dict[str, Any]) -> object:
             """Handle a request of Django's test client, and report it to the recorder."""
             if not self._recorder.is_listening:
                 return real(handler, environ)
@@ -87,7 +87,9 @@ class ClientHooks:
         """Patch WebTest's client so that its requests are observed."""
         real = module.TestRequest.call_application
 
-        def call_application(request: Any, application: Any, *rest: Any, **options: Any) -> Any:
+        def call_application(
+            request: object, application: object, *rest: object, **options: object
+        ) -> object:
             """Let WebTest call the application through the observing wrapper."""
             return real(request, self._observe_wsgi(application), *rest, **options)
 
@@ -98,7 +100,7 @@ class ClientHooks:
         _wrap_app(module._TestClientTransport, self._observe_asgi)
         real = module.TestClient._portal_factory
 
-        def portal_factory(client: Any) -> Any:
+        def portal_factory(client: Any) -> object:
             """Return the client's event loop portal, making a new one in a worker, which lacks the
             old one's thread.
             """
@@ -134,10 +136,10 @@ class ClientHooks:
                 request.environ[name] = value
         return request
 
-    def _observe_wsgi(self, app: Any) -> Any:
+    def _observe_wsgi(self, app: Any) -> object:
         """Return a WSGI application that reports each request to the recorder and then calls `app`."""
 
-        def observed(environ: dict[str, Any], start_response: Any) -> Any:
+        def observed(environ: dict[str, Any], start_response: Any) -> object:
             """Call the WSGI application, reporting the request and its status to the recorder."""
             if not self._recorder.is_listening:
                 return app(environ, start_response)
@@ -146,7 +148,7 @@ class ClientHooks:
                 request, lambda again: _send_wsgi(app, again, original)
             ) as seen:
 
-                def note_status(status: str, *rest: Any, **options: Any) -> Any:
+                def note_status(status: str, *rest: Any, **options: object) -> object:
                     """Record the response status, then call the real `start_response`."""
                     seen.status = int(status[:3])
                     return start_response(status, *rest, **options)
@@ -155,7 +157,7 @@ class ClientHooks:
 
         return observed
 
-    def _observe_asgi(self, app: Any) -> Any:
+    def _observe_asgi(self, app: Any) -> object:
         """Return an ASGI application that reports each HTTP request to the recorder and then calls `app`."""
 
         async def observed(scope: dict[str, Any], receive: Any, send: Any) -> None:
@@ -180,7 +182,7 @@ class ClientHooks:
             )
             original = {name: copy.copy(value) for name, value in scope.items()}
 
-            async def receive_again() -> Any:
+            async def receive_again() -> object:
                 """Return the request's messages that were already read, and then any further ones."""
                 return messages.pop(0) if messages else await receive()
 
@@ -204,12 +206,12 @@ def _is_encodable(text: str) -> bool:
     return not any("\ud800" <= character <= "\udfff" for character in text)
 
 
-def _wrap_app(transport: Any, observe: Callable[[Any], Any]) -> None:
+def _wrap_app(transport: object, observe: Callable[[Any], Any]) -> None:
     """Make a transport call its application through `observe`, while `transport.app` stays what it was."""
     name = "handle_request" if "handle_request" in vars(transport) else "handle_async_request"
     real = getattr(transport, name)
 
-    def handle(self: Any, request: Any) -> Any:
+    def handle(self: Any, request: object) -> object:
         """Handle a request with a copy of the transport whose application is observed."""
         observed = copy.copy(self)
         observed.app = observe(self.app)
@@ -228,7 +230,7 @@ def _answer(status: int, headers: Iterable[tuple[str, str]], body: bytes) -> Ans
     return status, None
 
 
-def _environ_of(request: Request, original: dict[str, Any]) -> dict[str, Any]:
+def _environ_of(request: Request, original: dict[str, object]) -> dict[str, object]:
     """Build the WSGI environ for a request, reusing the non-string entries of the test's original environ."""
     objects = {
         name: value
@@ -256,7 +258,7 @@ def _note_flask_errors(gate: Gate) -> None:
     # Extensions replace the public methods on each application, so only this one sees every exception.
     real = flask.Flask._find_error_handler
 
-    def find_error_handler(app: Any, error: Exception, *rest: Any) -> Any:
+    def find_error_handler(app: object, error: Exception, *rest: object) -> object:
         """Record the exception that Flask is about to handle, then find its handler."""
         gate.handled_error = getattr(error, "original_exception", None) or error
         return real(app, error, *rest)
@@ -269,7 +271,7 @@ def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
     started = []
     written: list[bytes] = []
 
-    def start_response(status: str, headers: Any, error: Any = None) -> Any:
+    def start_response(status: str, headers: Any, error: object = None) -> object:
         """Record the status and headers of a WSGI response, and return its `write` function."""
         started.append((int(status[:3]), headers))
         return written.append
@@ -281,7 +283,7 @@ def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
     return _answer(*started[-1], body)
 
 
-async def _send_asgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
+async def _send_asgi(app: Any, request: Request, original: dict[str, object]) -> Answer:
     """Send a request to an ASGI application, and return the status and the JSON body."""
     headers = [pair for pair in request.headers if pair[0] != "content-length"]
     headers.append(("content-length", str(len(request.body))))
@@ -296,7 +298,7 @@ async def _send_asgi(app: Any, request: Request, original: dict[str, Any]) -> An
     start: dict[str, Any] = {"status": 500}
     body = bytearray()
 
-    async def receive() -> Any:
+    async def receive() -> object:
         """Return the request body once, and then wait forever, like a client that stays connected."""
         return incoming.pop() if incoming else await asyncio.Future()
 

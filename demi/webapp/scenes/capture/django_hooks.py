@@ -44,10 +44,10 @@ def _configured_address(database: Any) -> Address:
 def hook_cursors(module: Any) -> None:
     """Patch the cursors of `django.db.backends.utils` so that their statements are reported."""
 
-    def wrap(real: Any) -> Any:
+    def wrap(real: Any) -> object:
         """Wrap a cursor method so that each statement is reported before it runs."""
 
-        def execute(cursor: Any, sql: Any, *arguments: Any) -> Any:
+        def execute(cursor: Any, sql: Any, *arguments: Any) -> object:
             """Report the statement to the tracker or, in a worker, to the scheduler, and then run it."""
             database = cursor.db
             if database.vendor in _ENGINES and database.settings_dict["NAME"]:
@@ -112,7 +112,7 @@ def _set_up_worker(gate: Gate) -> None:
         lock = "cache.add() on the local-memory cache"
         _call_before(local_cache.LocMemCache, "add", lambda _: setattr(gate, "process_lock", lock))
 
-    def note_error(**_: Any) -> None:
+    def note_error(**_: object) -> None:
         """Record the exception that is being handled, unless one is recorded already."""
         gate.error = gate.error or sys.exception()
 
@@ -123,7 +123,7 @@ def _call_before(owner: type, method: str, action: Any) -> None:
     """Patch a method so that `action(instance)` runs before each call."""
     real = getattr(owner, method)
 
-    def call(instance: Any, *arguments: Any, **options: Any) -> Any:
+    def call(instance: Any, *arguments: object, **options: object) -> object:
         """Run the action on the instance, then the real method."""
         action(instance)
         return real(instance, *arguments, **options)

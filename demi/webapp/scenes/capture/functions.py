@@ -21,7 +21,7 @@ RETURNED = 200
 Function = Callable[[], Any]
 
 
-def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
+def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> object:
     """Call the functions in order, capturing the state before each so that the calls can be raced later.
     Return the result, or a tuple of several results.
 
@@ -46,7 +46,7 @@ def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> 
     return results[0] if len(results) == 1 else tuple(results)
 
 
-async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
+async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) -> object:
     """Call and await the functions in order, as `call_functions` does for synchronous ones."""
     results = []
     for index, function in enumerate(functions):
@@ -60,7 +60,7 @@ async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) 
     return results[0] if len(results) == 1 else tuple(results)
 
 
-async def _result_of(result: Any) -> Any:
+async def _result_of(result: object) -> object:
     """Return a function's result, awaiting it if necessary."""
     return await result if inspect.isawaitable(result) else result
 
@@ -75,17 +75,17 @@ def _request(functions: Sequence[Function], index: int) -> Request:
     return Request(f"{name}()", FUNCTION, path=str(id(functions)), function=index)
 
 
-def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
+def _sender(functions: Sequence[Function]) -> Callable[[Request], object]:
     """Return a function that performs a `Request` by calling the function that it stands for."""
     context = contextvars.copy_context()  # It holds, for example, Flask's application context.
 
-    async def finish(result: Any) -> Answer:
+    async def finish(result: object) -> Answer:
         """Await a function's result in the test's context, and convert it to a status and a body."""
         return _answer(
             await asyncio.get_running_loop().create_task(_result_of(result), context=context)
         )
 
-    def send(request: Request) -> Any:
+    def send(request: Request) -> object:
         """Call the function that a request names, and turn its result into a response."""
         result = context.run(functions[request.function])
         return finish(result) if inspect.isawaitable(result) else _answer(result)
@@ -93,7 +93,7 @@ def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
     return send
 
 
-def _answer(result: Any) -> Answer:
+def _answer(result: object) -> Answer:
     """Convert a function's result to a status and a JSON body, which is None if it cannot be serialized."""
     try:
         return RETURNED, json.loads(json.dumps(result))

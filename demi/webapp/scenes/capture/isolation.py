@@ -73,10 +73,10 @@ def _check_compiled_drivers(ports: Collection[int]) -> None:
                 f"this system cannot keep the compiled client {client} from its server"
             )
 
-    def checked(real: Callable[..., Any]) -> Callable[..., Any]:
+    def checked(real: Callable[..., object]) -> Callable[..., object]:
         """Wrap a driver's `connect` so that it accepts only the proxies of the database copies."""
 
-        def connect(*arguments: Any, **options: Any) -> Any:
+        def connect(*arguments: object, **options: Any) -> object:
             """Connect only to an allowed loopback port, and refuse any other database."""
             if options.get("host") != LOOPBACK or int(options.get("port") or 0) not in ports:
                 raise ConnectionRefusedError(

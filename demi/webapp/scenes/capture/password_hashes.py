@@ -43,13 +43,13 @@ def speed_up_password_hashes(folder: str) -> None:
         django.PBKDF2PasswordHasher.salt = lambda hasher: "s" * 22
 
 
-def _remembering(function: Callable[..., Any], prefix: str) -> Callable[..., Any]:
+def _remembering(function: Callable[..., Any], prefix: str) -> Callable[..., object]:
     """Wrap a hash function so that its results are cached in files that all workers share.
 
     The wrapper uses `posix` directly, to bypass a worker's private file system.
     """
 
-    def call(*arguments: Any, **options: Any) -> Any:
+    def call(*arguments: Any, **options: Any) -> object:
         """Return the cached hash for these arguments, or compute and cache it."""
         path = prefix + hashlib.sha256(repr((arguments, options)).encode()).hexdigest()
         with suppress(OSError):

@@ -38,7 +38,9 @@ def hook_connections(module: Any) -> None:
     real_send = base.send_packed_command
     connections: weakref.WeakSet[Any] = weakref.WeakSet()
 
-    def send_packed_command(connection: Any, command: Any, *arguments: Any, **options: Any) -> Any:
+    def send_packed_command(
+        connection: Any, command: Any, *arguments: object, **options: object
+    ) -> Any:
         """Report a Redis command to the tracker or, in a worker, to the scheduler, and then send it."""
         if type(connection) in kinds and TRACKER.gate is not None:
             connections.add(connection)
@@ -75,7 +77,7 @@ def hook_connections(module: Any) -> None:
                 *copy_of(connection)
             )
 
-        def open_socket(connection: Any) -> socket.socket:
+        def open_socket(connection: object) -> socket.socket:
             """Return a socket that is connected to the copy of a connection's server."""
             return socket.create_connection(copy_of(connection))
 

@@ -6,7 +6,6 @@ import re
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 _IDENTIFIER = re.compile(r"/[^/]*(\d{3}|@)[^/]*|/\d+(?=/|$)")
 
@@ -17,7 +16,7 @@ class RouteNames:
     def __init__(self) -> None:
         self._learned: dict[str, re.Pattern[str]] = {}
 
-    def name(self, method: str, path: str, app: Any) -> str:
+    def name(self, method: str, path: str, app: object) -> str:
         """Return the method and route of a request. Without a route, ids in the path are masked."""
         matching = [
             name for name, pattern in self._learned.items() if pattern.fullmatch(f"{method} {path}")
@@ -33,7 +32,7 @@ class RouteNames:
             return f"{method} /" + re.sub(r"[\\^$?]|(?<=<)\w+:", "", route)
         return f"{method} {_IDENTIFIER.sub('/{id}', path)}"
 
-    def learn(self, method: str, path: str, parameters: Mapping[str, Any]) -> str:
+    def learn(self, method: str, path: str, parameters: Mapping[str, object]) -> str:
         """Return the operation of a request, given the path parameters that its router has found."""
         for name, value in reversed(list(parameters.items())):
             found = list(re.finditer(f"(?<=/){re.escape(str(value))}(?![\\w-])", path))

@@ -77,7 +77,7 @@ def hook_engines(sqlalchemy: Any) -> None:
     _register_instances(sqlalchemy.engine.Connection, _connections)
     real_connect = engine.raw_connection
 
-    def raw_connection(self: Any, *arguments: Any, **options: Any) -> Any:
+    def raw_connection(self: object, *arguments: object, **options: object) -> object:
         """Return a DB-API connection of the engine, which in a worker leads to the database copy."""
         _sources.setdefault(self, None)
         if TRACKER.gate is not None:
@@ -100,7 +100,7 @@ def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
     real = kind.__init__
 
     @functools.wraps(real)
-    def initialize(self: Any, *arguments: Any, **options: Any) -> None:
+    def initialize(self: object, *arguments: object, **options: object) -> None:
         """Run the real constructor, then register the new instance."""
         real(self, *arguments, **options)
         instances.add(self)
@@ -109,7 +109,7 @@ def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
 
 
 def _before_execute(
-    connection: Any, cursor: Any, sql: str, parameters: Any, context: Any, many: bool
+    connection: Any, cursor: object, sql: str, parameters: object, context: object, many: bool
 ) -> None:
     """Report a statement that SQLAlchemy is about to execute, and remember transactions that have written."""
     if TRACKER.gate is not None:
@@ -151,7 +151,9 @@ def _replace_pool(engine: Any, gate: Gate) -> None:
         return
     port = gate.port_of(_configured_address(engine))
 
-    def redirect(dialect: Any, record: Any, arguments: Any, options: dict[str, Any]) -> None:
+    def redirect(
+        dialect: object, record: object, arguments: object, options: dict[str, object]
+    ) -> None:
         """Change the options of a new connection so that it goes to the proxy of the copy."""
         for name in ("sslmode", "ssl", "ssl_context", "unix_socket", "unix_sock", "hostaddr"):
             options.pop(name, None)
@@ -169,8 +171,8 @@ def _set_up_worker(gate: Gate) -> None:
         real = orm.SessionTransaction._connection_for_bind
 
         def connection_for_bind(
-            transaction: Any, bind: Any, *arguments: Any, **options: Any
-        ) -> Any:
+            transaction: Any, bind: Any, *arguments: Any, **options: object
+        ) -> object:
             """Give a session its own connection if the test has bound it to a shared one."""
             return real(
                 transaction, bind.engine if bind in connections else bind, *arguments, **options

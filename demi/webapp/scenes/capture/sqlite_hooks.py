@@ -268,6 +268,6 @@ def close_own_connections() -> None:
             sqlite3.Connection.close(connection)
 
 
-def keep_inherited_connections() -> list[Any]:
+def keep_inherited_connections() -> list[object]:
     """Return all connections. A fork keeps them, since closing one could roll back the test's journal."""
     return list(_connections)

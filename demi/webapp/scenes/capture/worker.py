@@ -118,7 +118,7 @@ def _revive_thread_pools() -> None:
     """Let executors start new threads; they still count on those that the fork has left behind."""
     real_submit = ThreadPoolExecutor.submit
 
-    def submit(executor: Any, /, *arguments: Any, **options: Any) -> Any:
+    def submit(executor: Any, /, *arguments: Any, **options: object) -> Any:
         """Submit work to an executor, first resetting it if its threads were lost in the fork."""
         if not all(thread.is_alive() for thread in executor._threads):
             executor._threads = set()
@@ -139,7 +139,7 @@ def _shorten_sleeps() -> None:
             TRACKER.gate.has_slept = True
         real_sleep(min(seconds, MAX_SLEEP_SECONDS))
 
-    async def async_sleep(delay: float, result: Any = None) -> Any:
+    async def async_sleep(delay: float, result: object = None) -> Any:
         """Sleep as `asyncio.sleep` does, and note that the request has slept."""
         if TRACKER.gate is not None and delay > 0:
             TRACKER.gate.has_slept = True

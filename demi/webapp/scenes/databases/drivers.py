@@ -52,7 +52,7 @@ class OwnConnection:
         if self._loop is not None:
             self._loop.close()
 
-    def _call(self, action: Callable[[], Any]) -> Any:
+    def _call(self, action: Callable[[], object]) -> Any:
         """Run a call of a synchronous or asynchronous driver, converting its errors to `SceneError`."""
 
         async def call() -> Any:
@@ -73,7 +73,7 @@ class OwnConnection:
 
 def _connect_options(driver: str, address: Address, database: str) -> dict[str, Any]:
     """Return the keyword arguments for the `connect` function of a driver."""
-    options: dict[str, Any] = {"host": address.host, "port": address.port, "user": address.user}
+    options: dict[str, object] = {"host": address.host, "port": address.port, "user": address.user}
     options["dbname" if driver.startswith("psycopg") else "database"] = database
     if address.password:
         options["password"] = address.password

@@ -37,7 +37,7 @@ _READ_VALUE = {
 
 def _client(address: Address) -> Any:
     """Connect with redis-py, which the application itself uses."""
-    place: dict[str, Any] = {"host": address.host, "port": address.port}
+    place: dict[str, object] = {"host": address.host, "port": address.port}
     if address.host.startswith("/"):
         place = {"unix_socket_path": address.host}
     return import_module("redis").Redis(
@@ -149,7 +149,7 @@ class RedisCopy(ServerCopy):
         Path(self._socket_path).unlink(missing_ok=True)
 
 
-def _as_json(value: Any) -> Any:
+def _as_json(value: object) -> Any:
     """Convert a Redis reply to JSON data."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")
