@@ -42,7 +42,7 @@ MISTAKES = {
     ),
     "fault": (
         DRAWN.replace("EVENT", 'demi.refuse("a", "b")'),
-        "the fault 'refuse' is not available for actors",
+        "actors have no fault 'refuse'",
         "t.py:12",
     ),
     "lambda": (
@@ -67,7 +67,7 @@ MISTAKES = {
     ),
     "clock": (
         DRAWN.replace("EVENT", 'demi.skew("a")'),
-        "the fault 'skew' is not available for actors",
+        "actors have no fault 'skew'",
         "t.py:12",
     ),
     "import": ("import nothing_here", "No module named 'nothing_here'", "t.py:1"),

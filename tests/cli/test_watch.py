@@ -39,9 +39,12 @@ def test_until_ends_the_watch_as_well(demi: Demi, recorded: Path) -> None:
     ("words", "expected"),
     [
         (("--watch", "n1.rolle"), "did you mean 'n1.role'"),
-        (("--watch", "role"), "the trace shows no 'role'"),
+        (("--watch", "role"), "no node or field called 'role'"),
         (("--watch", "n1.role", "--lenient"), "--watch needs a strict replay"),
-        (("--watch", "n1.role", "--watch", "n1.votes.clear()"), "'n1.votes.clear()' changes the"),
+        (
+            ("--watch", "n1.role", "--watch", "n1.votes.clear()"),
+            "'n1.votes.clear()' has changed the",
+        ),
     ],
 )
 def test_what_cannot_be_watched_is_refused(

@@ -217,7 +217,7 @@ def test_half_a_file_is_read_up_to_its_end(tmp_path: Path) -> None:
 def test_a_file_with_nothing_in_it_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "empty.json"
     for text, said in (
-        ('{"resourceSpans": []}', "there is no span in it"),
+        ('{"resourceSpans": []}', "the file contains no span"),
         ("once upon a time", "line 1: not JSON: invalid character in 'once upon a time'"),
         ('{"resourceSpans": [\n{"a": NaN}]}', "line 2: not JSON: invalid character in"),
         ("\n", "the file is empty"),
@@ -270,7 +270,7 @@ def test_reasons_are_told_where_nothing_is_left() -> None:
     whole = {"batches": [otlp("shop", {"traceId": "1", "spanId": "1"})]}
     with pytest.raises(
         TraceError,
-        match="there is no span in it: span 1 of shop is left out: it has no 'startTimeUnixNano'",
+        match="the file contains no span: span 1 of shop is left out: it has no 'startTimeUnixNano'",
     ):
         FORMATS["otlp"].read(json.dumps(whole))
     strange = {"resourceSpans": [otlp("shop", {**span(1, 0, "GET /", 2, 0, 9), "kind": 77})]}

@@ -189,7 +189,7 @@ def test_types_that_name_each_other_make_no_endless_example() -> None:
             "a.json",
             '{"openapi": "3", "paths": {"/a": 1}}',
             "a.json, paths./a: is no table",
-            "none of its",
+            "describes no response",
         ),
     ],
 )

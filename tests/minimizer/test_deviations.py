@@ -110,7 +110,7 @@ def test_a_long_run_is_one_input_and_a_picture_of_one_screen(tmp_path: Path) -> 
     assert next(step for step, e in enumerate(small, 1) if e.is_external) in shown
     picture = render(small, 100)
     assert len(picture) < SHOWN_MAX + 20
-    assert sum("ordinary steps" in line for line in picture) >= 1
+    assert sum("hidden steps" in line for line in picture) >= 1
     assert len(render(small, 100, first=2)) > 150
     save(small, tmp_path / "small.jsonl")
     model = ViewerModel(Story(TraceFile(tmp_path / "small.jsonl")))

@@ -52,7 +52,7 @@ def test_what_is_left_keeps_its_name_and_an_end_that_is_gone_is_not_mentioned() 
 
 
 def test_a_node_that_is_not_there_cannot_be_left_out() -> None:
-    with pytest.raises(TargetError, match="without 'n9'"):
+    with pytest.raises(TargetError, match="'n9' cannot be left out"):
         RAFT.make(configure(RAFT, "", {"without": ["n9"]}))
 
 

@@ -327,7 +327,7 @@ def test_choices_that_cannot_be_made_again_are_an_error_with_the_usual_causes() 
     if not subject.world.enabled():
         subject.world.reset(0)
     event = subject.world.enabled()[0]
-    said = "does not repeat: step 1 of 1, message 1 from a to a, is not enabled"
+    said = "does not repeat: step 1 of 1, message 1 from a to a, cannot happen"
     with pytest.raises(DivergenceError, match=said) as caught:
         record(subject, [event], 0, strategy="x")
     assert "iteration over a set" in caught.value.remedy

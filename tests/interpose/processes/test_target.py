@@ -195,7 +195,9 @@ def test_a_command_is_split_as_a_shell_does() -> None:
 
 
 def test_a_mistyped_name_in_a_command_is_named() -> None:
-    with pytest.raises(TargetError, match=r"\{n12\} in the command of n2 is not a node") as raised:
+    with pytest.raises(
+        TargetError, match=r"\{n12\} in the command of n2 is not the name of a node"
+    ) as raised:
         demi.processes("typo", {"n1": "./server", "n2": "./server --peer {n12}"})
     assert "did you mean 'n2'" in raised.value.remedy and "test_target.py" in raised.value.where
     builder = demi.processes("typo", {"n1": "sh -c 'echo {{n}} ${x}; sleep 9'", "c1": None})

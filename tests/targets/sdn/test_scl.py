@@ -95,7 +95,7 @@ def test_a_crashed_controller_learns_the_links_again() -> None:
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
-        ({"coordination": "sc"}, "no coordination 'sc'"),
+        ({"coordination": "sc"}, "called 'sc'"),
         ({"coordination": "scl", "flaw": "digest"}, "no flaw 'digest'"),
         ({"flaw": "digest-gap"}, "is a flaw of SCL"),
         ({"coordination": "scl", "eventual": 3.0}, "cannot agree within 3 s"),
