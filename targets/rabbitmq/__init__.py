@@ -24,17 +24,16 @@ def _client(persistent: bool) -> Server:
 
 _START = """
 export RABBITMQ_MNESIA_BASE=$PWD/data RABBITMQ_CONFIG_FILE=$PWD/rabbit.conf
-{few_plugins}exec "$0"
+if [ "$ERL_AFLAGS" ]; then
+    export RABBITMQ_LOG_BASE=$PWD/log RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/enabled_plugins
+{few_plugins}fi
+exec "$0"
 """
-_FEW_PLUGINS = """if [ "$ERL_AFLAGS" ]; then
-    [ -d plugins ] || (mkdir plugins && ln -s {folders} plugins)
+"""demi sets ERL_AFLAGS except when it replays a trace of an earlier release, which needs the old start."""
+_FEW_PLUGINS = """    [ -d plugins ] || (mkdir plugins && ln -s {folders} plugins)
     export RABBITMQ_PLUGINS_DIR=$PWD/plugins ERL_AFLAGS="$ERL_AFLAGS -env ERL_LIBS $PWD/plugins"
-fi
 """
-"""Erlang looks for each module in the folder of every installed plugin, which is most of a start's cost.
-
-demi sets ERL_AFLAGS except when it replays a trace of an earlier release, which was recorded with all.
-"""
+"""Erlang looks for each module in the folder of every installed plugin, which is most of a start's cost."""
 _DEBIAN = {"/usr/sbin/rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server"}
 """Debian's wrapper script changes the user and the folder and hides the log, so it is bypassed."""
 
