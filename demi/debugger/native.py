@@ -46,6 +46,8 @@ _SETTINGS = (
     "set remotetimeout 600",
     "set confirm off",
     "set print thread-events off",
+    # `at 3` goes to a step in pdb. gdb would read it as `attach 3`, and stop that process of the host.
+    "alias at = monitor at",
 )
 _REFUSED = "@demi break"  # is printed before what gdb says of it
 ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "

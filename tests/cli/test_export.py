@@ -40,7 +40,7 @@ def test_the_original_beside_a_minimized_trace_is_found(demi: Demi) -> None:
     assert demi.here(*named, "raft-45.jsonl.gz").out == both
     wrong = demi.here(*named, "raft-42.jsonl.gz")
     assert wrong.code == 2
-    assert "was not minimized from it" in wrong.err
+    assert "was not minimized from the one" in wrong.err
     (demi.folder / "raft-45.jsonl.gz").write_bytes(b"no trace\n")
     assert "=== original ===" not in demi.here("export", "raft-45.min.jsonl", "--to", "shiviz").out
 

@@ -39,7 +39,8 @@ def test_a_lost_deposit_is_told(place: Demi) -> None:
         '200 {"balance": 115}',
     ]
     assert lines[9:] == [
-        "result    not serial, if the service was started when the recording began"
+        "result    no sequential order of the requests gives these responses, assuming",
+        "          that the recording began with a freshly started service",
     ]
 
 

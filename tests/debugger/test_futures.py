@@ -28,7 +28,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize(
     ("trace", "target", "said"),
     [
-        ("raft/raft-46", (), "by the last steps only"),
+        ("raft/raft-46", (), "only by the last steps"),
         ("threads/bank", ("--target", "examples/bank.py"), "by no particular step: 24 of 24"),
     ],
 )

@@ -220,7 +220,7 @@ def test_going_back_continues_from_checkpoints(folder: Path) -> None:
     with make(folder, "accounts") as subject:
         trace, world = recorded(subject, ["g 1", "g 2", *["s"] * 20, "g 3"]), subject.world
         back = ["reverse-continue", "print all[0].balance"]
-        commands = ["break give", "monitor at 1", "continue", "monitor at 23", "continue"]
+        commands = ["break give", "monitor at 1", "continue", "at 23", "continue"]
         before = world.cold_starts
         text = native.run_gdb_commands(
             subject, trace, Visit(1, "n"), [*commands, *back, *back], end=False

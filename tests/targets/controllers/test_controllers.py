@@ -151,7 +151,7 @@ def test_a_wait_with_a_timeout_of_the_native_hub_never_ends(tmp_path: Path) -> N
 
 
 def test_applications_that_do_not_start_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(TargetError, match="no application"):
+    with pytest.raises(TargetError, match=r"application file .* does not exist"):
         in_process("c1", [tmp_path / "nothing.py"])
     with pytest.raises(TargetError, match="ModuleNotFoundError"):
         in_process("c1", [app(tmp_path, "imports_app", "import no_such_module")])

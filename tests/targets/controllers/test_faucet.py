@@ -68,5 +68,5 @@ def test_runs_begin_anew_and_repeat(config: Path) -> None:
 
 
 def test_a_configuration_that_is_wrong_is_refused(config: Path) -> None:
-    with pytest.raises(TargetError, match="configuration file .* does not exist"):
+    with pytest.raises(TargetError, match=r"configuration file .* does not exist"):
         in_process("c1", config.with_name("nothing.yaml"))
