@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import socket
 import struct
 from collections.abc import Iterable
 from contextlib import suppress
@@ -20,6 +21,7 @@ from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give
 
 _HEADER = struct.Struct("<Qii")  # `struct cmsghdr`: size, level and type
+_MESSAGE_HEADER = struct.Struct("<7Q")  # `struct msghdr`
 _RIGHTS, _CREDENTIALS = (1, 1), (1, 2)
 _CUT = 8  # MSG_CTRUNC
 _CLOSE_BY_EXEC = 0x40000000  # MSG_CMSG_CLOEXEC
@@ -47,10 +49,41 @@ class PassedFile:
             found = machine.make(
                 "openat", _HERE, address, flags | (os.O_CLOEXEC if close_by_exec else 0), 0
             )
+        if found == -errno.EACCES:  # A process in a user namespace may not open demi's descriptors.
+            return self._send_to(thread, close_by_exec)
         if found >= 0:
             with suppress(OSError):  # a terminal has no position
                 machine.make("lseek", found, os.lseek(self.descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
         return found
+
+    def _send_to(self, thread: Thread, close_by_exec: bool) -> int:
+        """Pass the file over a real socket pair that the thread makes; return as `open_by` does."""
+        make, process, space = thread.machine.make, thread.process, socket.CMSG_SPACE(4)
+        with thread.holding(bytes(_MESSAGE_HEADER.size + space)) as address:
+            control = address + _MESSAGE_HEADER.size
+            if (result := make("socketpair", socket.AF_UNIX, socket.SOCK_DGRAM, 0, control)) < 0:
+                return result
+            sending, receiving = struct.unpack("<ii", process.read(control, 8))
+            end = PassedFile(process.pid, sending)
+            with socket.fromfd(end.descriptor, socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+                socket.send_fds(channel, [b""], [self.descriptor])
+            process.write(address, _MESSAGE_HEADER.pack(0, 0, 0, 0, control, space, 0))
+            result = make("recvmsg", receiving, address, 0)
+            has_arrived = (
+                result >= 0
+                and _MESSAGE_HEADER.unpack(process.read(address, _MESSAGE_HEADER.size))[5]
+            )
+            (received,) = struct.unpack("<i", process.read(control + _HEADER.size, 4))
+        make("close", sending)
+        make("close", receiving)
+        if not has_arrived:
+            return -errno.EMFILE
+        # The pair has had the lowest free numbers, of which the file must get the first.
+        result = make(
+            "fcntl", received, fcntl.F_DUPFD_CLOEXEC if close_by_exec else fcntl.F_DUPFD, 0
+        )
+        make("close", received)
+        return result
 
 
 class Parcel:
