@@ -137,6 +137,10 @@ class ThreadLifecycle(ConnectedWorld):
         """Return the view for invariants."""
         raise NotImplementedError
 
+    def look(self, node: int) -> Any:
+        """Call `observe_node`, under the name that released versions gave it."""
+        return self.observe_node(node)
+
     def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None while it is down."""
         host, image = self.kernel.hosts[node], self._images[node]
