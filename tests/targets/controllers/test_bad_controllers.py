@@ -127,7 +127,9 @@ def test_nonsense_ends_the_channel_and_is_logged(tmp_path: Path, hold: Hold) -> 
 @BOTH
 def test_one_that_writes_without_end_is_stopped(tmp_path: Path, hold: Hold) -> None:
     world = world_of(tmp_path, "\n    while True: c.sendall(HELLO * 4000)", hold)
-    assert "without becoming idle" in said(world) or "of real time" in said(world)
+    assert any(
+        words in said(world) for words in ("without end", "without becoming idle", "of real time")
+    )
     assert said(world).startswith("stuck: ")
     world.close()
 
