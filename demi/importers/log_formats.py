@@ -233,7 +233,7 @@ def read_maelstrom(text: str) -> ImportedRecording:
             events.append(SeenMessage(source, str(body.get("type")), given=True, delta=begun))
             last[source] = len(events) - 1
         begins = asked.pop((target, body.get("in_reply_to")), None)
-        delta = {} if begins is None else _ended(target, begins, body)
+        delta = {} if begins is None else _build_completion(target, begins, body)
         events.append(
             SeenMessage(target, str(body.get("type")), source, last.get(source), body, delta=delta)
         )
@@ -280,7 +280,7 @@ def _value(body: Message) -> object:
     )
 
 
-def _ended(client: str, begun: Message, body: Message) -> dict[str, object]:
+def _build_completion(client: str, begun: Message, body: Message) -> dict[str, object]:
     """Return the history event that a response ends a client's operation with: ok, fail or info."""
     if body.get("type") != "error":
         return _operation(client, begun, OK, _value(body))

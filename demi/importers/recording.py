@@ -174,7 +174,7 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
             lost=(*seen_message.lost, *(sent[position][:1] if seen_message.unheard else ())),
             fell=seen_message.fell,
             delta=to_json(dict(seen_message.delta)),
-            log=_logged(seen_message),
+            log=_build_log_lines(seen_message),
         )
         for position, seen_message in enumerate(seen)
     )
@@ -220,7 +220,7 @@ def _stem(message: SeenMessage, names: _Names) -> str:
     return f"{names.of(message.sender)}>{node}:{label}" if message.sender else f"{node}!{label}"
 
 
-def _logged(message: SeenMessage) -> tuple[str, ...]:
+def _build_log_lines(message: SeenMessage) -> tuple[str, ...]:
     """Return an event's log lines, preceded by its full label if that does not fit in an id."""
     return (
         message.log

@@ -98,7 +98,7 @@ def _kill(host: Host, process: int, number: int) -> None:
         _signals_itself(host, number)
 
 
-def _refused(what: str, remedy: str) -> Callable[..., object]:
+def _make_refusal(what: str, remedy: str) -> Callable[..., object]:
     """Return a replacement function that refuses to run, with this explanation."""
 
     def refuse(host: Host, *args: object, **options: object) -> object:
@@ -273,12 +273,16 @@ def _table() -> list[tuple[Any, str, Any]]:
         "getnameinfo",
         lambda host, address, flags: (names.by_address(address[0])[0], str(address[1])),
     )
-    add(socket, "socketpair", _refused("socket.socketpair() in an asyncio host", sockets.INSTEAD))
+    add(
+        socket,
+        "socketpair",
+        _make_refusal("socket.socketpair() in an asyncio host", sockets.INSTEAD),
+    )
     watching = "a selector in an asyncio host"
     add(select, "select", lambda host, *args: sockets.select_without_waiting(*args))
     if hasattr(select, "poll"):
         add(select, "poll", lambda host: sockets.SocketPoll())
-    add(selectors, "_fileobj_to_fd", _refused(watching, sockets.INSTEAD))
+    add(selectors, "_fileobj_to_fd", _make_refusal(watching, sockets.INSTEAD))
     add(asyncio, "new_event_loop", _new_event_loop)
     # `platform.platform()` and `platform.architecture()` would start `uname` and `file`.
     add(vars(platform)["_Processor"], "from_subprocess", lambda host: "")
