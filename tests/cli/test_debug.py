@@ -219,14 +219,19 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
                 ],
             ),
             (typed("import os; os.abort()"), 2, ["has exited with code -6"]),
-            (["--set", "locks=right"], 4, ["--lenient"]),
+            (
+                ["--set", "locks=right"],
+                4,
+                ["; use --lenient to see whether the violation still occurs"],
+            ),
         ],
     ),
 )
 def test_what_it_says_at_the_end(demi, words, code, said):
     done = demi("debug", *BANK, *words)
     assert done.code == code, done.text
-    assert [line for line in said if line not in done.text] == [], done.text
+    text = " ".join(done.text.split())  # Where a line wraps depends on the version of Python.
+    assert [line for line in said if " ".join(line.split()) not in text] == [], done.text
 
 
 @pytest.mark.parametrize(
