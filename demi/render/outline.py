@@ -4,12 +4,12 @@ Timers that fire repeatedly without any effect, and threads that start one after
 line. In a minimized run, steps that only open or close a connection are hidden. If more than a screen
 remains, the view keeps the minimizer's chosen events, the accesses to shared data that conflict, the
 changes that the violation mentions, and the messages that led to them. Of a cluster's long run, it keeps
-the turning points instead.
+the turning points instead. A run that fits on two screens loses only its polls without an effect.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import groupby
 from typing import NamedTuple
@@ -183,7 +183,9 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     if len(rest) > SHOWN_MAX and (around := _conflict_steps(trace, steps, needed, quiet)):
         return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
-        return Outline(rest) if quiet else Outline()
+        if len(rest) > SHOWN_MAX:
+            rest -= _polling_steps(entries, steps).difference(needed)
+        return Outline(rest) if len(rest) < len(entries) else Outline()
     work = [
         _effects_of_input(entries, step) - quiet for step in needed if entries[step - 1].is_external
     ]
@@ -202,6 +204,55 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
         if len(effects) <= SHOWN_MAX and len(shown | effects) <= WHOLE_MAX:
             shown |= effects
     return Outline(shown)
+
+
+def _polling_steps(entries: Sequence[Entry], steps: Mapping[str, int]) -> set[int]:
+    """Return the steps of polls that lead to nothing, such as the pings of a monitor, with their timers.
+
+    A poll consists of the messages that are sent to one node after a timer or on a new connection, and
+    their replies. One of these messages must recur in the run, none may have a visible effect, and nothing
+    may follow from the replies.
+    """
+    effects: defaultdict[str, list[Entry]] = defaultdict(list)
+    batches: defaultdict[tuple[str, str], list[Entry]] = defaultdict(list)
+    for entry in entries:
+        if entry.name.kind == Kind.DELIVER:
+            batches[entry.cause, entry.name.node].append(entry)
+        if not entry.is_timer or _is_resumption(entry):
+            effects[entry.cause].append(entry)
+
+    def content(entry: Entry) -> tuple[str, str, str]:
+        """Return what two deliveries have in common if one repeats the other."""
+        return entry.name.peer, entry.name.label, repr(entry.msg)
+
+    counts = Counter(content(entry) for batch in batches.values() for entry in batch)
+    found = set()
+    for (cause, _), batch in batches.items():
+        origin = entries[steps[cause] - 1] if cause in steps else None
+        if origin is None or _is_resumption(origin):
+            continue
+        if not (origin.is_timer or origin.name.label == ACCEPTED):
+            continue
+        replies = [reply for entry in batch for reply in effects[entry.id]]
+        if (
+            any(counts[content(entry)] >= REPEATED_MIN for entry in batch)
+            and all(effects[entry.id] for entry in batch)
+            and all(reply.name.node == batch[0].name.peer for reply in replies)
+            and not any(effects[reply.id] for reply in replies)
+            and not any(map(_has_effect, batch + replies))
+        ):
+            found |= {steps[entry.id] for entry in batch + replies}
+    others = {entry.id for entry in entries if steps[entry.id] not in found}
+    return found | {
+        step for step, entry in enumerate(entries, 1) if _routine_template(entry, others)
+    }
+
+
+def _has_effect(entry: Entry) -> bool:
+    """Return whether a step has visibly done more than receive and send messages."""
+    stops = any(parse_id(timer).label == NEXT_TURN for timer in entry.armed)
+    changes = entry.delta or entry.also or entry.log or entry.decides or _is_interrupted(entry)
+    return bool(changes or stops or entry.fail or entry.fell or losses(entry))
 
 
 def _cluster_turning_points(trace: Trace) -> Mapping[int, Sequence[str]]:
@@ -272,11 +323,7 @@ def _connection_steps(entries: Sequence[Entry]) -> set[int]:
             opening[entry.id] = name.label
         elif name.label not in ENDING or not all(map(ends_stream, entry.out)):
             continue
-        stops = any(parse_id(timer).label == NEXT_TURN for timer in entry.armed)
-        has_effect = (
-            entry.delta or entry.also or entry.log or entry.decides or _is_interrupted(entry)
-        )
-        if not (has_effect or stops or entry.fail or entry.fell or losses(entry)):
+        if not _has_effect(entry):
             found.add(step)
     return found
 

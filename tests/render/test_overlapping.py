@@ -126,6 +126,22 @@ def test_both_transactions_are_shown_where_one_waits_for_the_lock_of_the_other()
         assert len(wanted) > SHOWN_MAX and run.shown() == wanted
 
 
+def test_polls_without_an_effect_do_not_fill_a_second_screen() -> None:
+    run = Run()
+    run.ask("ann")
+    for _ in range(SHOWN_MAX // 2):
+        run.talk("shop", "db", run.add("shop!clock"), "PING", "pong")
+    polls = len(run.entries)
+    run.add(
+        "db>shop:pong",
+        run.talk("shop", "db", run.add("shop!clock"), "PING"),
+        delta={"leader": "db"},
+    )
+    run.talk("shop", "db", run.add("shop!clock"), "DELETE", "ok")  # it is sent only once
+    run.answer("ann", run.talk("shop", "db", run.add("shop!clock"), "PING", "pong"))
+    assert run.shown() == [*RACE[1:3], *(entry.id for entry in run.entries[polls:])]
+
+
 def test_the_login_is_that_of_the_framing() -> None:
     asks, answers = Postgres().pair()
     labels = []
