@@ -56,6 +56,7 @@ class HuntReporter:
         self._session = session
         self._prepared = prepared
         self._full_screen = full_screen
+        self._uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
         self._minimizing = MinimizeReporter(session)
         self._display = ExitStack()
         self._progress = ProgressLine(quiet=True)
@@ -109,7 +110,7 @@ class HuntReporter:
                 worker_count(settings),
                 prepared.bug,
                 settings.on,
-                driver_for(target).seeds_select_runs,
+                self._uses_seed,
             )
         )
 
@@ -117,7 +118,9 @@ class HuntReporter:
         """Open the progress display for a search."""
         self._display.close()
         cluster = self._prepared.settings.on if job.cluster else ""
-        title = search_title(self._prepared.loaded.target.name, job.plan, job.workers, cluster)
+        title = search_title(
+            self._prepared.loaded.target.name, job.plan, job.workers, cluster, self._uses_seed
+        )
         display = self._session.search_progress(title, self._full_screen)
         self._progress, self._job = self._display.enter_context(display), job
 
@@ -128,7 +131,8 @@ class HuntReporter:
         self._session.show_notices(progress.start_notices)
         stats = progress_stats(progress, job, line.elapsed)
         line.publish(stats)
-        line.update(describe_search(self._prepared.loaded.target.name, job.plan.seed, stats))
+        seed = job.plan.seed if self._uses_seed else None
+        line.update(describe_search(self._prepared.loaded.target.name, seed, stats))
 
     def _show_stop(self, event: SearchStopped) -> None:
         """Close the progress display, and print the search's notices and new kinds of errors."""
@@ -177,10 +181,13 @@ def retried_message(event: OldFailuresRetried) -> Message:
     return notice("first", f"seed {seed}, which failed before, fails again", seed=seed)
 
 
-def search_title(target: str, plan: FuzzPlan, workers: int, cluster: str) -> str:
+def search_title(
+    target: str, plan: FuzzPlan, workers: int, cluster: str, uses_seed: bool = True
+) -> str:
     """Return the heading of a running search, for the full screen and the dashboard."""
     where = f"cluster {cluster}" if cluster else plural(workers, "worker")
-    return f"fuzz {target}  {describe_strategy(plan)}  seed {plan.seed}  {where}"
+    seed = f"  seed {plan.seed}" if uses_seed else ""
+    return f"fuzz {target}  {describe_strategy(plan)}{seed}  {where}"
 
 
 def progress_stats(progress: HuntProgress, job: HuntJob, elapsed: float) -> ProgressStats:

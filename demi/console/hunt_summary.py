@@ -62,9 +62,10 @@ def describe_strategy(plan: FuzzPlan) -> str:
 def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     """Return the summary of a finished search."""
     result, plan, verdict = finished.result, finished.job.plan, verdict_of(finished)
+    uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
     lines = [
         *_known_lines(finished.known, finished.too_many_known and not result.interrupted),
-        *verdict_lines(plan, result, why_inconclusive(finished)),
+        *verdict_lines(plan, result, why_inconclusive(finished), uses_seed),
     ]
     can = prepared.subject.world.capabilities
     if not can.exact and not result.found:
@@ -104,11 +105,17 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
 
 
 def verdict_lines(
-    plan: FuzzPlan, result: HuntResult, inconclusive: Inconclusive | None = None
+    plan: FuzzPlan,
+    result: HuntResult,
+    inconclusive: Inconclusive | None = None,
+    uses_seed: bool = True,
 ) -> list[Line]:
-    """Explain the verdict of a search. `inconclusive` says why its runs prove nothing, if so."""
+    """Explain the verdict of a search. `inconclusive` says why its runs prove nothing, if so.
+
+    Without `uses_seed`, the runs do not depend on seeds, so none are named.
+    """
     verdict = classify_result(result, inconclusive is not None)
-    runs = _describe_runs(plan, result)
+    runs = _describe_runs(plan, result, uses_seed)
     if verdict is HuntVerdict.INTERRUPTED:
         text = f"interrupted after {runs}; {plural(len(result.found), 'violation')} saved"
         return [Line("stopped", text, "warn"), *_other_violation_lines(plan, result)]
@@ -164,7 +171,7 @@ def advisory_lines(advisories: Sequence[Advisory]) -> list[Line]:
     return lines
 
 
-def _describe_runs(plan: FuzzPlan, result: HuntResult) -> str:
+def _describe_runs(plan: FuzzPlan, result: HuntResult, uses_seed: bool) -> str:
     """Describe the runs of a search, as in `1 000 runs (seeds 1-1000, random, ...)`."""
     runs = plural(result.runs, "run")
     if not result.runs:
@@ -175,7 +182,8 @@ def _describe_runs(plan: FuzzPlan, result: HuntResult) -> str:
     seeds, each = (
         (f"seeds {plan.seed}-{last}", " each") if result.runs > 1 else (f"seed {last}", "")
     )
-    return f"{runs} ({seeds}, {describe_strategy(plan)}, at most {count(plan.steps)} steps{each})"
+    how = f"{describe_strategy(plan)}, at most {count(plan.steps)} steps{each}"
+    return f"{runs} ({seeds}, {how})" if uses_seed else f"{runs} ({how})"
 
 
 def _other_violation_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:

@@ -142,15 +142,18 @@ def report_slow_start(name: str, quiet: bool) -> Iterator[None]:
         yield
 
 
-def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
-    """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`."""
+def describe_search(name: str, seed: int | None, stats: ProgressStats) -> str:
+    """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`.
+
+    `seed` is the search's first seed, or None if its runs do not depend on a seed.
+    """
     runs, steps = stats.counts["runs"], stats.counts["steps"]
     if not runs:
         return f"fuzz {name[:16]}  0 runs  starting up  {clock(stats.seconds)}"
     left = f"  {clock(stats.left)} left" if runs >= ESTIMATE_RUNS_MIN and stats.left >= 0 else ""
     return (
-        f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps  "
-        f"seed {seed}{left}"
+        f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps"
+        f"{'' if seed is None else f'  seed {seed}'}{left}"
     )
 
 

@@ -18,11 +18,13 @@ from marks import one_in
 from demi.console.activity import activity_lines
 from demi.console.hunt import search_title
 from demi.console.hunt_summary import verdict_lines
+from demi.console.progress import describe_search
 from demi.core.errors import ExitCode
 from demi.core.formatting import pace
 from demi.core.target import LATE, Profile
 from demi.core.world import Reply
 from demi.engine.hunt import classify_result
+from demi.engine.status import ProgressStats
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import FuzzPlan
@@ -41,6 +43,18 @@ def test_a_running_hunt_says_where_it_runs() -> None:
     assert (
         search_title("toy", plan, 2, "tcp://a:1") == "fuzz toy  random  seed 7  cluster tcp://a:1"
     )
+
+
+def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
+    plan, result = FuzzPlan(Profile(weights={}), "random", seed=7), replace(NOTHING, runs=2)
+    stats = ProgressStats(1.0, counts={"runs": 2, "steps": 9})
+    for uses_seed in (True, False):
+        texts = [
+            search_title("toy", plan, 2, "", uses_seed),
+            describe_search("toy", 7 if uses_seed else None, stats),
+            verdict_lines(plan, result, None, uses_seed)[0].text,
+        ]
+        assert ["seed" in text for text in texts] == [uses_seed] * 3
 
 
 def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
