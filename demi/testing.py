@@ -422,8 +422,9 @@ def replay_as_test(
         f" the {len(trace)} recorded events still break it"
     )
     if changed:
-        text = f"it was recorded with {changed}, which is not the default now"
-        message += "\n" + format_lines([Line("settings", text, wrap=False)])
+        used = Line("settings", f"this test uses the trace's recorded {changed}", wrap=False)
+        advice = Line("", "the target's defaults differ; the replay command below tries those")
+        message += "\n" + format_lines([used, advice])
     replay_options = ["--lenient", *today] if changed else []
     commands = [command("view", *arguments), command("replay", *arguments, *replay_options)]
     return failed_test(message, trace, commands)

@@ -348,3 +348,18 @@ def test_a_trace_of_which_little_can_still_happen_fails(project: Project) -> Non
     assert (code, "2 failed" in said) == (1, True), said
     assert "tests nothing any more: only 2 of its 7 events can still happen" in said, said
     assert "NothingTested: only 2 of 7 events could happen" in said
+
+
+def test_a_trace_with_other_settings_than_the_defaults_says_which_were_used(
+    project: Project,
+) -> None:
+    project.write("test_hunt.py", HUNT)
+    assert project.pytest("test_hunt.py")[0] == 1
+    source = (project.folder / "lock.py").read_text("utf-8")
+    project.write(
+        "lock.py", source.replace('defaults={"timers": "free"}', 'defaults={"timers": "ordered"}')
+    )
+    project.write("test_replays.py", REPLAYS)
+    code, said = project.pytest("test_replays.py")
+    assert code == 1 and "this test uses the trace's recorded timers=free" in said, said
+    assert "--lenient --set timers=ordered" in said

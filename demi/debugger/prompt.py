@@ -311,9 +311,9 @@ class StepDebugger(pdb.Pdb):
         return kept, places[0] if places else len(kept) - 1
 
     def format_stack_entry(self, frame_lineno: tuple[FrameType, int], lprefix: str = ": ") -> str:
-        """Format a stack frame for pdb with a relative path, or say that the node is waiting."""
+        """Format a stack frame for pdb with a relative path, or say that the node is idle."""
         if frame_lineno[0].f_code is _frame_of.__code__:
-            return f"{self._names[self._node]} waits for its next event; `self` is the node"
+            return f"{self._names[self._node]} is idle between events; inspect its state through `self`"
         return super().format_stack_entry(frame_lineno, lprefix).replace(self._here, "")
 
     def _evaluation_context(self) -> AbstractContextManager[None]:

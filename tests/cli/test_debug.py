@@ -97,7 +97,7 @@ def answers(out):
                 [
                     *("on_message()", "on_message()", "on_message()"),
                     *(
-                        "> n3 waits for its next event; `self` is the node",
+                        "> n3 is idle between events; inspect its state through `self`",
                         "'follower'",
                         "'follower'",
                     ),
@@ -114,7 +114,7 @@ def answers(out):
                 RAFT,
                 ["--at", "4", "--node", "n3", *typed("back", "back", "event")],
                 [
-                    "> n3 waits for its next event; `self` is the node",
+                    "> n3 is idle between events; inspect its state through `self`",
                     *("reset()", "on_timer()", "step 3 of 22  n2!election#4"),
                 ],
                 id="an actor at rest",
