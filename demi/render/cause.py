@@ -197,6 +197,8 @@ def _describe_statement(entry: Entry) -> str:
 
 def _describe_rows(reply: object) -> str:
     """Summarize the rows in a database response, or return "" if it is not a query result."""
+    if isinstance(reply, dict) and reply.get("done") == "SQLITE":
+        return ""  # demi only acknowledges a process's SQLite statement, and does not see its rows
     rows = reply.get("rows", []) if isinstance(reply, dict) and "done" in reply else None
     return "" if rows is None else brief(rows, RESULT_MAX, "...") if rows else "no rows"
 

@@ -28,9 +28,11 @@ _PACKAGE_FOLDERS = ("site-packages", "dist-packages")
 _PLUMBING = re.compile(
     r"(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11|httpcore|httpx"
     r"|MySQLdb|peewee|psycopg2?|pymysql|redis|requests|sqlalchemy|sqlmodel|starlette|urllib3|uvicorn"
-    r"|werkzeug|github.com/(jackc|lib/pq|go-sql-driver|redis)|gorm.io)\b"
+    r"|werkzeug|demi/webapp|github.com/(jackc|lib/pq|go-sql-driver|redis)|gorm.io)\b"
 )
-"""Drivers and frameworks, whose frames are the same for every message and so say nothing about one."""
+"""Drivers, frameworks and demi's own code in an application's process. Their frames are the same for every
+message and so say nothing about one.
+"""
 _DEMI = Path(__file__).parent.parent
 
 
