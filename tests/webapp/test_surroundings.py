@@ -12,6 +12,7 @@ from demi.webapp.exceptions import find_variable_in
 from demi.webapp.multiprocess.command import served_application
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.environment import detect_environment
+from demi.webapp.multiprocess.missing_variables import advise_on_start, describe_withheld
 
 CODE = "from fastapi import FastAPI\nimport asyncpg, os\nURL = os.environ['DATABASE_URL']\n"
 
@@ -115,3 +116,26 @@ def test_where_an_application_in_python_is_follows_from_its_command(
 )
 def test_a_missing_variable_is_named(message, variable):
     assert find_variable_in(message) == variable
+
+
+def test_a_variable_that_only_an_installed_application_reads_is_named_but_not_passed(
+    tmp_path, monkeypatch
+):
+    package = tmp_path / "installed/blog"
+    package.mkdir(parents=True)
+    (package / "__init__.py").write_text('import os\nKEY = os.getenv("BLOG_KEY")\n')
+    (package / "run.py").write_text('import os\nFILE = os.environ.get("BLOG_SETTINGS")\n')
+    (tmp_path / "project").mkdir()
+    monkeypatch.syspath_prepend(str(package.parent))
+    target = served_application("blog.run:app", tmp_path / "project")
+    deployment = target.started(target.defaults)
+    assert describe_withheld(deployment) == ""
+    assert "BLOG_SETTINGS" in advise_on_start(deployment, ["no site is configured"])
+
+    monkeypatch.setenv("BLOG_KEY", "the value")
+    target = served_application("blog.run:app", tmp_path / "project")
+    deployment = target.started(target.defaults)
+    assert "BLOG_KEY" not in deployment.servers["api"].environment
+    advice = advise_on_start(deployment, ["no site is configured"])
+    assert "BLOG_KEY" in advice and "the value" not in advice
+    assert advice == describe_withheld(deployment)

@@ -190,10 +190,10 @@ def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
         if failed:
             raise failed[0]
         if not found:
-            raise StartError(
-                f"its import {'failed: ' + failure.message if failure else 'does not end'}",
-                where=place,
+            problem = (
+                f"failed with {failure.error}: {failure.message}" if failure else "does not end"
             )
+            raise StartError(f"its import {problem}", where=place)
         return found[0]
     finally:
         world.close()

@@ -41,10 +41,11 @@ from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS
-from demi.webapp.exceptions import exception_in_output, find_variable_in
+from demi.webapp.exceptions import exception_in_output
 from demi.webapp.multiprocess.deployment import SETUP_NODE, STEPS, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
+from demi.webapp.multiprocess.missing_variables import advise_on_start, describe_withheld
 from demi.webapp.multiprocess.pending_request import PendingRequest
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import job_result, looks_into, state_results
@@ -159,7 +160,7 @@ class ProcessBackend:
         try:
             boot = self.session.start()
         except TargetError as error:
-            remedy = _advise_on_start([*self.service_output()[-40:], error.where])
+            remedy = advise_on_start(self.deployment, [*self.service_output()[-40:], error.where])
             raise TargetError(error.what, where=error.where, remedy=remedy) from None
         if self._observer is not None:
             self._observer.began(boot)
@@ -185,7 +186,7 @@ class ProcessBackend:
             raise TargetError(
                 (f"{problem}; {exception}" if exception else problem)[:400],
                 where=f"its last lines: {said}"[:1000],
-                remedy=_advise_on_start(output[-40:]),
+                remedy=advise_on_start(self.deployment, output[-40:]),
             ) from None
         self._run_setup_files()
         self._wait_for_workers(WORKER_START_SECONDS)
@@ -262,6 +263,8 @@ class ProcessBackend:
             before = output[: output.index(MIGRATION_FAILED)]
             reason = exception_in_output(before) or " / ".join(before[-3:])
             yield f"the migration failed, so tables may be missing: {reason}"
+        if withheld := describe_withheld(self.deployment):
+            yield withheld
         if self.restarts_for_each_run:
             yield (
                 "its state is not all in database servers, so each run begins with the started process;"
@@ -788,13 +791,6 @@ class ProcessBackend:
             return False
 
         self._until(all_answered)
-
-
-def _advise_on_start(output: Sequence[str]) -> str:
-    """Return what to do about an application that has printed these lines and does not serve."""
-    if variable := find_variable_in("\n".join(output)):
-        return f"it may need the variable {variable}: set it, or put it into .env"
-    return "try starting it by hand in its folder; you can put the variables it needs in .env"
 
 
 def _differing_tables(first: Mapping[str, Any], second: Mapping[str, object]) -> list[str]:

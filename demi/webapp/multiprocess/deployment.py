@@ -127,6 +127,13 @@ class Deployment:
         script = re.search(r"python[\d.]*\s+([\w/]+)\.py\b", said)
         return f"{script[1].replace('/', '.')}:app" if script and script[1] != "manage" else ""
 
+    @property
+    def module(self) -> str:
+        """The dotted name of the module of a Python application, or "" if its command does not say."""
+        words = list(self.servers[self.service].words)
+        place = words[words.index("serve") + 1] if self.has_own_server else self.place
+        return place.partition(":")[0]
+
     def routes(self) -> list[str]:
         """Return the command that prints a Python application's API document."""
         program = next(

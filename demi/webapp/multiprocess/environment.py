@@ -67,7 +67,7 @@ _PLACE = re.compile(
     r"(?:(POSTGRES|POSTGRESQL|PG|MYSQL|MARIADB|REDIS|VALKEY|DB|DATABASE)_?)(?:HOST(?:NAME)?|SERVER)$"
 )
 _KINDS = {"POSTGRESQL": "postgres", "PG": "postgres", "DB": "", "DATABASE": ""}
-_OF_SHELLS = frozenset(
+OF_SHELLS = frozenset(
     (
         "PATH",
         "HOME",
@@ -104,7 +104,7 @@ class AppEnvironment:
 def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
     """Find the variables and database addresses in a project; `wanted` names servers to add anyway."""
     text = texts_of(folder)
-    names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - _OF_SHELLS
+    names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - OF_SHELLS
     names |= {"PYTHONPATH"}  # without it, a project with a src layout may not be found
     names |= {"DJANGO_SETTINGS_MODULE"}  # Django reads it, so the project need not mention it
     around = {name: value for name, value in os.environ.items() if name in names}
