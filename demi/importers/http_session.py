@@ -4,6 +4,7 @@ A request is a JSON object, which traces store. Besides `operation`, `method` an
 
 - `headers`, `cookies`, `host` and `body`, in which values may be references (`references.py`);
 - `form`, the encoding of a body that is not plain JSON, and `files`, its fields that are uploads;
+- `file_type`, the key in `SAMPLE_FILES` of these uploads, if they are not text files;
 - `user`, the number of the user who sends it, and `login` if its response logs that user in;
 - `page`, `submit`, `follow` and `csrf`, with which the user acts as a browser (`browser.py`);
 - `made` if it was recorded. It is then sent as it was, except for the words that the server had generated.
@@ -27,6 +28,16 @@ from demi.importers.references import Responses
 WORD = r"[\w.~+-]+"
 BOUNDARY = "part-of-a-form"
 MULTIPART = "multipart/form-data"
+SAMPLE_FILES = {
+    "txt": ("text/plain", "{text}"),
+    "gif": ("image/gif", "GIF89a\1\0\1\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"),
+    "zip": ("application/zip", "PK\5\6" + "\0" * 18),
+    "csv": ("text/csv", "name\r\n{text}\r\n"),
+    "json": ("application/json", '{{"name": "{text}"}}'),
+}
+"""The media type and content of an upload, by its extension. The image has one pixel and the archive is
+empty. All are ASCII, because traces store requests as text.
+"""
 
 WordPlace = Sequence[Any]
 """The keys and indexes that lead to a string or number, followed by the index of a word in it.
@@ -136,19 +147,22 @@ def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
                 name: value[:1] if name in files and isinstance(value, list) else [value]
                 for name, value in body.items()
             }
-        return f"{MULTIPART}; boundary={BOUNDARY}", _multipart(body, files)
+        return f"{MULTIPART}; boundary={BOUNDARY}", _multipart(
+            body, files, request.get("file_type", "txt")
+        )
     if encoding == "urlencoded":
         return "application/x-www-form-urlencoded", urlencode(body, doseq=True).encode()
     return encoding, (json.dumps(body) if "json" in encoding else str(body)).encode()
 
 
-def _multipart(body: Mapping[str, object], files: Sequence[str]) -> bytes:
-    """Encode fields as a multipart form, sending those named in `files` as text files."""
+def _multipart(body: Mapping[str, object], files: Sequence[str], file_type: str) -> bytes:
+    """Encode fields as a multipart form, sending those named in `files` as files of the given type."""
     lines = []
     for name, values in body.items():
-        header = f'content-disposition: form-data; name="{name}"'
+        header, content = f'content-disposition: form-data; name="{name}"', "{text}"
         if name in files:
-            header += f'; filename="{name}.txt"\r\ncontent-type: text/plain'
+            media_type, content = SAMPLE_FILES[file_type]
+            header += f'; filename="{name}.{file_type}"\r\ncontent-type: {media_type}'
         for value in values if isinstance(values, list) else [values]:
-            lines += [f"--{BOUNDARY}", header, "", str(value)]
+            lines += [f"--{BOUNDARY}", header, "", content.format(text=value)]
     return "\r\n".join([*lines, f"--{BOUNDARY}--", ""]).encode()

@@ -19,14 +19,25 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import Any
 
 DEPTH_MAX = 3  # of functions to which a body is passed on
+CHOICES_MAX = 4  # of the allowed values of a field that are listed
 _FORMS = {"form", "forms", "POST", "post", "values"}
 _BODIES = {"json", "get_json", "media", "get_media", "data", "text", "body", "loads", *_FORMS}
-_REQUEST = re.compile(r"(self\.)?\w*(request|req)(\.(state|scope))?")
+SELECTS = "x-selects"
+"""In the schema of a field: each of its values makes the handler do something else."""
+_REQUEST = re.compile(r"(\w+\.)?\w*(request|req)(\.(state|scope))?")
 _QUERIES = {"args", "query", "query_params", "GET", "rel_url", "params"}
+_TORNADO_GETTERS = {
+    "get_argument": "request.form",
+    "get_arguments": "request.form",
+    "get_body_argument": "request.form",
+    "get_body_arguments": "request.form",
+    "get_query_argument": "request.args",
+}
+"""For each method by which a handler of Tornado reads a field, what other frameworks read it from."""
 _INTEGER_NAME = re.compile(
     r"price|amount|balance|quantity|qty|count|stock|left|seats|capacity|value|year|age|rating|number|points"
     r"|score|size|limit|total|stars|duration|_id$|^id$"
@@ -40,6 +51,10 @@ class RequestFields:
     """What a handler reads from its request."""
 
     application_source: str = ""
+    package: str = ""
+    """The top-level package of the handler, which counts as the project's code even if it is installed."""
+    handler_class: object = None
+    """The class of `self` in the handler."""
     body: dict[str, Any] = field(default_factory=dict)
     """The schema of each field."""
     optional: set[str] = field(default_factory=set)
@@ -114,7 +129,7 @@ def _field_schema(name: str, declared: object) -> dict[str, Any]:
     nested = RequestFields()
     if "Serializer" in lineage and read_form_class(type(declared), nested):
         return body_schema(nested)
-    if choices := list(getattr(declared, "choices", None) or ())[:4]:
+    if choices := list(getattr(declared, "choices", None) or ())[:CHOICES_MAX]:
         keys = [choice[0] if isinstance(choice, list | tuple) else choice for choice in choices]
         enum = {"enum": [key for key in keys if key not in ("", None)] or [""]}
         return {"type": "array", "items": enum} if "Multiple" in lineage else enum
@@ -179,6 +194,24 @@ def application_source(handler: Any) -> str:
     )
 
 
+def package_of(definition: Any) -> str:
+    """Return the top-level package in which a function or class is defined."""
+    return str(getattr(inspect.unwrap(definition), "__module__", "")).partition(".")[0]
+
+
+def class_of_method(handler: object) -> type | None:
+    """Return the class of the object to which a handler is bound, or None for a plain function."""
+    return type(handler.__self__) if type(handler) is MethodType else None
+
+
+def _is_own(function: object, found: RequestFields) -> bool:
+    """Return whether a function is the application's code, and not that of a library."""
+    file = getattr(getattr(function, "__code__", None), "co_filename", None)
+    return file is not None and (
+        "site-packages" not in file or package_of(function) == found.package
+    )
+
+
 def source_of(function: Any) -> str:
     """Return the dedented source code of a function, or "" if it is unavailable."""
     try:
@@ -192,11 +225,14 @@ def read_handler(
 ) -> None:
     """Add the fields that a function reads from the request, or from its parameters named in `bodies`."""
     plain = inspect.unwrap(function) if callable(function) else function
+    plain = plain.__func__ if type(plain) is MethodType else plain
     try:
         tree = ast.parse(source_of(plain))
     except SyntaxError:  # a lambda inside a longer expression
         return
-    known = getattr(plain, "__globals__", {})
+    captured = _captured_by(plain)
+    known = {**getattr(plain, "__globals__", {}), "self": found.handler_class, **captured}
+    tree = _CapturedNames(captured).visit(tree)
     reader = _SourceReader(found, set(bodies), known, depth)
     for node in ast.walk(tree):  # names first: what is read may stand in a loop above
         if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
@@ -207,20 +243,60 @@ def read_handler(
         reader.hint(node)
     for node in ast.walk(tree):
         reader.look(node)
-    for inside in closure_values(plain):  # what a decorator has wrapped
-        if (
-            depth < DEPTH_MAX
-            and type(inside) is FunctionType
-            and "request" in inspect.signature(inside).parameters
+    if depth >= DEPTH_MAX:
+        return
+    passes_all = any(isinstance(node, ast.arguments) and node.vararg for node in ast.walk(tree))
+    for inside in captured.values():  # what a decorator has wrapped
+        if type(inside) is FunctionType and (
+            any(map(_REQUEST.fullmatch, inspect.signature(inside).parameters))
+            or (passes_all and _is_own(inside, found))
         ):
             read_handler(inside, found, (), depth + 1)
+    if all(SELECTS in schema for schema in found.body.values()):
+        # The handler leaves the body to its helpers. What these read from the query is rarely required.
+        query = dict(found.query)
+        for helper in reader.find_helpers(tree):
+            read_handler(helper, found, (), depth + 1)
+        found.query = query
+
+
+def _captured_by(function: object) -> dict[str, object]:
+    """Return the variables that a function has captured, by name."""
+    captured = {}
+    if type(function) is FunctionType:
+        for name, cell in zip(
+            function.__code__.co_freevars, function.__closure__ or (), strict=True
+        ):
+            with suppress(ValueError):  # a variable that was never assigned
+                captured[name] = cell.cell_contents
+    return captured
 
 
 def closure_values(function: object) -> Iterator[object]:
     """Yield the values that a function has captured."""
-    for cell in function.__closure__ or () if type(function) is FunctionType else ():
-        with suppress(ValueError):  # a variable that was never assigned
-            yield cell.cell_contents
+    yield from _captured_by(function).values()
+
+
+def _look_up(node: ast.AST, known: Mapping[str, object]) -> object:
+    """Return the value of a dotted name, or None. No property runs and no lazy proxy wakes."""
+    match node:
+        case ast.Name(id=name):
+            return known.get(name)
+        case ast.Attribute(value=owner, attr=name):
+            return inspect.getattr_static(_look_up(owner, known), name, None)
+    return None
+
+
+class _CapturedNames(ast.NodeTransformer):
+    """Replaces captured strings by constants, as the field's name in a decorator like `@requires("id")`."""
+
+    def __init__(self, captured: Mapping[str, object]) -> None:
+        self._captured = captured
+
+    def visit(self, node: ast.AST) -> Any:
+        """Return a constant for a name whose value is a string, and otherwise the transformed node."""
+        value = _look_up(node, self._captured)
+        return ast.Constant(value) if type(value) is str else self.generic_visit(node)
 
 
 class _SourceReader:
@@ -235,6 +311,7 @@ class _SourceReader:
         self._found, self._bodies, self._known, self._depth = found, bodies, known, depth
         self._values: dict[str, ast.AST] = {}  # of names, as far as they may be fields
         self._kinds: dict[str, str] = {}  # of fields that are numbers
+        self._defaults: dict[str, str] = {}  # of text fields; the handler surely accepts them
         self._iterated: dict[str, ast.AST] = {}  # what each loop variable runs over
         self._choices: dict[
             str, dict[str, object]
@@ -268,7 +345,16 @@ class _SourceReader:
                 return self._is_body(inner)
             case ast.Name(id=name):
                 return name in self._bodies
-            case ast.Call(func=ast.Attribute(attr="loads" | "load"), args=[inner, *_]):
+            case ast.Call(
+                func=ast.Attribute(value=ast.Name(id="web"), attr="input" | "data" as name)
+            ):
+                self._found.is_form |= name == "input"  # web.py
+                return True
+            case ast.Call(
+                func=ast.Attribute(attr="loads" | "load" | "json_decode")
+                | ast.Name(id="json_decode"),
+                args=[inner, *_],
+            ):
                 return self._is_body(inner) or "request" in ast.unparse(inner)
             case ast.Call(func=ast.Attribute(attr=name) as inner) if name in _BODIES:
                 return self._is_body(inner)
@@ -284,6 +370,9 @@ class _SourceReader:
     def hint(self, node: ast.AST) -> None:
         """Note a field that is converted to a number, or compared with a number or a list of strings."""
         match node:
+            case ast.If():
+                self._note_branches(node)
+                self._note_allowed_values(node)
             case ast.Call(func=ast.Name(id=kind), args=[inner, *_]) if kind in _NUMBERS:
                 self._is_number(inner, _NUMBERS[kind])
             case ast.Compare(
@@ -306,6 +395,37 @@ class _SourceReader:
                 elif isinstance(test, ast.NotIn):  # after `in`, they may as well be forbidden names
                     self._choices.setdefault(name, {"enum": choices})
 
+    def _note_branches(self, statement: ast.If) -> None:
+        """Note a field by whose value a chain of `if` and `elif` selects what the handler does."""
+        values: dict[str, list[str]] = {}
+        rest: list[ast.stmt] = [statement]
+        while len(rest) == 1 and isinstance(branch := rest[0], ast.If):
+            match branch.test:
+                case ast.Compare(
+                    left=inner, ops=[ast.Eq()], comparators=[ast.Constant(value=str(value))]
+                ):
+                    name, is_item = self._trace(inner)
+                    if name and not is_item:
+                        values.setdefault(name, []).append(value)
+            rest = branch.orelse
+        for name, choices in values.items():
+            if len(choices) > 1:
+                self._choices.setdefault(name, {"enum": choices, SELECTS: True})
+
+    def _note_allowed_values(self, statement: ast.If) -> None:
+        """Note a field that is refused unless it is in a named collection, as in `if size not in SIZES`."""
+        match statement:
+            case ast.If(
+                test=ast.Compare(left=inner, ops=[ast.NotIn()], comparators=[collection]),
+                body=[*_, ast.Raise()],
+            ):
+                name, is_item = self._trace(inner)
+                allowed: Any = _look_up(collection, self._known)
+                if type(allowed) not in (dict, list, tuple, set, frozenset) or is_item:
+                    return
+                if name and allowed and all(type(value) is str for value in allowed):
+                    self._choices.setdefault(name, {"enum": sorted(allowed)[:CHOICES_MAX]})
+
     def _is_number(self, node: ast.AST, kind: str) -> None:
         """Note the type of the field that an expression stands for, if any."""
         name, is_item = self._trace(node)
@@ -320,7 +440,9 @@ class _SourceReader:
                 case (
                     ast.Subscript(slice=ast.Constant(value=str(name)))
                     | ast.Call(
-                        func=ast.Attribute(attr="get" | "pop"),
+                        func=ast.Attribute(
+                            attr="get" | "pop" | "get_argument" | "get_body_argument"
+                        ),
                         args=[ast.Constant(value=str(name)), *_],
                     )
                 ):
@@ -340,8 +462,13 @@ class _SourceReader:
     def look(self, node: ast.AST) -> None:
         """Note a field that is read, or follow the body into a function that receives it."""
         match node:
-            case ast.Subscript() | ast.Call(func=ast.Attribute(attr="get" | "pop")):
+            case ast.Subscript(ctx=ast.Load()) | ast.Call(func=ast.Attribute(attr="get" | "pop")):
                 self._read(node)
+            case ast.Call(func=ast.Attribute(attr=getter)) if getter in _TORNADO_GETTERS:
+                self._read(node)
+            case ast.Attribute(value=owner, attr=name) if self._is_web_input(owner):
+                if not hasattr(dict, name):
+                    self._field(owner, name)
             case ast.Call(
                 func=ast.Attribute(attr="add_argument"), args=[ast.Constant(value=str(name)), *_]
             ):
@@ -358,16 +485,41 @@ class _SourceReader:
             case ast.Call(func=function):
                 self._passed(function, [*node.args, *(keyword.value for keyword in node.keywords)])
 
+    def _is_web_input(self, node: ast.AST) -> bool:
+        """Return whether an expression is the result of `web.input()`, whose attributes are the fields."""
+        value = self._values.get(node.id, node) if isinstance(node, ast.Name) else node
+        return isinstance(value, ast.Call) and ast.unparse(value.func) == "web.input"
+
+    def find_helpers(self, tree: ast.AST) -> list[FunctionType]:
+        """Return the application's functions that a handler calls and that use the request themselves."""
+        calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
+        called = (_look_up(call.func, self._known) for call in calls)
+        functions = dict.fromkeys(value for value in called if type(value) is FunctionType)
+        return [
+            function
+            for function in functions
+            if _is_own(function, self._found)
+            if any(
+                map(_REQUEST.fullmatch, function.__code__.co_names + function.__code__.co_varnames)
+            )
+        ]
+
     def _read(self, node: ast.AST, kind: str = "") -> None:
         """Note a field read as in `data["left"]` or `data.get("left", 1)`; `kind` is its JSON type."""
         match node:
             case ast.Subscript(value=owner, slice=ast.Constant(value=str(name))):
                 self._field(owner, name, kind)
             case ast.Call(
-                func=ast.Attribute(value=owner, attr="get" | "pop"),
+                func=ast.Attribute(value=owner, attr=getter),
                 args=[ast.Constant(value=str(name)), *others],
                 keywords=named,
             ):
+                if getter in _TORNADO_GETTERS:
+                    owner = ast.parse(_TORNADO_GETTERS[getter], mode="eval").body
+                    named = []  # `strip=False` says nothing about the type
+                match others:
+                    case [ast.Constant(value=str(default))] if default:
+                        self._defaults.setdefault(name, default)
                 for operand in (
                     *others,
                     *(word.value for word in named),
@@ -386,6 +538,8 @@ class _SourceReader:
         if not kind and name in numeric_names(self._found.application_source):
             kind = "integer"
         schema = self._choices.get(name) or ({"type": kind} if kind else guess_schema(name))
+        if schema.get("type") == "string" and name in self._defaults:
+            schema = {**schema, "default": self._defaults[name]}
         if (
             isinstance(owner, ast.Attribute)
             and owner.attr in _QUERIES
@@ -398,6 +552,17 @@ class _SourceReader:
         elif self._is_body(owner):
             self._found.has_body = True
             self._found.body.setdefault(name, schema)
+        else:
+            self._add_to_items(owner, name, schema)
+
+    def _add_to_items(self, owner: ast.AST, name: str, schema: Mapping[str, object]) -> None:
+        """Record a field of the objects in a list, if `owner` is an item of a field of the body."""
+        parent, is_item = self._trace(owner)
+        if is_item and parent in self._found.body:
+            known = self._found.body[parent].get("items", {}).get("properties", {})
+            properties = {name: schema, **known}
+            items = {"type": "object", "properties": properties, "required": list(properties)}
+            self._found.body[parent] = {"type": "array", "items": items}
 
     def _passed(self, function: ast.AST, arguments: list[ast.AST]) -> None:
         """Follow the request body into a function, form class or parser that it is passed to."""
@@ -432,9 +597,7 @@ class _SourceReader:
         if inspect.isclass(called) and read_form_class(called, self._found):
             return
         plain: Callable[..., Any] = called.__init__ if inspect.isclass(called) else called
-        if "site-packages" in (
-            getattr(getattr(plain, "__code__", None), "co_filename", "site-packages")
-        ):
+        if not _is_own(plain, self._found):
             return
         names = [name for name in inspect.signature(plain).parameters if name != "self"]
         read_handler(

@@ -19,8 +19,15 @@ from typing import Any
 
 from demi.webapp.django_login import is_django, simplify_error_reports, with_test_login
 from demi.webapp.route_tables import find_applications, framework_of
+from demi.webapp.tornado_adapter import as_asgi
 
 _FACTORY_NAME = re.compile(r"(create|make|get|build|init)_?\w*app\w*|\w*app\w*_factory", re.I)
+_INTERFACES = {
+    "aiohttp.Application": "aiohttp",
+    "tornado.Application": "tornado",
+    "web.application": "wsgi",
+}
+"""The interfaces of the applications whose signature does not tell."""
 _PYTHON_HOOK = re.compile(r"\S+\.py(:\w+)?|[\w.]+:\w+")
 
 
@@ -72,9 +79,9 @@ def _required_parameters(function: Any) -> list[str]:
 
 
 def interface_of(app: Any) -> str:
-    """Return `asgi`, `wsgi` or `aiohttp`, or "" for anything that is not a web application."""
-    if framework_of(app) == "aiohttp.Application":
-        return "aiohttp"
+    """Return `asgi`, `wsgi`, `aiohttp` or `tornado`, or "" for anything that is not a web application."""
+    if framework_of(app) in _INTERFACES:
+        return _INTERFACES[framework_of(app)]
     if isinstance(app, type) or not callable(app):
         return ""
     names = _required_parameters(app)
@@ -91,6 +98,10 @@ def interface_of(app: Any) -> str:
 def prepare_for_serving(app: Any) -> object:
     """Return an application whose parameters have the usual names, with the test login if it is Django's."""
     interface = interface_of(app)
+    if interface == "tornado":
+        return as_asgi(app)
+    if framework_of(app) == "web.application":
+        app = app.wsgifunc()
     if interface != "aiohttp" and is_django(app):
         if interface == "asgi":  # under WSGI, each request has a thread for all of its middleware
             app = importlib.import_module("django.core.wsgi").get_wsgi_application()

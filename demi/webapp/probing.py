@@ -7,7 +7,7 @@ probing counts against its budget. Probes are sequential runs, so they work with
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
@@ -17,10 +17,11 @@ from demi.history.serial import HttpResult, Scenario
 from demi.importers.swagger import URLENCODED
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Backend, Observation
+from demi.webapp.handler_fields import SELECTS
 from demi.webapp.requests.catalog import Catalog, RequestStyle
 from demi.webapp.requests.feedback import correct_style
 from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
-from demi.webapp.requests.operations import ApiOperation
+from demi.webapp.requests.operations import ApiOperation, properties_of
 from demi.webapp.requests.values import Optionals
 from demi.webapp.scenarios import Pair, build_login, build_repetition, build_single
 
@@ -304,10 +305,12 @@ class Prober:
                 yield replace(style, fill="merged", media_type="application/json"), 0
                 yield replace(style, fill=style.fill or "merged"), 0
             return
+        yield from ((branch, 0) for branch in self._branches(operation, style))
         for earlier in self._earlier_with_jobs(operation)[-1:]:
             yield replace(style, before_job_of=earlier), 0
         other_ids = [(replace(style, producer=None), 0), (replace(style, producer=1), 0)]
-        yield from other_ids if status == 404 else ()
+        if status == 404:  # without pages, ids come from responses and not from unrelated links
+            yield from [*other_ids, (replace(style, fill=""), 0)]
         if style.fill:
             yield from ((replace(style, fill=fill), 0) for fill in ("required", "merged"))
         elif status != 415:
@@ -329,6 +332,14 @@ class Prober:
         if probe.outcome == Outcome.FAILED:
             yield replace(style, number_examples=True), 0
             yield from ((style, variant) for variant in (1, 2, 3))
+
+    def _branches(self, operation: ApiOperation, style: RequestStyle) -> Iterator[RequestStyle]:
+        """Yield a style for each value of the fields by which a handler selects what it does."""
+        for name, schema in properties_of(self.catalog.document, operation.schema).items():
+            for value in (
+                schema["enum"] if isinstance(schema, Mapping) and SELECTS in schema else ()
+            ):
+                yield replace(style, fields={**style.fields, name: {"const": value}}, file_types=())
 
     def has_job(self, operation: ApiOperation) -> bool:
         """Return whether a probe has shown that an operation makes a background worker write."""

@@ -22,7 +22,9 @@ from demi.webapp.handler_fields import (
     RequestFields,
     application_source,
     body_schema,
+    class_of_method,
     guess_schema,
+    package_of,
     read_handler,
     read_view_class,
 )
@@ -123,7 +125,9 @@ class _DocumentBuilder:
     def _infer(self, route: Route, prefix: str) -> dict[str, object]:
         """Return an OpenAPI operation for a route, inferred from the source code of its handler."""
         self.source = self.source or application_source(route.view_class or route.handler)
-        found = RequestFields(self.source)
+        found = RequestFields(self.source, package_of(route.view_class or route.handler))
+        found.handler_class = route.view_class or class_of_method(route.handler)
+        found.query |= {name: guess_schema(name) for name in route.query}
         with suppress(Exception):  # the fields read so far are better than no operation
             if route.method != "get":
                 read_view_class(route.view_class, route.view_options, found)
@@ -174,6 +178,11 @@ def _hidden_routes(routes: Iterable[Any]) -> Iterator[object]:
 def _extensions(app: object) -> dict[str, object]:
     """Return the `x-` entries that describe the framework: HTML templates, CSRF cookie and test login."""
     framework = framework_of(app)
+    if framework == "tornado.Application":
+        settings = vars(app)["settings"]
+        cookie = settings.get("xsrf_cookie_name", "_xsrf")
+        pages = {HAS_PAGES: True} if settings.get("template_path") else {}
+        return {**pages, CSRF_COOKIE: cookie} if settings.get("xsrf_cookies") else {**pages}
     if framework != "django.BaseHandler":
         templates = (
             getattr(app, "jinja_env", None) if framework.startswith(("flask", "quart")) else None

@@ -181,6 +181,32 @@ def test_a_request_is_corrected_from_the_error_messages():
     assert outcome_of(prober, "POST /notes") == Outcome.ACCEPTED
 
 
+def test_a_field_is_retyped_from_a_sentence_in_an_error_page():
+    def server(state, method, path, headers, body):
+        is_valid = isinstance(json.loads(body).get("parent"), int)
+        return (201, {}) if is_valid else (400, "<p>parent must be an integer or null</p>")
+
+    prober = prober_of({"paths": {"/notes": {"post": with_body(fields(parent=TEXT))}}}, server)
+    assert outcome_of(prober, "POST /notes") == Outcome.ACCEPTED
+
+
+@pytest.mark.parametrize(
+    ("extension", "refusal"),
+    [("zip", "Bad filename"), ("gif", "Upload a valid image."), ("json", "not a JSON file")],
+)
+def test_a_refused_upload_is_repeated_with_other_branches_and_file_types(extension, refusal):
+    def server(state, method, path, headers, body):
+        if "\r\nstore\r\n" not in body:
+            return 400, "there is nothing to do"
+        return (201, {}) if f'filename="content.{extension}"' in body else (400, refusal)
+
+    action = {"enum": ["list", "remove", "verify", "store"], "x-selects": True}
+    schema = fields(action=action, content={"type": "string", "format": "binary"})
+    upload = {"requestBody": {"content": {"multipart/form-data": {"schema": schema}}}}
+    prober = prober_of({"paths": {"/files": {"post": upload}}}, server)
+    assert outcome_of(prober, "POST /files") == Outcome.ACCEPTED
+
+
 def library(state, method, path, headers, body):
     state[path] = state.get(path, 0) + 1
     statements = {

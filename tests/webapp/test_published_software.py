@@ -98,6 +98,16 @@ def test_djoser_on_django(tmp_path, project):
     assert_writes_were_raced(fuzz(project, programs, "users:application", "-n", "8"))
 
 
+@needs_processes
+def test_isso_on_plain_werkzeug(tmp_path, project):
+    programs = install(tmp_path, "isso==0.14.0")
+    (project / "isso.cfg").write_text("[general]\ndbpath = comments.db\nhost = http://localhost/\n")
+    code, records = fuzz(project, programs, "isso.run:application", ISSO_SETTINGS="isso.cfg")
+    assert code == ExitCode.USAGE and "variable ISSO_SETTINGS" in json.dumps(records)
+    (project / ".env").write_text("ISSO_SETTINGS=isso.cfg\n")
+    assert_writes_were_raced(fuzz(project, programs, "isso.run:application", "-n", "4"))
+
+
 KINTO_ADMIN = """
 from pyramid.request import Request
 from wsgi import app
@@ -127,6 +137,7 @@ FRAMEWORKS = Path(__file__).with_name("frameworks")
 def frameworks(tmp_path_factory) -> Path:
     pins = (
         "aiohttp==3.14.5 bottle==0.13.5 falcon==4.4.0 litestar==2.25.0 quart==0.22.0 sanic==25.12.1"
+        " cherrypy==18.10.0 tornado==6.6.2 web.py==0.76 werkzeug==3.1.9"
     )
     return install(tmp_path_factory.mktemp("frameworks"), *pins.split())
 
@@ -137,7 +148,21 @@ def test_the_routes_and_fields_of_a_framework_lead_to_its_race(name, frameworks,
     code, records = fuzz(project, frameworks, f"{name}:app", "-n", "40")
     assert code == ExitCode.VIOLATION, records
     (violation,) = (record for record in records if record["type"] == "violation")
+    # CherryPy passes the id from the query.
+    path = "/items/buy" if name == "with_cherrypy" else "/items/{item_id}/buy"
+    assert f"POST {path}" in violation["fingerprint"]
+
+
+@needs_processes
+@pytest.mark.parametrize("name", ["with_aiohttp", "with_tornado", "with_werkzeug"])
+def test_the_routes_of_a_process_are_read_too(name, frameworks, tmp_path):
+    project = Path(shutil.copytree(FRAMEWORKS, tmp_path / "project"))
+    code, records = fuzz(project, frameworks, f"{name}:app", "--with", "none", "-n", "4")
+    assert code == ExitCode.VIOLATION, records
+    (violation,) = (record for record in records if record["type"] == "violation")
     assert "POST /items/{item_id}/buy" in violation["fingerprint"]
+    cause = json.dumps(violation)
+    assert "store.py" in cause and "demi/webapp" not in cause and "no rows" not in cause
 
 
 @needs_processes

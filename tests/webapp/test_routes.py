@@ -138,3 +138,136 @@ def test_choices_lists_and_uploads_are_inferred_from_a_handler():
         "name": {"type": "string"},
     }
     assert uploads["multipart/form-data"]["schema"]["properties"]["report"]["format"] == "binary"
+
+
+def body_fields(operation) -> dict:
+    (media,) = operation["requestBody"]["content"].values()
+    return media["schema"]["properties"]
+
+
+class requires:
+    def __init__(self, parameter):
+        self.parameter = parameter
+
+    def __call__(self, view):
+        def checked(owner, req):
+            return view(owner, req) if self.parameter in req.args else None
+
+        return checked
+
+
+@pytest.mark.parametrize("naming", ["object", "method", "table"])
+def test_the_map_of_a_plain_werkzeug_application_is_read_behind_middleware(naming):
+    from werkzeug.middleware.proxy_fix import ProxyFix
+    from werkzeug.routing import Map, Rule
+
+    class Comments:
+        def __init__(self):
+            self.views = {"new": self.on_add}
+            endpoint = {"object": self.on_add, "method": "add", "table": "new"}[naming]
+            rule = Rule("/<any(posts,pages):kind>/<int:id>", endpoint=endpoint, methods=["POST"])
+            self.urls = Map([rule])
+
+        def __call__(self, environ, start_response):
+            raise NotImplementedError
+
+        @requires("thread")
+        def on_add(self, req):
+            comment = req.json
+            comment["created"] = 0
+            return self.verify(comment)
+
+        def verify(self, comment):
+            return comment["text"]
+
+    (path, item), *others = document_of(ProxyFix(Comments()))["paths"].items()
+    assert (path, list(item), others) == ("/{kind}/{id}", ["post"], [])
+    assert {entry["name"]: entry["schema"] for entry in item["post"]["parameters"]} == {
+        "kind": {"enum": ["posts", "pages"]},
+        "id": {"type": "integer"},
+        "thread": {"type": "string"},
+    }
+    assert list(body_fields(item["post"])) == ["text"]
+
+
+EXPIRIES = {"1week": 7, "1day": 1}
+
+
+def test_the_patterns_and_arguments_of_tornado_are_read():
+    web = pytest.importorskip("tornado.web")
+
+    class Base(web.RequestHandler):
+        def post(self):
+            expiry = self.get_body_argument("expiry")
+            if expiry not in EXPIRIES:
+                raise web.HTTPError(400)
+            self.write(self.get_argument("lexer", "text", strip=False))
+
+    class Paste(Base):
+        def delete(self, slug):
+            self.write(slug)
+
+    routes = [
+        (r"/\+new", Base),
+        (r"/pastes/([A-Z]+)(?:#.+)?", Paste),
+        (r"/any.*", Base),
+        (r"/static/(.*)", web.StaticFileHandler, {"path": "."}),
+    ]
+    document = document_of(web.Application(routes))
+    paths = document["paths"]
+    assert {path: list(item) for path, item in paths.items()} == {
+        "/+new": ["post"],
+        "/pastes/{slug}": ["delete"],
+    }
+    assert list(document["x-left-out"]) == ["/any.*"]
+    assert body_fields(paths["/+new"]["post"]) == {
+        "expiry": {"enum": ["1day", "1week"]},
+        "lexer": {"type": "string", "default": "text"},
+    }
+
+
+def test_a_handler_that_only_dispatches_gets_the_fields_of_its_helpers():
+    import flask
+
+    app = flask.Flask(__name__)
+
+    def store():
+        return flask.request.files["content"].read(int(flask.request.args["limit"]))
+
+    def remove():
+        return flask.request.form["name"]
+
+    @app.post("/")
+    def update():
+        action = flask.request.form["action"]
+        if action == "store":
+            result = store()
+        elif action == "remove":
+            result = remove()
+        return result
+
+    operation = document_of(app)["paths"]["/"]["post"]
+    assert operation["parameters"] == []
+    assert body_fields(operation) == {
+        "action": {"enum": ["store", "remove"], "x-selects": True},
+        "content": {"type": "string", "format": "binary"},
+        "name": {"type": "string"},
+    }
+
+
+def test_the_objects_in_a_list_get_the_fields_that_a_loop_reads():
+    import flask
+
+    app = flask.Flask(__name__)
+
+    @app.post("/orders")
+    def order():
+        lines = flask.request.json.get("lines", [])
+        for line in lines:
+            print(line["sku"], line.get("quantity"))
+
+    lines = body_fields(document_of(app)["paths"]["/orders"]["post"])["lines"]
+    assert lines["items"]["properties"] == {
+        "sku": {"type": "string"},
+        "quantity": {"type": "integer"},
+    }

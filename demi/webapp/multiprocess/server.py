@@ -64,7 +64,10 @@ def serve(place: str, port: str, *hooks: str) -> None:
 
     if interface == "aiohttp":
         set_up()
-        importlib.import_module("aiohttp.web").run_app(app, host="127.0.0.1", port=int(port))
+        _serve_aiohttp(app, int(port), document)
+    elif interface == "tornado":
+        set_up()
+        _serve_tornado(app, int(port), document)
     elif interface_of(served) == "asgi":
         _serve_asgi(served, int(port), document, set_up if hooks else None)
     elif interface:
@@ -72,7 +75,7 @@ def serve(place: str, port: str, *hooks: str) -> None:
         _serve_wsgi(served, int(port), document)
     else:
         sys.exit(
-            f"{place} is not a WSGI, ASGI or aiohttp application; give the command that serves it"
+            f"{place} is not a WSGI, ASGI, aiohttp or Tornado application; give the command that serves it"
         )
 
 
@@ -125,6 +128,32 @@ def _serve_wsgi(app: Any, port: int, document: Callable[[], bytes]) -> None:
     server = _ThreadingServer(("127.0.0.1", port), _QuietHandler)
     server.set_app(with_document)
     server.serve_forever()
+
+
+def _serve_aiohttp(app: Any, port: int, document: Callable[[], bytes]) -> None:
+    """Serve an aiohttp application on a local port, with its API document at `DOCUMENT_PATH`."""
+    web = importlib.import_module("aiohttp.web")
+
+    async def with_document(request: Any, handler: Any) -> Any:
+        """Answer requests for the API document, and pass all others to the application."""
+        if request.path == DOCUMENT_PATH:
+            return web.Response(body=document(), content_type="application/json")
+        return await handler(request)
+
+    app.middlewares.insert(0, web.middleware(with_document))
+    web.run_app(app, host="127.0.0.1", port=port)
+
+
+def _serve_tornado(app: Any, port: int, document: Callable[[], bytes]) -> None:
+    """Serve a Tornado application on a local port, with its API document at `DOCUMENT_PATH`."""
+    web, routing = map(importlib.import_module, ("tornado.web", "tornado.routing"))
+    handler = type("Document", (web.RequestHandler,), {"get": lambda self: self.write(document())})
+    documenting = web.Application([(DOCUMENT_PATH, handler)])
+    router = routing.RuleRouter([(DOCUMENT_PATH, documenting), (routing.AnyMatches(), app)])
+    # The application may already have used this loop while it was imported.
+    loop = importlib.import_module("tornado.ioloop").IOLoop.current()
+    importlib.import_module("tornado.httpserver").HTTPServer(router).listen(port, "127.0.0.1")
+    loop.start()
 
 
 def _serve_asgi(

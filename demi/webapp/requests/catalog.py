@@ -43,6 +43,8 @@ class RequestStyle:
     """Replaces the catalog's choice."""
     fields: Mapping[str, Schema | None] = field(default_factory=dict)
     """Schemas of fields that the application asked for, and None for fields that it refused."""
+    file_types: tuple[str, ...] = ()
+    """The types of upload that were tried after a text file was refused. The last one is sent."""
     after: tuple[ApiOperation, ...] = ()
     """Operations that must come first, such as filling a basket."""
     before_job_of: ApiOperation | None = None

@@ -454,7 +454,10 @@ class _RequestBuilder:
             if re.search('"(binary|contentMediaType)"', json.dumps(inner))
         ]
         body = replace_identifiers(body, self._reference)
-        return encode_body(media_type or "application/json", body, files)
+        encoded = encode_body(media_type or "application/json", body, files)
+        if "files" in encoded and style.file_types:
+            encoded["file_type"] = style.file_types[-1]
+        return encoded
 
     def _session_fields(self, body: Mapping[str, object]) -> Iterator[tuple[str, object]]:
         """Yield the fields that only the logged-in user knows: the password, and tokens from responses."""
