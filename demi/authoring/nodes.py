@@ -19,7 +19,7 @@ from demi.authoring.faults import ALL_WORLDS, MESSAGES, SERVICES, Make
 from demi.authoring.inputs import Input, InputCall, bind, name_of, place_of
 from demi.authoring.options import TargetOptions
 from demi.core.errors import TargetError, user_line
-from demi.core.target import Config
+from demi.core.target import LATENCY, Config
 from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.asyncio.host import Host, Service
@@ -285,7 +285,7 @@ def services(
                 remedy="models must map the names of services to demi.ServiceModel objects",
             )
     adapter = _Services(nodes, tuple(isolate), world, models or {})
-    return TargetBuilder(name, adapter, options, models or {})
+    return TargetBuilder(name, adapter, options, models or {}, race_timers=not timers)
 
 
 async def _waits(host: Host) -> None:
@@ -299,7 +299,7 @@ class _Services:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | MESSAGES | SERVICES
     extras: Sequence[str] = ("host",)
-    unlisted: Sequence[str] = ()
+    unlisted: Sequence[str] = (LATENCY,)
 
     def __init__(
         self,
@@ -364,6 +364,7 @@ class _Services:
             },
             inputs={label: _input(declared) for label, declared in inputs.items()},
             isolate=self._isolate,
+            latency=str(config.get(LATENCY, "")).lower() == "true",
             **options,
         )
 

@@ -28,6 +28,8 @@ _EMPTY: Mapping[str, Any] = MappingProxyType({})
 
 TRY_SWITCHES = "try_switches"
 """The setting by which a search preempts between the statements of modules that the target has not named."""
+LATENCY = "latency"
+"""The setting that, if true, lets asyncio services wait for connections, name lookups and executors."""
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 

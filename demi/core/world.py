@@ -286,6 +286,23 @@ class SupportsPlaces(Protocol):
         """
 
 
+class LoopTurn(NamedTuple):
+    """A record that an event loop has finished a turn."""
+
+    timers: Collection[str]
+    """The names of the timers that its node has armed."""
+    cancels: bool
+    """The turn has cancelled a task."""
+
+
+@runtime_checkable
+class SupportsLoopTurns(Protocol):
+    """A world of event loops that can report their turns."""
+
+    def record_turns(self, turns: list[LoopTurn]) -> None:
+        """For the rest of the run, append a record to `turns` after each turn of an event loop."""
+
+
 @runtime_checkable
 class SupportsConditions(Protocol):
     """A world that can report which assumptions of the target a run has broken, such as timers firing in

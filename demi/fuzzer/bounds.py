@@ -12,10 +12,11 @@ from demi.fuzzer.instrumentation import (
     modules_to_try,
     uninstrumented_modules,
 )
-from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.plan import FuzzPlan, has_loop_tactics
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS
+from demi.scheduler.strategies.meetings import MAX_MEETINGS
 
 SUGGESTED_HORIZON_SECONDS = 60
 
@@ -37,6 +38,8 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
         return ""
     if turns == LOOP:
         bound = f"at most {plural(most, 'interruption')} of an event loop in a run"
+        if has_loop_tactics(subject.world, plan):
+            bound = f"events meet between two turns of a loop up to {MAX_MEETINGS} times in a run"
         if subject.world.capabilities.loop_threads:
             bound += "; threads run only between two of its turns"
         return bound
@@ -56,15 +59,19 @@ def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
     if not capabilities.exact or capabilities.timers == "free":
         return ""
     seconds = (
-        MAX_DELAY_SECONDS if _races_timers(plan) else parse_policy(capabilities.timers).horizon
+        MAX_DELAY_SECONDS
+        if _races_timers(subject, plan)
+        else parse_policy(capabilities.timers).horizon
     )
     if not seconds:
         return "no timer fires before a message"
     return f"timers overtake a message by at most {seconds:g} s"
 
 
-def _races_timers(plan: FuzzPlan) -> bool:
+def _races_timers(subject: Subject, plan: FuzzPlan) -> bool:
     """Return whether the search delays messages so that timers can overtake them."""
+    if subject.world.capabilities.turns == LOOP and not has_loop_tactics(subject.world, plan):
+        return False
     return plan.profile.race_timers and plan.profile.interruptions > 0
 
 
@@ -77,7 +84,7 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[
     is_tried = not plan.vary and build_instrumented_subject(subject, plan.profile) is not None
     if modules and not (is_tried and modules == modules_to_try(subject, plan.profile)):
         settings["switches"] = ",".join(modules)
-    if capabilities.timers == "free" or not capabilities.exact or _races_timers(plan):
+    if capabilities.timers == "free" or not capabilities.exact or _races_timers(subject, plan):
         return settings
     if capabilities.turns == CALLS:
         # All timers of a process have one name, so it is not known which of them never fired.

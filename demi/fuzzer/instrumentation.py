@@ -1,19 +1,24 @@
-"""Preempt threads between statements in half of the runs, even if the target names no `switches`.
+"""Give half of the runs more preemption points than the target asks for, by a setting of their own.
 
-Without that, a search misses every race that involves no lock, and its user would have to know the
-option. Since the target has not asked for it, what such a run finds is only a possible violation.
+Threads are preempted between statements, even if the target names no `switches`. Without that, a search
+misses every race that involves no lock, and its user would have to know the option. Since the target
+has not asked for it, what such a run finds is only a possible violation.
+
+asyncio services get `latency`, so that other events can happen while they connect or await an executor.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from demi.core.target import TRY_SWITCHES, Profile
+from demi.core.target import LATENCY, TRY_SWITCHES, Profile
 from demi.core.world import STATEMENTS, diagnostics_of
 from demi.scheduler.execute import Subject
 
 BLOCK_RUNS = 32
 """Blocks of so many seeds alternate between the target as it is and its instrumented variant."""
+LATENCY_BLOCK_RUNS = 30
+"""The same for `latency`. It is a multiple of the period in which runs arrange meetings."""
 SOURCE_BYTES_MAX = 1_500_000
 """Instrumenting takes a few seconds for so much source. Larger packages are left out."""
 
@@ -56,3 +61,18 @@ def instrumented_for_seed(subject: Subject, profile: Profile, seed: int) -> Subj
     return (
         build_instrumented_subject(subject, profile) if seed // BLOCK_RUNS % 2 else None
     ) or subject
+
+
+def with_latency_for_seed(subject: Subject, seed: int) -> Subject:
+    """Return the asyncio services for a seed. Blocks of seeds alternate between the plain ones and their
+    variant with `latency`, unless the user has set that.
+    """
+    is_possible = LATENCY in subject.target.unlisted and LATENCY not in subject.config
+    has_turn = is_possible and seed // LATENCY_BLOCK_RUNS % 2
+    return (subject.variant({LATENCY: "true"}) if has_turn else None) or subject
+
+
+def rank_in_variant(seed: int) -> int:
+    """Return how many lower seeds `with_latency_for_seed` gives the same services as this one."""
+    block, position = divmod(seed, LATENCY_BLOCK_RUNS)
+    return block // 2 * LATENCY_BLOCK_RUNS + position

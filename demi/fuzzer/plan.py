@@ -17,7 +17,7 @@ from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wa
 from demi.core.invariant import Violation
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
 from demi.core.world import LOOP, SupportsSharedClock, World, supports
-from demi.fuzzer.instrumentation import instrumented_for_seed
+from demi.fuzzer.instrumentation import instrumented_for_seed, with_latency_for_seed
 from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -27,8 +27,8 @@ from demi.scheduler.strategies.shape import RunShape
 
 ORDINARY_RUN_INTERVAL = 8
 """In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
-HOLDING_BLOCK_RUNS = 32
-"""Of three blocks of so many seeds, one holds an input back, and half of another the hang-ups."""
+AIMING_PERIOD, AIMING_RUNS = 5, 3
+"""Of so many consecutive runs of event loops, so many arrange a meeting of two events."""
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
 
@@ -144,6 +144,9 @@ def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subje
     """Yield, as a context manager, the system under test and the plan for run `number`, with a random
     value for each setting in `plan.vary`.
     """
+    if not plan.vary and has_loop_tactics(subject.world, plan):
+        yield with_latency_for_seed(subject, plan.seed + number), plan
+        return
     if not plan.vary:
         yield instrumented_for_seed(subject, plan.profile, plan.seed + number), plan
         return
@@ -180,32 +183,30 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
         return known[config]
 
     profile, seed = plan.profile, plan.seed + number
-    if holds_input(subject.world, plan, seed) or holds_hang_up(subject.world, plan, seed):
-        profile = replace(profile, spacing=(0, 0))  # The strategy decides when each one arrives.
+    if arranges_meeting(subject.world, plan, seed):
+        low, high = profile.items  # Most meetings matter only if requests have piled up.
+        profile = without_spacing(replace(profile, items=(high if seed % 4 else low, high)))
     return generate(profile, subject.world.names, seed, True, links)
 
 
-def holds_input(world: World, plan: FuzzPlan, seed: int) -> bool:
-    """Return whether the run with this seed holds an input back, to deliver it in the middle of an event
-    loop's step.
+def has_loop_tactics(world: World, plan: FuzzPlan) -> bool:
+    """Return whether a search surveys event loops, and aims its interruptions, delays and faults.
+
+    A strategy that the user has named is only interrupted blindly, and so are generated web requests.
     """
-    return seed // HOLDING_BLOCK_RUNS % 3 == 2 and _may_hold_events(world, plan)
-
-
-def holds_hang_up(world: World, plan: FuzzPlan, seed: int) -> bool:
-    """Return whether the run with this seed holds a disconnect back, to deliver it in the middle of an
-    event loop's step.
-    """
-    has_turn = seed // HOLDING_BLOCK_RUNS % 3 == 1 and seed // 2 % 2 == 1
-    return has_turn and len(world.names) > 1 and _may_hold_events(world, plan)
-
-
-def _may_hold_events(world: World, plan: FuzzPlan) -> bool:
-    """Return whether the search is free to decide when the inputs of event loops arrive."""
     profile = plan.profile
-    if world.capabilities.turns != LOOP or not profile.interruptions or plan.strategy != "mixed":
-        return False
-    return not (profile.program or profile.beginning or profile.prefix or profile.postfix)
+    is_free = plan.strategy == "mixed" and profile.program is None
+    return world.capabilities.turns == LOOP and is_free and profile.interruptions > 0
+
+
+def arranges_meeting(world: World, plan: FuzzPlan, seed: int) -> bool:
+    """Return whether the run with this seed holds events back, so that two meet in an event loop."""
+    return seed % AIMING_PERIOD >= AIMING_PERIOD - AIMING_RUNS and has_loop_tactics(world, plan)
+
+
+def without_spacing(profile: Profile) -> Profile:
+    """Return a profile that offers all drawn inputs at once, unless a postfix has to come after them."""
+    return profile if profile.postfix else replace(profile, spacing=(0, 0))
 
 
 def links_of(subject: Subject) -> frozenset[Link]:

@@ -10,15 +10,17 @@ from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.events import External, Program
-from demi.core.world import CALLS
-from demi.fuzzer.plan import FuzzPlan, generate
-from demi.fuzzer.tactics import is_drawn_fault, needs_shape, strategy_for_run
+from demi.core.world import CALLS, LOOP
+from demi.fuzzer.aiming import is_drawn_fault
+from demi.fuzzer.plan import FuzzPlan, generate, has_loop_tactics, without_spacing
+from demi.fuzzer.tactics import needs_shape, strategy_for_run
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
+from demi.scheduler.strategies.meetings import MeetingRecorder
 from demi.scheduler.strategies.shape import RunShape, ShapeRecorder
 
 MAX_THREAD_RUNS, MAX_PROCESS_RUNS = 24, 3
@@ -34,7 +36,7 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
     Args:
         observer: Sees the survey's runs, and may end them by raising an exception.
     """
-    if not needs_shape(subject.world):
+    if not (needs_shape(subject.world) or has_loop_tactics(subject.world, plan)):
         return RunShape()
     key = repr(sorted(subject.config.items()))
     if key not in plan.shapes:
@@ -45,20 +47,24 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
 def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
     """Make fault-free runs until they show nothing new, and return their steps and preemption points."""
     world, shape = subject.world, RunShape()
-    in_processes = world.capabilities.turns == CALLS
+    in_processes, in_loops = world.capabilities.turns == CALLS, world.capabilities.turns == LOOP
     max_runs = MAX_THREAD_RUNS
     if in_processes:  # Their runs are expensive, and differ only by their inputs.
         max_runs = MAX_PROCESS_RUNS if _has_inputs(plan, subject) else 1
     events = last_discovery = 0
     for seed in range(max_runs):
         program = _without_faults(generate(plan.profile, world.names, seed))
+        if (
+            in_loops and seed % 2
+        ):  # What follows a fault, such as a reconnect, can be interrupted, too.
+            program = generate(without_spacing(plan.profile), world.names, seed, follow=True)
         strategy: Strategy = Deviate(0, min(plan.steps, _INPUT_SPREAD_STEPS))
         if seed and not in_processes:  # Some code runs only after a preemption.
             strategy = strategy_for_run(
                 world, replace(plan, strategy="random"), seed, program, shape
             )
-        known = len(shape.kinds) + len(shape.places)
-        recorder = ShapeRecorder(world, shape)
+        known = len(shape.kinds) + len(shape.places) + len(shape.meetings)
+        recorder = (MeetingRecorder if in_loops else ShapeRecorder)(world, shape)
         try:
             events += execute_from_start(
                 subject,
@@ -73,7 +79,7 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         except DemiError:
             break  # The search will meet the same error, and report it with its seed.
         recorder.finish()
-        if len(shape.kinds) + len(shape.places) > known:
+        if len(shape.kinds) + len(shape.places) + len(shape.meetings) > known:
             last_discovery = seed
         if events >= MAX_EVENTS or seed - last_discovery >= (1 if in_processes else PATIENCE_RUNS):
             break

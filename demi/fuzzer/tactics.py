@@ -3,36 +3,34 @@
 For threads and processes, the runs of a search rotate through a list of tactics, and each tactic
 rotates through the places or kinds of steps of the target's `RunShape`. So consecutive seeds try each
 of them once before any has a second turn. A run depends only on its seed and on that shape, which is
-the same in every worker; therefore one seed gives one result for any number of workers.
+the same in every worker; therefore one seed gives one result for any number of workers. `loop_tactics.py`
+does the same for asyncio services.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from enum import Enum, auto
-from random import Random
 from typing import TypeVar
 
-from demi.core.events import INTERRUPT, Event, External, Item, Kind, Program, Wait
+from demi.core.events import External, Item, Kind, Program, Wait
 from demi.core.world import CALLS, LOOP, World
-from demi.fuzzer.plan import HOLDING_BLOCK_RUNS, FuzzPlan, holds_hang_up, holds_input, is_request
+from demi.fuzzer.aiming import (
+    INTERRUPTION_STREAM,
+    PAUSE_STREAM,
+    WORKER_STREAM,
+    draw_anchor,
+    pick_in_turn,
+    place_faults,
+    take_turn,
+)
+from demi.fuzzer.loop_tactics import LoopTactician
+from demi.fuzzer.plan import FuzzPlan
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
-from demi.scheduler.strategies.delays import (
-    MAX_DELAY_SECONDS,
-    Delayer,
-    FaultPlacer,
-    LoopStaller,
-    ThreadDelayer,
-)
-from demi.scheduler.strategies.interruptions import (
-    HangUpHolder,
-    InputHolder,
-    LoopInterrupter,
-    Pauser,
-    WorkerSpreader,
-)
+from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, LoopStaller
+from demi.scheduler.strategies.interruptions import Pauser, WorkerSpreader
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
@@ -44,16 +42,9 @@ from demi.scheduler.strategies.wrappers import Anchor, InputNumbers, PrefixFirst
 
 _Item = TypeVar("_Item")
 
-# Each purpose draws from a random stream of its own.
-_INTERRUPTION_STREAM, _PAUSE_STREAM, _WORKER_STREAM, _FAULT_STREAM = 2, 3, 4, 5
-
-PLAIN_RUN_INTERVAL = 4
-"""One in so many runs of asyncio services has no interruption."""
 LENGTH_MARGIN = 1.25
 """Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
 MAX_STALLED_TURN = 8
-MAX_SKIPPED_OPPORTUNITIES = 64
-"""Some runs interrupt an event loop only after up to so many opportunities. Fewer are likelier."""
 
 
 class Tactic(Enum):
@@ -93,18 +84,6 @@ def needs_shape(world: World) -> bool:
     return world.capabilities.turns not in ("", LOOP)
 
 
-def max_thread_delay(world: World, plan: FuzzPlan) -> float:
-    """Return for how many seconds a search keeps a thread of an asyncio service from running.
-
-    A thread can be as late as a message. The result is 0 without such threads, and for generated web
-    requests, whose runs are compared with sequential ones in which no thread is late.
-    """
-    if not world.capabilities.loop_threads or plan.profile.program is not None:
-        return 0.0
-    policy = parse_policy(world.capabilities.timers)
-    return MAX_DELAY_SECONDS if policy.word == "free" else policy.horizon
-
-
 def strategy_for_run(
     world: World, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
 ) -> Strategy:
@@ -118,27 +97,14 @@ def strategy_for_run(
     prefix_length = _externals_before_last_wait(profile.prefix)
     if prefix_length and profile.choices:
         strategy = PrefixFirst(strategy, prefix_length)
-    numbers, draws = InputNumbers(program.externals()), Draws(seed, _PAUSE_STREAM)
+    numbers, draws = InputNumbers(program.externals()), Draws(seed, PAUSE_STREAM)
     if capabilities.clocks and profile.pauses and draws.below(2):
         strategy = Pauser(strategy, 1 + draws.below(profile.pauses), draws, numbers)
     if not capabilities.turns or not profile.interruptions:
         return strategy
     if capabilities.turns != LOOP:
         return _Tactician(world, plan, seed, shape, numbers).wrap(strategy)
-    draws = Draws(seed, _INTERRUPTION_STREAM)
-    labels = [external.label for external in program.externals()]
-    if len(labels) > 1 and holds_input(world, plan, seed):
-        return InputHolder(strategy, labels, draws, numbers)
-    if holds_hang_up(world, plan, seed):
-        return HangUpHolder(strategy, draws, numbers)
-    if not draws.below(PLAIN_RUN_INTERVAL):
-        seconds = max_thread_delay(world, plan)
-        is_slow = seconds and draws.below(2)
-        return ThreadDelayer(strategy, seconds, draws, numbers) if is_slow else strategy
-    budget = 1 + draws.below(profile.interruptions)
-    is_late = seed // HOLDING_BLOCK_RUNS % 3 != 0 and profile.program is None
-    skip = int(MAX_SKIPPED_OPPORTUNITIES ** draws.unit()) if is_late else 0
-    return LoopInterrupter(strategy, budget, draws, numbers, profile.interrupted, skip)
+    return LoopTactician(world, plan, seed, shape, numbers).wrap(strategy, program)
 
 
 def _externals_before_last_wait(items: Sequence[Item]) -> int:
@@ -147,11 +113,6 @@ def _externals_before_last_wait(items: Sequence[Item]) -> int:
     """
     waits = [index for index, item in enumerate(items) if isinstance(item, Wait)]
     return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
-
-
-def is_drawn_fault(external: External) -> bool:
-    """Return whether an external event is a fault, or the end of one, that the search has drawn."""
-    return external.optional and not is_request(external)
 
 
 class _Tactician:
@@ -167,7 +128,7 @@ class _Tactician:
         """
         self._world, self._seed, self._shape, self._numbers = world, seed, shape, numbers
         self._max_places = plan.profile.interruptions
-        self._draws = Draws(seed, _INTERRUPTION_STREAM)
+        self._draws = Draws(seed, INTERRUPTION_STREAM)
         self._in_processes = world.capabilities.turns == CALLS
         policy = parse_policy(world.capabilities.timers)
         self._overrides_policy = policy.word == "ordered" and plan.profile.race_timers
@@ -178,19 +139,18 @@ class _Tactician:
     def wrap(self, strategy: Strategy) -> Strategy:
         """Wrap a strategy in this run's tactic; consecutive seeds rotate through the usable tactics."""
         if self._in_processes:
-            strategy = self._place_faults(strategy)
+            kinds = self._kinds_for(Tactic.DELAY)
+            strategy = place_faults(strategy, self._world, self._shape, kinds, self._seed)
         tactics = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
         usable = {tactic for tactic in Tactic if self._has_targets(tactic)}
         rotation = [tactic for tactic in tactics if tactic in usable]
-        rounds, position = divmod(self._seed, len(rotation))
-        tactic = rotation[position]
-        self._turn = rounds * rotation.count(tactic) + rotation[:position].count(tactic)
+        tactic, self._turn = take_turn(rotation, self._seed)
         if tactic is Tactic.NONE:
             return strategy
         strategy = self._apply(tactic, strategy)
         if not self._in_processes:
             return strategy
-        draws = Draws(self._seed, _WORKER_STREAM)
+        draws = Draws(self._seed, WORKER_STREAM)
         return WorkerSpreader(strategy, self._max_places, draws, self._numbers)
 
     def _has_targets(self, tactic: Tactic) -> bool:
@@ -258,32 +218,10 @@ class _Tactician:
         # A process is slow while it has a breakpoint, so that is set as late as possible.
         return Aim(place, Anchor(kind) if self._in_processes else None, repeats=which == "every")
 
-    def _place_faults(self, strategy: Strategy) -> Strategy:
-        """In half of the runs, put the first fault before a kind of step, or after the start-up."""
-        draws, shape, world = Draws(self._seed, _FAULT_STREAM), self._shape, self._world
-        kinds = self._kinds_for(Tactic.DELAY)
-        if not kinds or draws.below(2):
-            return strategy
-
-        def is_fault(event: Event) -> bool:
-            """Return whether an event is a drawn fault other than an interruption."""
-            external = world.external(event)
-            is_aimed = external.label == INTERRUPT  # It waits for a request by itself.
-            return is_drawn_fault(external) and not is_aimed
-
-        if draws.below(2):
-            return FaultPlacer(strategy, self._anchor(draws.choice(kinds), draws.below), is_fault)
-        step = shape.startup + draws.below(max(1, shape.length - shape.startup))
-        return FaultPlacer(strategy, step, is_fault)
-
-    def _anchor(self, kind: StepKind, below: Callable[[int], int] | None = None) -> Anchor:
-        """Choose at random before which step of a kind to act; the first such step is the likeliest."""
-        below = below or self._draws.below
-        return Anchor(kind, below(self._shape.kinds[kind].count) if below(3) else 0)
+    def _anchor(self, kind: StepKind) -> Anchor:
+        """Choose at random before which step of a kind to act."""
+        return draw_anchor(self._shape, kind, self._draws.below)
 
     def _next_of(self, items: Sequence[_Item]) -> _Item:
-        """Return this run's item in a rotation over the items, which is reshuffled for each pass."""
-        passes, index = divmod(self._turn, len(items))
-        unit = Random(passes).random
-        order = sorted(range(len(items)), key=lambda _: unit())
-        return items[order[index]]
+        """Return this run's item in a rotation over the items."""
+        return pick_in_turn(items, self._turn)

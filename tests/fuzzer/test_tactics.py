@@ -14,7 +14,7 @@ from demi.core.errors import TargetError
 from demi.core.invariant import Severity
 from demi.fuzzer.bounds import missing_settings
 from demi.fuzzer.diagnostics import RunStats
-from demi.fuzzer.plan import holds_hang_up, make_plan
+from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
@@ -315,8 +315,7 @@ def test_a_cancellation_meets_a_waiter_that_has_just_been_woken():
     def requests_end(view):
         return "requests hang" if view["app"] and view["app"].open else None
 
-    holding_seeds = [64, 160, 256, 352, 448, 544]
-    assert any(demi.fuzz(target, seed=seed, runs=32, minimize=False) for seed in holding_seeds)
+    assert demi.fuzz(target, seed=1, runs=192, minimize=False)
 
 
 def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
@@ -365,9 +364,8 @@ def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
 
     with Subject(target.target, {}) as subject:
         plan = make_plan(target.target, {}, (), "", 3, 0)
-        holding = [seed for seed in range(1800) if holds_hang_up(subject.world, plan, seed)]
-        finds = sum(one_run(subject, plan, seed).violation is not None for seed in holding)
-    assert finds >= len(holding) // 50  # The other runs find it once in about 1,000.
+        finds = sum(one_run(subject, plan, seed).violation is not None for seed in range(900))
+    assert finds >= 6  # Blind interruptions find it once in about 1,000 runs.
 
 
 def test_an_event_loop_is_also_interrupted_after_many_harmless_opportunities():
@@ -426,7 +424,8 @@ def slow_job(timeout, **options):
         (0.1, {}, [Severity.FAILURE]),
         (0.5, {}, [Severity.POSSIBLE]),
         (0.5, {"timers": "ordered"}, []),
-        (5, {}, []),
+        (5, {}, [Severity.POSSIBLE]),
+        (5, {"timers": "bounded(1)"}, []),
         (5, {"timers": "free"}, [Severity.POSSIBLE]),
     ],
 )

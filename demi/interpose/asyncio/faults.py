@@ -3,7 +3,7 @@
 Besides the faults of `network/service_faults.py` and `network/faults.py`, these labels are reserved.
 `power_loss` and `torn_write` are crashes that lose unsynced writes. `skew` shifts a clock by
 `seconds`. `interrupt` preempts the host's next step after some `turns` of its loop, or lets
-timers overtake ready threads for some `seconds`. `time_passes` fires all timers that are due
+timers overtake messages and ready threads for some `seconds`. `time_passes` fires all timers that are due
 within `seconds`, in one event.
 """
 
@@ -81,9 +81,9 @@ class FaultyHosts(ServiceLifecycle):
         elif label == TIME_PASSES:
             self.pass_time(node, seconds_of(external, 1.0))
         elif label == INTERRUPT and has_argument(external, SECONDS):
-            until = host.clock.now + seconds_of(external, 1.0)
-            host.mix(b"slow threads until %r" % until)
-            self.timers.slow_down_threads(until)
+            seconds = seconds_of(external, 1.0)
+            host.mix(b"slow threads until %r" % (host.clock.now + seconds))
+            self.timers.allow_overtaking(host.clock.now, seconds)
         elif label == INTERRUPT:
             host.turns = host.turns or Turns(host)
             host.turns.stops.append(turns_of(external))

@@ -119,9 +119,10 @@ class ThreadTimers(Timers):
         """
         return min(self.armed[event].due for event in threads) + MAX_DELAY_SECONDS
 
-    def slow_down_threads(self, until: float) -> None:
-        """Let the timers that are due up to some virtual time fire while threads are runnable."""
-        self.slow_until = until
+    def allow_overtaking(self, now: float, seconds: float) -> None:
+        """Let the timers that are due within some seconds fire while threads are runnable, too."""
+        super().allow_overtaking(now, seconds)
+        self.slow_until = now + seconds
 
     def take(self, event: Event) -> LoopTimer:
         """Remove and return the timer of an event, noting whether it fires ahead of a slow thread."""

@@ -29,13 +29,16 @@ from types import FrameType
 from typing import Any
 
 from demi.core.events import NEXT_TURN, Event, Kind
-from demi.core.world import Step
+from demi.core.world import LoopTurn, Step
 from demi.interpose.asyncio.host import Host, HostClock
 from demi.interpose.network.faults import DURATIONS_MAX
 from demi.interpose.network.model import TURN, TimerPolicy, timer_slot
 from demi.machine import lanes
 
 TIMER = int(Kind.TIMER)
+MAX_TURN_SECONDS = 0.01
+"""A loop that loses more time between two turns is stalled, which is a condition of a violation."""
+MAX_RECORDED_TURNS = 100
 ARRIVES = (int(Kind.DELIVER), int(Kind.INJECT))
 _WAITS = {
     "_set_result_unless_cancelled": "sleep",
@@ -54,7 +57,7 @@ _library_timer_names: set[str] = set()  # names of timers
 class LoopTimer:
     """An armed timer, like `asyncio.TimerHandle`. `due` and `delay` are in virtual seconds."""
 
-    __slots__ = ("_timers", "args", "callback", "context", "delay", "due", "event", "host")
+    __slots__ = ("_timers", "args", "callback", "context", "delay", "due", "event", "host", "step")
 
     _timers: Timers
     due: float
@@ -64,6 +67,8 @@ class LoopTimer:
     context: contextvars.Context
     host: Host
     event: Event
+    step: int
+    """The loop's count of steps when it was armed."""
 
     def when(self) -> float:
         """Return the deadline in the loop's time."""
@@ -95,6 +100,7 @@ class Timers:
         paused: The hosts whose timers do not fire.
         calm: The (host, slot) of timers that have fired without effect since the last other event.
         runnable: The events that resume threads; see `ThreadTimers`.
+        overtakes_until: The timers that are due by then may overtake messages beyond the policy's bound.
         condition: What this run has assumed beyond its target, or "".
     """
 
@@ -110,6 +116,7 @@ class Timers:
         "condition",
         "durations",
         "names",
+        "overtakes_until",
         "paused",
         "runnable",
         "step",
@@ -131,6 +138,7 @@ class Timers:
         self.durations: set[float] = set()
         self.paused: set[int] = set()
         self.runnable: set[Event] = set()
+        self.overtakes_until = -inf
         self.condition = ""
         self.step: Step  # set when one begins
 
@@ -152,6 +160,7 @@ class Timers:
         timer._timers, timer.host, timer.event = self, host, (TIMER, host.index, slot, n)
         timer.due, timer.delay = when, when - host.clock.now
         timer.callback, timer.args, timer.context = callback, args, context
+        timer.step = host.loop.steps
         return timer
 
     def arm(
@@ -175,8 +184,34 @@ class Timers:
             self._put(timer)
         return timer
 
-    def slow_down_threads(self, until: float) -> None:
-        """Do nothing, since these hosts have no threads; see `ThreadTimers`."""
+    def allow_overtaking(self, now: float, seconds: float) -> None:
+        """Let the timers that are due within some seconds overtake messages, if a bound forbids that."""
+        if self._policy.word == "bounded" and seconds > self._policy.horizon:
+            self.overtakes_until = now + seconds
+
+    def note_lateness(self, timer: LoopTimer, since: float | None) -> None:
+        """Set `condition` if a timer that is about to fire needs a stalled loop, or a message that is
+        later than the policy allows. The oldest deliverable message has waited `since` then.
+        """
+        host, horizon = timer.host, self._policy.horizon
+        if self._policy.word != "bounded":
+            return
+        lost = timer.due - host.clock.now
+        if host.between_turns and host.turns.budget < 0:
+            # What began the step may have come just before the timeout, unless it is a timer itself.
+            needs_stall = host.turns.has_fired_timer or timer.step == host.loop.steps
+            if needs_stall and lost > MAX_TURN_SECONDS:
+                self.condition = f"the event loop of {host.name} stalls between two turns"
+            elif lost > horizon:
+                since = host.clock.now
+        if since is not None and since + horizon < timer.due <= self.overtakes_until:
+            self.condition = (
+                f"a timer of {host.name} overtakes a message by more than {horizon:g} s"
+            )
+
+    def names_of(self, index: int) -> list[str]:
+        """Return the names of a host's armed timers, the earliest first."""
+        return [self.names[event[2]] for _, _, event in self._due[index]]
 
     def fired(self, event: Event, idle: bool) -> None:
         """Record that a timer has fired. idle: it did nothing except arm itself again."""
@@ -340,6 +375,7 @@ class Timers:
         limit = -inf
         if word == "bounded":
             limit = (clocks[0].now if since is None else since) + self._policy.horizon
+            limit = max(limit, self.overtakes_until) if deliveries else limit
         found, earliest = [], inf
         for due in self._due:  # by host, and so sorted
             if due:
@@ -408,6 +444,8 @@ class Turns:
             event.
         left: The callbacks that were ready when the host was preempted.
         ran: The number of turns since its last event.
+        has_fired_timer: A timer has expired since the host was last quiescent.
+        records: Receives a record of each turn, unless it is None.
     """
 
     __slots__ = (
@@ -417,8 +455,10 @@ class Turns:
         "_stop",
         "_timed",
         "budget",
+        "has_fired_timer",
         "left",
         "ran",
+        "records",
         "stops",
     )
 
@@ -432,7 +472,8 @@ class Turns:
         self._stop = 0
         self._event: Event = (-1, -1, -1, -1)
         self._timed = False
-        self._has_sent = False
+        self._has_sent = self.has_fired_timer = False
+        self.records: list[LoopTurn] | None = None
 
     def begin(self, event: Event) -> None:
         """Prepare a host for an event: requeue the callbacks that a preemption has left, and decide after
@@ -470,6 +511,8 @@ class Turns:
         if not self._stop:
             if self.budget == 0 and ready:
                 loop.timers.step.hurried = True
+            if self.records is not None:
+                self._record_turns(self.records)
             loop.drain()
         resumes = event[0] == TIMER and event[2] == TURN
         self._timed = event[0] == TIMER and not resumes and self._stop == 1
@@ -486,7 +529,19 @@ class Turns:
             ready.clear()
             loop.timers.arm_turn(host)
         else:
+            self.has_fired_timer = False
             loop.timers.disarm_turn(host)
+
+    def _record_turns(self, records: list[LoopTurn]) -> None:
+        """Run the first turns of a step one by one, and add a record of each."""
+        host = self._host
+        loop = host.loop
+        for _ in range(MAX_RECORDED_TURNS):
+            records.append(LoopTurn(loop.timers.names_of(host.index), loop.has_cancelled))
+            loop.has_cancelled = False
+            if not loop.ready:
+                break
+            loop.drain(len(loop.ready))
 
     def has_sent(self, step: Step) -> bool:
         """Return whether the host has sent anything since it was last quiescent."""

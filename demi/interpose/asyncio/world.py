@@ -16,7 +16,7 @@ from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.invariant import Violation
-from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
+from demi.core.world import LOOP, Capabilities, LoopTurn, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
 from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
 from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
@@ -76,6 +76,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         threads: Give hosts simulated threads and SQLite files.
         databases: The initial content of SQLite files, by path.
         clients: The hosts that need no copies of the isolated packages.
+        latency: Let connecting, name lookups, executor jobs and the start of a host take time.
 
     Raises:
         TargetError: A name is invalid.
@@ -100,6 +101,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         threads: bool = False,
         databases: Mapping[str, bytes] | None = None,
         clients: Sequence[str] = (),
+        latency: bool = False,
     ) -> None:
         """Validate the services and options, and set up the simulation. The class docstring describes the
         arguments.
@@ -125,7 +127,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._models = {self.index[name]: model for name, model in self.models.items()}
         self._inputs, self._framing = dict(inputs or {}), dict(framing or {})
         self._codec = codec
-        self._life = life
+        self._life, self._has_latency = life, latency
         self._prepare = prepare
         confine_connections(escapes)
         self.notices = Notices()
@@ -211,10 +213,12 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self.timers: Timers = timers(self._policy, self._life, count)
         self.paused = self.timers.paused
         self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
+        self.loop.has_latency = self.wires.has_latency = self._has_latency
         if self._threaded is not None:
             self.loop.threads = self._threaded.begin(self.rules)
         self._mains: list[asyncio.Task[object] | None] = [None] * count
         self._interruptions = ()
+        self._turn_records = None
         self._disks = [Disk() for _ in range(count)]
         self._starts = [0] * count
         self._passed: set[int] = set()  # other hosts that the step changed
@@ -252,6 +256,14 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         for host in self.hosts:
             if host is not None:
                 host.turns = Turns(host, interruptions[host.index])
+
+    def record_turns(self, turns: list[LoopTurn]) -> None:
+        """For the rest of the run, append a record to `turns` after each turn of an event loop."""
+        self._turn_records, self.loop.has_cancelled = turns, False
+        for host in self.hosts:
+            if host is not None:
+                host.turns = host.turns or Turns(host)
+                host.turns.records = turns
 
     def _begin(self, event: Event) -> Step:
         """Create the step for an event, and make it the current one."""
@@ -357,6 +369,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     def _fire(self, event: Event) -> None:
         """Fire a timer: advance its host's clock, and run its callback."""
         timer, clock = self.timers.take(event), self.clocks[event[1]]
+        turns = timer.host.turns
+        if turns is not None or timer.due <= self.timers.overtakes_until:
+            self.timers.note_lateness(timer, self.net.waiting_since(self.paused))
+            if turns is not None and timer.delay > 0:
+                turns.has_fired_timer = True
         if self.loop.ran is not None:
             self.loop.ran.append(timer.context)
         clock.now = max(clock.now, timer.due)

@@ -82,12 +82,14 @@ class Ports:
         framing: Returns the decoder for a port, or None to detect the protocol.
         rules: The behaviour of the machine version.
         first: Whether a client connects immediately, without a message to the server.
+        has_latency: Whether a client waits for the server's answer in spite of `first`.
         inside: Whether what a node sends to itself is also an event.
         unfinished: The sockets that wrote an incomplete message in this step, in order.
         opening: The sockets that connected in this step.
     """
 
     first = inside = True
+    has_latency = False
     whole = True  # are long messages read at once?
     nameless = False  # is every datagram called the same?
     cut_off = EHOSTUNREACH  # what `connect` says where a link is cut
@@ -211,7 +213,7 @@ class Ports:
         if self.stands_for(end, index):
             end.take(ACCEPTED)
             return
-        peer = self._host(index) if self.first else None
+        peer = self._host(index) if self.first and not self.has_latency else None
         known = peer is not None and self.listener(peer, end.remote) is not None and not out.holds
         opening = PendingConnection(end.remote, end.local, answers, inn, not known)
         if known:

@@ -10,19 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol, cast
 
-from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
+from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import SECONDS, TURNS, Step, World
 from demi.interpose.network.faults import PAUSE, WORKERS
-from demi.interpose.network.model import is_continuation
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
 MAX_TURNS = 4
 """The most turns after which an event is interrupted. Fewer are likelier."""
-MAX_HOLDING_ATTEMPTS = 8
-"""How many steps may end before the turn at which a held event was to arrive."""
-HANG_UPS = ("closed", "eof", "reset")
-"""The labels of the messages that end a connection."""
 WAIT_PROBABILITY = 0.9
 """How likely the slow node lets the others go first while it has only one event."""
 PAUSE_PROBABILITY = 0.1
@@ -97,129 +92,6 @@ class LoopInterrupter(Inserter):
         if elsewhere and draws.unit() < WAIT_PROBABILITY:
             return draws.choice(elsewhere)
         return event
-
-
-class _Holder(Inserter):
-    """A base for strategies that hold one event back until it can arrive inside another step."""
-
-    def __init__(self, inner: Strategy, draws: Draws, numbers: InputNumbers) -> None:
-        super().__init__(inner, MAX_HOLDING_ATTEMPTS, draws, numbers)
-        self._held: Event | None = None
-        self._is_aiming = False  # The last step was to be interrupted.
-        self._probability = 1.0  # that a step of the held event's node is interrupted
-
-    def _release_if_interrupted(self, last: Step | None) -> None:
-        """Plan the held event as the next one, if the last step has stopped where it was meant to."""
-        if self._is_aiming and last is not None and last.stopped and self._held is not None:
-            self._planned, self._budget = [self._held], 0
-        self._is_aiming = False
-
-    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """With some probability, interrupt the chosen step so that the held event arrives inside it."""
-        held = self._held
-        if event[0] >= FIRST_EXTERNAL or held is None or held[1] != event[1]:
-            return event
-        return self._interrupt(event) if self._draws.unit() < self._probability else event
-
-    def _interrupt(self, event: Event) -> Event:
-        """Return the input that stops the step of an event after a drawn number of turns."""
-        draws, self._is_aiming = self._draws, True
-        turns = 1 + draws.below(1 + draws.below(2 * MAX_TURNS))
-        return self._insert(INTERRUPT, {TURNS: turns}, event)
-
-
-class InputHolder(_Holder):
-    """A strategy that injects most inputs as early as possible, but holds one back to inject it between
-    two event loop iterations of a later step.
-
-    This is how a cancellation or a shutdown meets a task that has been woken but has not run yet, after
-    other inputs have filled a queue. `labels` are those of the run's inputs, which must all be offered
-    at its start.
-    """
-
-    def __init__(
-        self, inner: Strategy, labels: Sequence[str], draws: Draws, numbers: InputNumbers
-    ) -> None:
-        """Draw which of the run's inputs, given by their `labels`, is held back, and which ones are
-        injected early.
-        """
-        super().__init__(inner, draws, numbers)
-        # A rare kind of input is held as often as another.
-        label = draws.choice(sorted(set(labels)))
-        self._held_position = draws.choice(
-            [index for index, other in enumerate(labels) if other == label]
-        )
-        also_same_kind = len(set(labels)) == 1 or not draws.below(3)
-        self._early = {
-            index for index, other in enumerate(labels) if also_same_kind or other != label
-        }
-        self._early.discard(self._held_position)
-        self._probability = 1 / (1 + draws.below(4))
-
-    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """Give the early inputs at once, and the held one when its target step has been preempted."""
-        if self._budget and not self._planned:
-            self._release_if_interrupted(last)
-            inputs = {event[2]: event for event in enabled if event[0] >= FIRST_EXTERNAL}
-            if self._budget and (early := self._early & inputs.keys()):
-                return self._inner.choose([inputs[min(early)]], last)
-            self._held = inputs.get(self._held_position)
-        return super().choose(enabled, last)
-
-    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
-        """Hide the external events while an input is being held back and other events are enabled."""
-        internal = [event for event in enabled if event[0] < FIRST_EXTERNAL]
-        return internal if self._budget and internal else enabled
-
-
-class HangUpHolder(_Holder):
-    """Lets requests pile up, and delivers the end of a connection together with a later event.
-
-    A client that hangs up is what cancels the handlers of a server. Inputs come first, and timers and
-    hang-ups last, so that queues are long when that happens.
-    """
-
-    def __init__(self, inner: Strategy, draws: Draws, numbers: InputNumbers) -> None:
-        super().__init__(inner, draws, numbers)
-        self._probability = 1 / (1 + draws.below(1 + draws.below(4)))
-        self._meets_only_timers = bool(draws.below(2))
-        self._hang_ups: list[Event] = []
-
-    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """Release the held event after an interruption, note the enabled hang-ups, and then choose."""
-        if self._budget and not self._planned:
-            self._release_if_interrupted(last)
-            label = self._world.label
-            self._hang_ups = [
-                event for event in enabled if event[0] == Kind.DELIVER and label(event) in HANG_UPS
-            ]
-        return super().choose(enabled, last)
-
-    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
-        """Return the first that exist of: the inputs, the other messages, the timers, the hang-ups."""
-        if not self._budget:
-            return enabled
-        others = [event for event in enabled if event not in self._hang_ups]
-        inputs = [event for event in others if event[0] == Kind.INJECT]
-        urgent = [event for event in others if event[0] != Kind.TIMER or is_continuation(event)]
-        return inputs or urgent or others or enabled
-
-    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
-        """With some probability, arrange for a pending connection close to reach the chosen event's node
-        during that step or just before it. Return the event to execute next.
-        """
-        waiting = [other for other in self._hang_ups if other[1] == event[1] and other != event]
-        if not waiting or (self._meets_only_timers and event[0] != Kind.TIMER):
-            return event
-        self._held = self._draws.choice(waiting)
-        return super()._intercept(event, enabled)
-
-    def _interrupt(self, event: Event) -> Event:
-        """Let the hang-up arrive inside the step of an event, or in the same turn just before it."""
-        if self._held is None or self._draws.below(2):
-            return super()._interrupt(event)
-        self._budget = 1
-        return self._insert(INTERRUPT, {TURNS: 1}, self._held, event)
 
 
 class Pauser(Inserter):

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import NamedTuple
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import (
@@ -40,6 +41,18 @@ def kind_of(world: World, event: Event) -> StepKind:
     return event[0], event[1], sender, _without_numbers(world.label(event))
 
 
+def timer_kind(node: int, name: str) -> StepKind:
+    """Return the kind of the step that a node's timer with this name begins."""
+    return Kind.TIMER, node, -1, _without_numbers(name)
+
+
+class Meeting(NamedTuple):
+    """Two kinds of steps of one event loop, of which the second can begin between two turns of the first."""
+
+    first: StepKind
+    second: StepKind
+
+
 @lru_cache(maxsize=4096)
 def _without_numbers(label: str) -> str:
     """Return a label without its numbers, so that similar steps get the same kind."""
@@ -57,7 +70,9 @@ class KindStats:
     races_timer: bool = False
     """A timer was armed when it happened."""
     loop_turns: int = 0
-    """The most turns of an event loop that it ran, in a process."""
+    """The most turns of an event loop that it ran, in a process or an asyncio service."""
+    cancels: bool = False
+    """It has cancelled a task of an asyncio service."""
 
 
 @dataclass(slots=True)
@@ -89,6 +104,13 @@ class RunShape:
     """The steps until the first messages had all been delivered."""
     kinds: dict[StepKind, KindStats] = field(default_factory=dict)
     places: dict[tuple[int, str], PlaceStats] = field(default_factory=dict)
+    meetings: dict[Meeting, None] = field(default_factory=dict)
+    """The meetings that event loops allow, as an ordered set."""
+
+    def may_cancel(self, meeting: Meeting) -> bool:
+        """Return whether an event of a meeting cancels a task, or is a timeout that has never expired."""
+        kinds = self.kinds
+        return any(kinds[k].cancels if k in kinds else k[0] == Kind.TIMER for k in meeting)
 
 
 class ShapeRecorder:

@@ -1,0 +1,331 @@
+"""Let two events meet in an event loop: the second arrives between two turns of the first one's step.
+
+Most races of asyncio programs have this form. A task has been woken but has not run yet, or has run up
+to some `await`, when a timeout, a cancellation, a hang-up or a second request arrives. Left to chance,
+the two events are rarely pending at the same time, and the turn is rarely the right one. So
+`MeetingRecorder` lists the meetings that ordinary runs make possible, and `MeetingArranger` brings one
+of them about.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import cast
+
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
+from demi.core.world import (
+    SECONDS,
+    TURNS,
+    LoopTurn,
+    Step,
+    SupportsLoopTurns,
+    World,
+    due_of,
+    node_time_of,
+)
+from demi.interpose.network.model import is_continuation
+from demi.scheduler.run_log import is_fault
+from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.interruptions import MARGIN_SECONDS
+from demi.scheduler.strategies.shape import (
+    KindStats,
+    Meeting,
+    RunShape,
+    ShapeRecorder,
+    StepKind,
+    kind_of,
+    timer_kind,
+    track_timers,
+)
+from demi.scheduler.strategies.wrappers import InputNumbers, Inserter
+
+MAX_AIMED_TURN = 40
+"""No step is interrupted after more turns."""
+MAX_MEETINGS = 8
+"""A run arranges its meeting at most so often."""
+MAX_BATCHED_TIMERS = 8
+"""At most so many timers expire in one turn."""
+
+
+def _runs_program(world: World, event: Event) -> bool:
+    """Return whether an event begins a step of the program, unlike a fault or an interruption."""
+    if event[0] < FIRST_EXTERNAL:
+        return True
+    external = world.external(event)
+    return not is_fault(external) and external.label != INTERRUPT
+
+
+def _pending_at(world: World, node: int, enabled: Sequence[Event]) -> list[Event]:
+    """Return a node's enabled events, and the messages that are queued behind them."""
+    found = [event for event in enabled if event[1] == node and _runs_program(world, event)]
+    senders = dict.fromkeys(event[2] for event in found if event[0] == Kind.DELIVER)
+    return [*dict.fromkeys([*found, *(e for src in senders for e in world.in_flight(node, src))])]
+
+
+class MeetingRecorder(ShapeRecorder):
+    """An observer that adds one run of event loops to a `RunShape`, with the meetings that it allows."""
+
+    def __init__(self, world: World, shape: RunShape) -> None:
+        super().__init__(world, shape)
+        self._turns: list[LoopTurn] = []
+        self._rivals: list[tuple[StepKind, bool]] = []  # The flag says that it could go first.
+        self._is_program_step = False
+        self._interrupted: set[int] = set()
+
+    def began(self, boot: Step) -> None:
+        """Start recording the turns of a run."""
+        super().began(boot)
+        cast(SupportsLoopTurns, self._world).record_turns(self._turns)
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        """Note which other events wait for the node of the chosen one."""
+        super().before(event, enabled)
+        world = self._world
+        # The step of an interrupted node also does what was left of the one before.
+        is_whole = event[1] not in self._interrupted and not is_continuation(event)
+        self._is_program_step = is_whole and _runs_program(world, event)
+        pending = _pending_at(world, event[1], enabled) if self._is_program_step else ()
+        self._rivals = [
+            (kind_of(world, other), other in enabled)
+            for other in pending
+            if other != event and not is_continuation(other)
+        ]
+
+    def after(self, step: Step) -> None:
+        """Add the turns of a finished step, and the events that could have arrived between them."""
+        super().after(step)
+        kind, shape, turns = self._kind, self._shape, self._turns
+        if kind is not None and self._is_program_step:
+            stats = shape.kinds[kind]
+            stats.cancels |= any(turn.cancels for turn in turns)
+            stats.loop_turns = max(stats.loop_turns, min(len(turns) - 1, MAX_AIMED_TURN))
+            for rival, could_go_first in self._rivals:
+                shape.meetings.setdefault(Meeting(kind, rival))
+                if could_go_first:
+                    shape.meetings.setdefault(Meeting(rival, kind))
+            for name in dict.fromkeys(name for turn in turns[:-1] for name in turn.timers):
+                shape.meetings.setdefault(Meeting(kind, timer_kind(kind[1], name)))
+        if step.stopped:
+            self._interrupted.add(step.event[1])
+        elif turns:
+            self._interrupted.discard(step.event[1])
+        turns.clear()
+
+
+class _TimerFirer(Inserter):
+    """A base for strategies that let several timers of a node expire in one turn of its event loop."""
+
+    def __init__(self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers) -> None:
+        super().__init__(inner, budget, draws, numbers)
+        self._timers: set[Event] = set()
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run, and note the timers that the start-up has armed."""
+        track_timers(self._timers, boot)
+        return super().begin(world, seed, boot)
+
+    def _timers_of(self, node: int) -> list[Event]:
+        """Return the armed timers of a node, the earliest first."""
+        world = self._world
+        timers = [timer for timer in self._timers if timer[1] == node]
+        return sorted(timers, key=lambda timer: (due_of(world, timer), timer[3], timer))
+
+
+class TimerBatcher(_TimerFirer):
+    """A strategy that fires timers with the same deadline in one turn, as a real event loop does.
+
+    Otherwise each timer is a step of its own, whose tasks run until they wait before the next one fires.
+    """
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Continue a batch with its next timer, or else choose as usual."""
+        if last is not None:
+            track_timers(self._timers, last)
+            if last.stopped and not self._planned:
+                node, world = last.event[1], self._world
+                limit = node_time_of(world, node) + MARGIN_SECONDS
+                for timer in self._timers_of(node):
+                    if due_of(world, timer) <= limit and world.allowed(timer):
+                        return self._intercept(timer, enabled) if self._budget else timer
+        return super().choose(enabled, last)
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """If another timer is due together with the chosen one, stop its step after the first turn."""
+        world = self._world
+        if event not in self._timers:
+            return event
+        limit = max(due_of(world, event), node_time_of(world, event[1])) + MARGIN_SECONDS
+        if any(due_of(world, t) <= limit for t in self._timers_of(event[1]) if t != event):
+            return self._insert(INTERRUPT, {TURNS: 1}, event)
+        return event
+
+
+class MeetingArranger(_TimerFirer):
+    """A strategy that holds two kinds of events back until one can arrive inside a step of the other.
+
+    It does so again whenever the run offers another chance, at the same turn or at a drawn one.
+
+    Args:
+        turn: After how many turns the first step is interrupted.
+        shape: What ordinary runs look like.
+        horizon: How many seconds the timer policy lets a timer overtake other events.
+        max_seconds: How many seconds a timer may overtake them in this search.
+    """
+
+    def __init__(
+        self,
+        inner: Strategy,
+        meeting: Meeting,
+        turn: int,
+        shape: RunShape,
+        horizon: float,
+        max_seconds: float,
+        draws: Draws,
+        numbers: InputNumbers,
+    ) -> None:
+        super().__init__(inner, MAX_MEETINGS * MAX_BATCHED_TIMERS, draws, numbers)
+        self._meeting, self._turn, self._node = meeting, turn, meeting.first[1]
+        self._shape, self._second = shape, meeting.second
+        """The kind of event that is to arrive in the step which is being interrupted."""
+        self._horizon, self._max_seconds = horizon, max_seconds
+        self._meetings_left = MAX_MEETINGS
+        self._patience = self._max_patience = shape.length + 8
+        """For how many more steps events are held back without a meeting."""
+        self._piles_up = bool(draws.below(2))
+        self._takes_any = not draws.below(3)
+        """Other meetings that cancel a task are arranged, too, if they happen to be possible."""
+        self._keeps_input = bool(draws.below(2))
+        """One input comes last, to show what damage the meetings have done."""
+        self._last_input: Event | None = None
+        self._holds_all = bool(draws.below(2))
+        self._probability = 1 / (1 + draws.below(1 + draws.below(4)))
+        self._kinds: dict[Event, StepKind] = {}
+        self._held: list[Event] = []
+        self._overtakes_until = 0.0
+        self._is_aiming = False  # The last step was to be interrupted.
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Return the second event after an interruption, or else the next step towards a meeting."""
+        if last is not None:
+            track_timers(self._timers, last)
+        if self._is_aiming and not self._planned:
+            self._is_aiming = False
+            resumes = [e for e in enabled if e[1] == self._node and is_continuation(e)]
+            if resumes:
+                return self._intrude(enabled) or resumes[0]
+        if not self._planned and (self._patience <= 0 or not self._meetings_left):
+            self._budget = 0
+        self._patience -= 1
+        return super().choose(enabled, last)
+
+    def _kind(self, event: Event) -> StepKind:
+        """Return the kind of an event's step."""
+        if event not in self._kinds:
+            self._kinds[event] = kind_of(self._world, event)
+        return self._kinds[event]
+
+    def _pending(self, kind: StepKind, enabled: Sequence[Event]) -> list[Event]:
+        """Return the events of one kind that wait for the meeting's node."""
+        node = self._node
+        pending = _pending_at(self._world, node, enabled)
+        if kind[0] == Kind.TIMER:
+            pending = [*dict.fromkeys([*self._timers_of(node), *pending])]
+        return [event for event in pending if self._kind(event) == kind]
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Hide the second event, and the first until it can be met. Piling up also hides timers."""
+        if not self._budget:
+            return enabled
+        world, first = self._world, self._meeting.first
+        enabled = self._without_last_input(enabled)
+        seconds = self._pending(self._meeting.second, enabled)
+        firsts = [e for e in enabled if e[1] == self._node and self._kind(e) == first]
+        self._held = [event for event in self._held if event in seconds]
+        if self._holds_all and (firsts or self._draws.below(8)):
+            self._held = seconds
+        elif seconds and len(self._held) != 1:
+            self._held = [self._draws.choice(seconds)]
+        others = [event for event in enabled if event not in self._held and event not in firsts]
+        urgent = [
+            event
+            for event in others
+            if event[0] != Kind.TIMER or due_of(world, event) <= node_time_of(world, event[1])
+        ]
+        can_meet = firsts and any(firsts != [second] for second in seconds)
+        if self._piles_up:
+            inputs = [e for e in urgent if e[0] == Kind.INJECT and _runs_program(world, e)]
+            return inputs or urgent or firsts or others or enabled
+        if firsts and not can_meet and urgent and self._draws.below(4):
+            return urgent
+        return sorted([*others, *firsts]) or enabled
+
+    def _without_last_input(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Hide the input that is kept for the end, unless nothing else can happen."""
+        if self._keeps_input:
+            world, kinds = self._world, self._shape.kinds
+            inputs = [e for e in enabled if e[0] == Kind.INJECT and _runs_program(world, e)]
+            harmless = [e for e in inputs if not kinds.get(self._kind(e), KindStats()).cancels]
+            if len(harmless) > 1:
+                self._keeps_input, self._last_input = False, self._draws.choice(harmless)
+        return [event for event in enabled if event != self._last_input] or enabled
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """With some probability, interrupt the chosen step if it is the first of a possible meeting."""
+        draws, shape, kind = self._draws, self._shape, self._kind(event)
+        if event[1] != self._node or kind not in shape.kinds or not shape.kinds[kind].loop_turns:
+            return event
+        turn = 1 + draws.below(shape.kinds[kind].loop_turns) if draws.below(4) else 1
+        if kind == self._meeting.first and self._can_meet(event, self._meeting.second, enabled):
+            if draws.unit() >= self._probability:
+                return event
+            is_first = self._meetings_left == MAX_MEETINGS
+            turn = self._turn if is_first or draws.below(2) else turn
+            self._second, self._takes_any = self._meeting.second, True
+        else:
+            others = [
+                meeting.second
+                for meeting in (shape.meetings if self._takes_any else ())
+                if meeting.first == kind
+                and shape.may_cancel(meeting)
+                and self._can_meet(event, meeting.second, enabled)
+            ]
+            if not others or draws.below(2):
+                return event
+            self._second = draws.choice(others)
+        self._meetings_left -= 1
+        self._patience, self._is_aiming = self._max_patience, True
+        return self._insert(INTERRUPT, {TURNS: turn}, event)
+
+    def _can_meet(self, event: Event, kind: StepKind, enabled: Sequence[Event]) -> bool:
+        """Return whether another event of some kind may be able to arrive inside an event's step."""
+        # The step itself may arm the timer that is to expire in it.
+        return kind[0] == Kind.TIMER or any(e != event for e in self._pending(kind, enabled))
+
+    def _intrude(self, enabled: Sequence[Event]) -> Event | None:
+        """Return the next event for the node that has stopped between two turns, or None if it has none."""
+        seconds = self._pending(self._second, enabled)
+        possible = [event for event in seconds if event in enabled]
+        if possible:
+            return self._draws.choice(possible)
+        timers = [event for event in seconds if event in self._timers]
+        return self._approach(timers[0], enabled) if timers and self._budget > 0 else None
+
+    def _approach(self, timer: Event, enabled: Sequence[Event]) -> Event | None:
+        """Return the next event that lets a timer expire in this turn, or None if it cannot.
+
+        That is an earlier timer of its node, or else the input that lets it overtake other events.
+        """
+        world, node = self._world, self._node
+        due, timers = due_of(world, timer), self._timers_of(node)
+        wait = due - node_time_of(world, node)
+        if wait > self._max_seconds or timers.index(timer) >= MAX_BATCHED_TIMERS:
+            return None
+        earlier = next((event for event in timers if event in enabled), None)
+        if earlier is not None:
+            self._is_aiming = True
+            return self._insert(INTERRUPT, {TURNS: 1}, earlier)
+        if self._max_seconds <= self._horizon or due <= self._overtakes_until:
+            return None
+        self._is_aiming, self._overtakes_until = True, due
+        seconds = round(max(wait, self._horizon) + MARGIN_SECONDS, 4)
+        return self._offer(node, INTERRUPT, {SECONDS: seconds})
