@@ -364,7 +364,7 @@ class _Services:
             },
             inputs={label: _input(declared) for label, declared in inputs.items()},
             isolate=self._isolate,
-            latency=str(config.get(LATENCY, "")).lower() == "true",
+            latency=str(config.get(LATENCY, "")).lower(),
             **options,
         )
 

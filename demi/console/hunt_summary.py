@@ -16,7 +16,7 @@ from demi.console.violation import MAY_DIFFER, next_commands
 from demi.console.writer import Line, Message
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, Severity
-from demi.core.world import CALLS, Capabilities
+from demi.core.world import CALLS, LOOP, Capabilities
 from demi.engine.drivers import driver_for
 from demi.engine.events import FindingMatch
 from demi.engine.findings import FREE_TIMERS
@@ -30,7 +30,7 @@ from demi.engine.hunt import (
 )
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
-from demi.fuzzer.bounds import describe_bounds, missing_settings
+from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.diagnostics import TIMER, Inconclusive
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
@@ -320,6 +320,7 @@ def _wider_searches(
     missing = _missing_options(prepared, finished)
     yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
     can_be_free = can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK
+    can_be_free &= not (can.turns == LOOP and races_timers(prepared.subject, plan))
     has_timeouts = any(
         kind == TIMER and not label.endswith(":resume") for kind, label in result.activity.possible
     )

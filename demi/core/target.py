@@ -30,6 +30,8 @@ TRY_SWITCHES = "try_switches"
 """The setting by which a search preempts between the statements of modules that the target has not named."""
 LATENCY = "latency"
 """The setting that, if true, lets asyncio services wait for connections, name lookups and executors."""
+TRIED = "tried"
+"""The value of `latency` that a search gives by itself. What needs it is only a possible violation."""
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 

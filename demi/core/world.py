@@ -252,6 +252,11 @@ its event loop. `turns` alone preempts the node's next step after a count. `func
 stall one thread of a process at the entry of that function.
 """
 
+COLLECT, LOG, FAIL = "collect", "log", "fail"
+"""Another argument of `interrupt`, and its values. An asyncio service collects its garbage, and so logs
+the errors of tasks that nobody awaits. With `fail`, an unhandled error of the program then ends it.
+"""
+
 STALL = "stall"
 """The name of the fault that is an `interrupt` with a `function`."""
 
@@ -297,7 +302,13 @@ class LoopTurn(NamedTuple):
 
 @runtime_checkable
 class SupportsLoopTurns(Protocol):
-    """A world of event loops that can report their turns."""
+    """A world of event loops that can report their turns, their start-up and their unhandled errors."""
+
+    def has_state(self, node: int) -> bool:
+        """Return whether a node is up and has set its state."""
+
+    def nodes_with_errors(self, also_logged: bool) -> Sequence[int]:
+        """Return the idle nodes that have an error which nobody has retrieved, or which was only logged."""
 
     def record_turns(self, turns: list[LoopTurn]) -> None:
         """For the rest of the run, append a record to `turns` after each turn of an event loop."""

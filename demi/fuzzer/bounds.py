@@ -60,7 +60,7 @@ def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
         return ""
     seconds = (
         MAX_DELAY_SECONDS
-        if _races_timers(subject, plan)
+        if races_timers(subject, plan)
         else parse_policy(capabilities.timers).horizon
     )
     if not seconds:
@@ -68,7 +68,7 @@ def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
     return f"timers overtake a message by at most {seconds:g} s"
 
 
-def _races_timers(subject: Subject, plan: FuzzPlan) -> bool:
+def races_timers(subject: Subject, plan: FuzzPlan) -> bool:
     """Return whether the search delays messages so that timers can overtake them."""
     if subject.world.capabilities.turns == LOOP and not has_loop_tactics(subject.world, plan):
         return False
@@ -84,7 +84,7 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[
     is_tried = not plan.vary and build_instrumented_subject(subject, plan.profile) is not None
     if modules and not (is_tried and modules == modules_to_try(subject, plan.profile)):
         settings["switches"] = ",".join(modules)
-    if capabilities.timers == "free" or not capabilities.exact or _races_timers(subject, plan):
+    if capabilities.timers == "free" or not capabilities.exact or races_timers(subject, plan):
         return settings
     if capabilities.turns == CALLS:
         # All timers of a process have one name, so it is not known which of them never fired.

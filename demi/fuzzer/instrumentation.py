@@ -4,15 +4,18 @@ Threads are preempted between statements, even if the target names no `switches`
 misses every race that involves no lock, and its user would have to know the option. Since the target
 has not asked for it, what such a run finds is only a possible violation.
 
-asyncio services get `latency`, so that other events can happen while they connect or await an executor.
+In a third of their runs, asyncio services get `latency` in the same way, so that other events can happen
+while they connect or await an executor.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from weakref import WeakKeyDictionary
 
-from demi.core.target import LATENCY, TRY_SWITCHES, Profile
-from demi.core.world import STATEMENTS, diagnostics_of
+from demi.core.errors import DemiError
+from demi.core.target import LATENCY, TRIED, TRY_SWITCHES, Profile
+from demi.core.world import STATEMENTS, World, diagnostics_of
 from demi.scheduler.execute import Subject
 
 BLOCK_RUNS = 32
@@ -21,6 +24,8 @@ LATENCY_BLOCK_RUNS = 30
 """The same for `latency`. It is a multiple of the period in which runs arrange meetings."""
 SOURCE_BYTES_MAX = 1_500_000
 """Instrumenting takes a few seconds for so much source. Larger packages are left out."""
+
+_starts = WeakKeyDictionary[World, bool]()
 
 
 def uninstrumented_modules(subject: Subject) -> Mapping[str, int]:
@@ -64,15 +69,39 @@ def instrumented_for_seed(subject: Subject, profile: Profile, seed: int) -> Subj
 
 
 def with_latency_for_seed(subject: Subject, seed: int) -> Subject:
-    """Return the asyncio services for a seed. Blocks of seeds alternate between the plain ones and their
-    variant with `latency`, unless the user has set that.
+    """Return the asyncio services for a seed. One block of seeds in three gets their variant with
+    `latency`, unless the user has set that or the invariants rely on a start without it.
     """
     is_possible = LATENCY in subject.target.unlisted and LATENCY not in subject.config
-    has_turn = is_possible and seed // LATENCY_BLOCK_RUNS % 2
-    return (subject.variant({LATENCY: "true"}) if has_turn else None) or subject
+    if not (is_possible and has_latency(seed)):
+        return subject
+    variant = subject.variant({LATENCY: TRIED})
+    return variant if variant is not None and _can_start(variant) else subject
+
+
+def has_latency(seed: int) -> bool:
+    """Return whether a seed belongs to a block with latency."""
+    return seed // LATENCY_BLOCK_RUNS % 3 == 1
+
+
+def _can_start(subject: Subject) -> bool:
+    """Return whether a system starts without an error, such as that of an invariant which reads a state
+    that is not there yet.
+    """
+    if subject.world not in _starts:
+        try:
+            subject.session(0).start()
+        except DemiError:
+            _starts[subject.world] = False
+        else:
+            _starts[subject.world] = True
+    return _starts[subject.world]
 
 
 def rank_in_variant(seed: int) -> int:
-    """Return how many lower seeds `with_latency_for_seed` gives the same services as this one."""
+    """Return how many lower seeds are like this one in having latency or not."""
     block, position = divmod(seed, LATENCY_BLOCK_RUNS)
-    return block // 2 * LATENCY_BLOCK_RUNS + position
+    rounds, index = divmod(block, 3)
+    return (
+        rounds if has_latency(seed) else 2 * rounds + index // 2
+    ) * LATENCY_BLOCK_RUNS + position

@@ -20,7 +20,7 @@ from demi.fuzzer.aiming import (
     place_faults,
     take_turn,
 )
-from demi.fuzzer.instrumentation import rank_in_variant
+from demi.fuzzer.instrumentation import has_latency, rank_in_variant
 from demi.fuzzer.plan import AIMING_PERIOD, AIMING_RUNS, FuzzPlan, arranges_meeting
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy
@@ -30,6 +30,7 @@ from demi.scheduler.strategies.meetings import (
     MAX_BATCHED_TIMERS,
     MAX_MEETINGS,
     MeetingArranger,
+    StartAwaiter,
     TimerBatcher,
 )
 from demi.scheduler.strategies.shape import RunShape, StepKind
@@ -37,6 +38,8 @@ from demi.scheduler.strategies.wrappers import InputNumbers
 
 PLAIN_RUN_INTERVAL = 4
 """Without a survey, one in so many runs has no interruption."""
+EARLY_INPUT_INTERVAL = 4
+"""In one of so many runs, inputs may reach a service before it has set its state."""
 MAX_SKIPPED_OPPORTUNITIES = 64
 """Some runs interrupt an event loop only after up to so many opportunities. Fewer are likelier."""
 SKIPPING_BLOCK_RUNS = 32
@@ -86,6 +89,13 @@ class LoopTactician:
 
     def wrap(self, strategy: Strategy, program: Program) -> Strategy:
         """Wrap a strategy in the tactic of the run that has this program."""
+        strategy, late = self._add_tactic(strategy, program), self._shape.late_starters
+        # An input that comes too early mostly fails at once, but a few runs try that, too.
+        is_early = not self._seed % EARLY_INPUT_INTERVAL and not has_latency(self._seed)
+        return StartAwaiter(strategy, late) if late and not is_early else strategy
+
+    def _add_tactic(self, strategy: Strategy, program: Program) -> Strategy:
+        """Wrap a strategy in the placing of faults, and in a meeting or another disturbance."""
         world, shape, seed = self._world, self._shape, self._seed
         if not shape.runs or self._plan.strategy != "mixed":
             return self._disturb_blindly(strategy)
@@ -161,9 +171,7 @@ class LoopTactician:
         meetings = [
             meeting
             for meeting in shape.meetings
-            if meeting.first in shape.kinds
-            and shape.kinds[meeting.first].loop_turns
-            and only in ("", self._world.names[meeting.first[1]])
+            if shape.turns_of(meeting.first) and only in ("", self._world.names[meeting.first[1]])
         ]
         if not meetings:
             return None
@@ -173,7 +181,7 @@ class LoopTactician:
         aims = [
             (meeting, after)
             for meeting in meetings
-            for after in (*_FAVOURED_TURNS, *range(1, 1 + shape.kinds[meeting.first].loop_turns))
+            for after in (*_FAVOURED_TURNS, *range(1, 1 + shape.turns_of(meeting.first)))
         ]
         meeting, after = pick_in_turn(aims, turn)
         policy = parse_policy(self._world.capabilities.timers)

@@ -26,7 +26,15 @@ from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
-from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of, runs_in_episodes
+from demi.fuzzer.lost_errors import look_for_lost_errors
+from demi.fuzzer.plan import (
+    FuzzPlan,
+    drawn,
+    has_loop_tactics,
+    matches,
+    program_of,
+    runs_in_episodes,
+)
 from demi.fuzzer.results import (
     NOTHING,
     REFUSED_MAX,
@@ -400,7 +408,10 @@ def one_run(
     outcome = execute_from_start(
         subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
     )
-    return look_for_hang(subject, session, outcome, observer)
+    outcome = look_for_hang(subject, session, outcome, observer)
+    if has_loop_tactics(subject.world, plan):
+        return look_for_lost_errors(subject, session, outcome, observer)
+    return outcome
 
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:

@@ -62,6 +62,10 @@ class Rules:
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
+    terse_errors: bool = False
+    """asyncio hosts share one exception handler, log errors without `logging` and records without their
+    exceptions, and lose what they print after 50 lines in a step."""
+
     late_safepoints: bool = False
     """A JVM that stops its threads for a garbage collection may stand still until its next timeout."""
 
@@ -102,6 +106,7 @@ NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
     late_safepoints=True,
+    terse_errors=True,
     skips_overdue_naps=True,
     default_server_paths=True,
     host_shows_through=True,

@@ -447,9 +447,11 @@ class Painter:
 
 
 def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
-    """Describe an input that only counts down to a preemption, whose place a later row names."""
+    """Describe an input that collects garbage, or counts down to a preemption that a later row names."""
     if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"turns"}:
         return f"preempts the next step of {safe(name.node, plain)}"
+    if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"collect"}:
+        return f"collects the garbage of {safe(name.node, plain)}"
     return ""
 
 

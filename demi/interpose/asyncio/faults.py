@@ -3,7 +3,8 @@
 Besides the faults of `network/service_faults.py` and `network/faults.py`, these labels are reserved.
 `power_loss` and `torn_write` are crashes that lose unsynced writes. `skew` shifts a clock by
 `seconds`. `interrupt` preempts the host's next step after some `turns` of its loop, or lets
-timers overtake messages and ready threads for some `seconds`. `time_passes` fires all timers that are due
+timers overtake messages and ready threads for some `seconds`. With `collect`, it collects garbage.
+`time_passes` fires all timers that are due
 within `seconds`, in one event.
 """
 
@@ -13,8 +14,10 @@ from collections.abc import Callable, Mapping
 from typing import ClassVar
 
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
-from demi.core.world import SECONDS
+from demi.core.world import COLLECT, FAIL, SECONDS
+from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.lifecycle import ServiceLifecycle
+from demi.interpose.asyncio.lost_errors import failed_futures, report_lost_errors
 from demi.interpose.asyncio.timers import Turns
 from demi.interpose.breakpoints import has_argument
 from demi.interpose.network.connection_faults import ConnectionFaults
@@ -80,6 +83,8 @@ class FaultyHosts(ServiceLifecycle):
                 host.skew += seconds
         elif label == TIME_PASSES:
             self.pass_time(node, seconds_of(external, 1.0))
+        elif label == INTERRUPT and has_argument(external, COLLECT):
+            self._collect_garbage(host, fails=external.args[COLLECT] == FAIL)
         elif label == INTERRUPT and has_argument(external, SECONDS):
             seconds = seconds_of(external, 1.0)
             host.mix(b"slow threads until %r" % (host.clock.now + seconds))
@@ -89,6 +94,27 @@ class FaultyHosts(ServiceLifecycle):
             host.turns.stops.append(turns_of(external))
         else:
             self.input_now(node, external)
+
+    def _collect_garbage(self, host: Host, fails: bool) -> None:
+        """Report a host's lost errors. If `fails` is set, its first unhandled one ends its program."""
+        self.run(host.index, host.context.run, report_lost_errors, self.loop, host, self.hosts)
+        if fails and host.unhandled is not None and self.current.failure is None:
+            self.current.failure = host.unhandled
+            known = filter(
+                None, (self.timers.condition, "an error that is only logged is a failure")
+            )
+            self.timers.condition = ", and ".join(known)
+            self.stop(host.index, "process")
+
+    def nodes_with_errors(self, also_logged: bool) -> list[int]:
+        """Return the idle hosts that have an error which nobody has retrieved, or which was only logged."""
+        return [
+            host.index
+            for host in self.hosts
+            if host is not None
+            and not (host.between_turns or host.index in self.paused)
+            and ((also_logged and host.unhandled is not None) or failed_futures(host))
+        ]
 
     def work(self, node: int, function: Callable[[], object]) -> None:
         """Call a function on a host, and run that host until it is quiescent."""

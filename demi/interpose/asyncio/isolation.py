@@ -25,7 +25,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from demi.core.errors import TargetError, line_of
-from demi.interpose.asyncio.host import HOST, LINE_MAX, Host
+from demi.interpose.asyncio.host import HOST, IS_NOTED, LINE_MAX, Host
 from demi.interpose.notices import Notices
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import EscapeError, is_under
@@ -332,8 +332,13 @@ class Logs(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Add a log record to the running host's step."""
         host = HOST.get()
-        if host is not None and not host.loop.dead:
-            host.note(f"{record.name}: {record.getMessage()}"[:LINE_MAX])
+        if host is None or host.loop.dead or hasattr(record, IS_NOTED):
+            return
+        line = f"{record.name}: {record.getMessage()}"[:LINE_MAX]
+        error = record.exc_info[1] if record.exc_info and not host.loop.has_terse_errors else None
+        if error is not None:
+            line = line.rstrip() + f": {type(error).__name__}: {error}"[:LINE_MAX]
+        host.note(line)
 
     def close(self) -> None:
         """Detach this handler from the root logger."""

@@ -6,6 +6,7 @@ that it has received and sent, its random stream, its files, and what the target
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 import marshal
@@ -19,6 +20,7 @@ from demi.core.calls import CallTree
 from demi.core.events import Event
 from demi.core.invariant import NodeView
 from demi.interpose.asyncio.host import CachedDigest, Host, HostClock
+from demi.interpose.asyncio.lost_errors import failed_futures
 from demi.interpose.asyncio.timers import TIMER, Timers
 from demi.interpose.framing import http1
 from demi.interpose.framing.base import text_of
@@ -156,13 +158,9 @@ class Reading(Lifecycle):
 
     def unseen_errors(self) -> list[str]:
         """Describe the tasks that failed and were never awaited, as asyncio does at exit."""
-        ended = [
-            task
-            for host in self.hosts
-            if host is not None
-            for task in host.tasks
-            if task.done() and getattr(task, "_log_traceback", False)
-        ]
+        hosts = [host for host in self.hosts if host is not None]
+        failed = [future for host in hosts for future in failed_futures(host)]
+        ended = [task for task in failed if isinstance(task, asyncio.Task)]
         # `task.exception()` would mark the error as seen.
         errors = [task._exception for task in ended]
         return [f"a task ended with {type(e).__name__}: {e}; nothing awaits it" for e in errors]

@@ -24,6 +24,7 @@ from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import takewhile
 from math import inf
 from types import FrameType
 from typing import Any
@@ -36,10 +37,12 @@ from demi.interpose.network.model import TURN, TimerPolicy, timer_slot
 from demi.machine import lanes
 
 TIMER = int(Kind.TIMER)
+ARRIVES = (int(Kind.DELIVER), int(Kind.INJECT))
+EXECUTOR, LOOKUP = "executor", "getaddrinfo"
+"""The names of the timers that stand for `latency`."""
 MAX_TURN_SECONDS = 0.01
 """A loop that loses more time between two turns is stalled, which is a condition of a violation."""
-MAX_RECORDED_TURNS = 100
-ARRIVES = (int(Kind.DELIVER), int(Kind.INJECT))
+MAX_RECORDED_TURNS = MAX_STARTING_TURNS = 100
 _WAITS = {
     "_set_result_unless_cancelled": "sleep",
     "_on_timeout": "timeout",
@@ -208,6 +211,12 @@ class Timers:
             self.condition = (
                 f"a timer of {host.name} overtakes a message by more than {horizon:g} s"
             )
+
+    def is_about_to_expire(self, host: Host) -> bool:
+        """Return whether the program of a host has a timer that could expire during a turn of its loop."""
+        limit = host.clock.now + MAX_TURN_SECONDS
+        soon = takewhile(lambda due: due[0] <= limit, self._due[host.index])
+        return any(self.names[event[2]] not in (EXECUTOR, LOOKUP) for _, _, event in soon)
 
     def names_of(self, index: int) -> list[str]:
         """Return the names of a host's armed timers, the earliest first."""
@@ -445,6 +454,7 @@ class Turns:
         left: The callbacks that were ready when the host was preempted.
         ran: The number of turns since its last event.
         has_fired_timer: A timer has expired since the host was last quiescent.
+        starting_turns: For so many more turns of its start, the host stops if a timer is about to expire.
         records: Receives a record of each turn, unless it is None.
     """
 
@@ -459,6 +469,7 @@ class Turns:
         "left",
         "ran",
         "records",
+        "starting_turns",
         "stops",
     )
 
@@ -468,7 +479,7 @@ class Turns:
         self.budget = budget
         self.stops: list[int] = []
         self.left: deque[Any] = deque()
-        self.ran = 0
+        self.ran = self.starting_turns = 0
         self._stop = 0
         self._event: Event = (-1, -1, -1, -1)
         self._timed = False
@@ -508,7 +519,7 @@ class Turns:
         host, event = self._host, self._event
         loop = host.loop
         ready = loop.ready
-        if not self._stop:
+        if not self._stop and not (self.starting_turns and self._start_until_timer()):
             if self.budget == 0 and ready:
                 loop.timers.step.hurried = True
             if self.records is not None:
@@ -529,8 +540,23 @@ class Turns:
             ready.clear()
             loop.timers.arm_turn(host)
         else:
-            self.has_fired_timer = False
+            self.has_fired_timer, self.starting_turns = False, 0
             loop.timers.disarm_turn(host)
+
+    def _start_until_timer(self) -> bool:
+        """Run turns of the host's start, and return True if it stops because a timer could expire now.
+
+        The start comes before all events, so no `interrupt` input can reach it.
+        """
+        host = self._host
+        loop = host.loop
+        while loop.ready and self.starting_turns:
+            self.starting_turns -= 1
+            loop.drain(len(loop.ready))
+            if loop.ready and loop.timers.is_about_to_expire(host):
+                loop.has_waited = True
+                return True
+        return False
 
     def _record_turns(self, records: list[LoopTurn]) -> None:
         """Run the first turns of a step one by one, and add a record of each."""

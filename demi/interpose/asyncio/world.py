@@ -16,6 +16,7 @@ from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.invariant import Violation
+from demi.core.target import TRIED
 from demi.core.world import LOOP, Capabilities, LoopTurn, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
 from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
@@ -58,6 +59,18 @@ RUN_SECONDS = 300.0  # of wall time
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
+def _check_options(inputs: Collection[str], latency: str) -> None:
+    """Raise TargetError if an input has the name of a fault, or `latency` has an unknown value."""
+    taken = sorted(set(inputs) & set(RESERVED))
+    if taken:
+        raise TargetError(
+            f"an input may not be called {taken[0]!r}",
+            remedy="rename the input, because a fault has that name",
+        )
+    if latency not in ("", "true", "false", TRIED):
+        raise TargetError(f"latency={latency!r}"[:200], remedy="give true or false")
+
+
 class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     """A world of asyncio services, given by host name.
 
@@ -76,7 +89,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         threads: Give hosts simulated threads and SQLite files.
         databases: The initial content of SQLite files, by path.
         clients: The hosts that need no copies of the isolated packages.
-        latency: Let connecting, name lookups, executor jobs and the start of a host take time.
+        latency: `true` lets connecting, name lookups, executor jobs and the start of a host take time.
+            So does `tried`, which makes that a condition of violations.
 
     Raises:
         TargetError: A name is invalid.
@@ -101,17 +115,12 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         threads: bool = False,
         databases: Mapping[str, bytes] | None = None,
         clients: Sequence[str] = (),
-        latency: bool = False,
+        latency: str = "",
     ) -> None:
         """Validate the services and options, and set up the simulation. The class docstring describes the
         arguments.
         """
-        taken = sorted(set(inputs or ()) & set(RESERVED))
-        if taken:
-            raise TargetError(
-                f"an input may not be called {taken[0]!r}",
-                remedy="rename the input, because a fault has that name",
-            )
+        _check_options(inputs or {}, latency)
         check_formats(framing, codec)
         self.names: Sequence[str] = node_names(services)
         self.index = {name: i for i, name in enumerate(self.names)}
@@ -127,7 +136,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._models = {self.index[name]: model for name, model in self.models.items()}
         self._inputs, self._framing = dict(inputs or {}), dict(framing or {})
         self._codec = codec
-        self._life, self._has_latency = life, latency
+        self._life, self._latency = life, latency
         self._prepare = prepare
         confine_connections(escapes)
         self.notices = Notices()
@@ -213,7 +222,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self.timers: Timers = timers(self._policy, self._life, count)
         self.paused = self.timers.paused
         self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
-        self.loop.has_latency = self.wires.has_latency = self._has_latency
+        self.loop.has_latency = self.wires.has_latency = self._latency in ("true", TRIED)
         if self._threaded is not None:
             self.loop.threads = self._threaded.begin(self.rules)
         self._mains: list[asyncio.Task[object] | None] = [None] * count
@@ -311,10 +320,13 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return self.timers.runnable
 
     def qualify(self, violation: Violation) -> Violation:
-        """Return the violation with the assumption about timers under which it occurred, if any."""
-        if not self.timers.condition:
+        """Return the violation with the assumptions about timers and latency under which it occurred."""
+        conditions = [self.timers.condition]
+        if self._latency == TRIED and self.loop.has_waited:
+            conditions.append("connecting, name lookups, executor jobs and start-up take time")
+        if not any(conditions):
             return violation
-        known = filter(None, (violation.detail.condition, self.timers.condition))
+        known = filter(None, (violation.detail.condition, *conditions))
         return violation.with_condition(", and ".join(known))
 
     def allowed(self, event: Event) -> bool:
@@ -473,6 +485,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         if service.model is not None:
             return host.state
         return None if self._starting(host) else service.observe(host.state)
+
+    def has_state(self, node: int) -> bool:
+        """Return whether a host is up and has set its state."""
+        host = self.hosts[node]
+        return host is not None and host.state is not None
 
     def _starting(self, host: Host) -> bool:
         """Return whether a host has no state yet and its main function is still running."""

@@ -78,6 +78,7 @@ def require(seed: str) -> None:
 
 
 CPUS = 4  # what every node reports, so that thread pools have the same size on all machines
+MAX_SWEEPS = 3
 MAX_YOUNG_OBJECTS = 15_000  # new live objects, above which garbage is collected between runs
 _frozen: list[bool] = []  # not empty while long-lived objects are frozen
 _survivors = [0]  # new objects that collections during runs have seen since the last sweep
@@ -179,7 +180,7 @@ def collect_during_run() -> None:
 
 def sweep() -> None:
     """Collect garbage, and exclude the survivors from later collections: they outlive runs."""
-    gc.collect()
+    _collect_completely()
     gc.freeze()
     _survivors[0] = 0
     _frozen[:] = [True]
@@ -196,7 +197,14 @@ def sweep_all() -> None:
     """Collect all garbage, when a world is closed."""
     if len(_open) > 1:
         _unfreeze()  # another world may have frozen what was alive here
-    gc.collect()
+    _collect_completely()
+
+
+def _collect_completely() -> None:
+    """Collect garbage until none is left, since a finalizer can keep some alive for one collection."""
+    for _ in range(MAX_SWEEPS):
+        if not gc.collect():
+            break
 
 
 class SilentFinalizers:

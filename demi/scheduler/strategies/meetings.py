@@ -9,7 +9,8 @@ of them about.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from itertools import filterfalse
 from typing import cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
@@ -26,7 +27,7 @@ from demi.core.world import (
 from demi.interpose.network.model import is_continuation
 from demi.scheduler.run_log import is_fault
 from demi.scheduler.strategies.base import Draws, Strategy
-from demi.scheduler.strategies.interruptions import MARGIN_SECONDS
+from demi.scheduler.strategies.interruptions import MARGIN_SECONDS, MAX_TURNS
 from demi.scheduler.strategies.shape import (
     KindStats,
     Meeting,
@@ -37,7 +38,7 @@ from demi.scheduler.strategies.shape import (
     timer_kind,
     track_timers,
 )
-from demi.scheduler.strategies.wrappers import InputNumbers, Inserter
+from demi.scheduler.strategies.wrappers import InputNumbers, Inserter, Wrapper
 
 MAX_AIMED_TURN = 40
 """No step is interrupted after more turns."""
@@ -75,7 +76,9 @@ class MeetingRecorder(ShapeRecorder):
     def began(self, boot: Step) -> None:
         """Start recording the turns of a run."""
         super().began(boot)
-        cast(SupportsLoopTurns, self._world).record_turns(self._turns)
+        loops = cast(SupportsLoopTurns, self._world)
+        loops.record_turns(self._turns)
+        self._starting = [*filterfalse(loops.has_state, range(len(self._world.names)))]
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Note which other events wait for the node of the chosen one."""
@@ -85,8 +88,10 @@ class MeetingRecorder(ShapeRecorder):
         is_whole = event[1] not in self._interrupted and not is_continuation(event)
         self._is_program_step = is_whole and _runs_program(world, event)
         pending = _pending_at(world, event[1], enabled) if self._is_program_step else ()
+        if self._is_program_step:
+            pending = [*pending, *sorted(timer for timer in self._timers if timer[1] == event[1])]
         self._rivals = [
-            (kind_of(world, other), other in enabled)
+            (kind_of(world, other), other in enabled or other[0] == Kind.TIMER != event[0])
             for other in pending
             if other != event and not is_continuation(other)
         ]
@@ -105,6 +110,9 @@ class MeetingRecorder(ShapeRecorder):
                     shape.meetings.setdefault(Meeting(rival, kind))
             for name in dict.fromkeys(name for turn in turns[:-1] for name in turn.timers):
                 shape.meetings.setdefault(Meeting(kind, timer_kind(kind[1], name)))
+        node = step.event[1]
+        if node in self._starting and cast(SupportsLoopTurns, self._world).has_state(node):
+            shape.late_starters.add(node)
         if step.stopped:
             self._interrupted.add(step.event[1])
         elif turns:
@@ -185,7 +193,8 @@ class MeetingArranger(_TimerFirer):
     ) -> None:
         super().__init__(inner, MAX_MEETINGS * MAX_BATCHED_TIMERS, draws, numbers)
         self._meeting, self._turn, self._node = meeting, turn, meeting.first[1]
-        self._shape, self._second = shape, meeting.second
+        self._shape = shape
+        self._second: StepKind | None = meeting.second
         """The kind of event that is to arrive in the step which is being interrupted."""
         self._horizon, self._max_seconds = horizon, max_seconds
         self._meetings_left = MAX_MEETINGS
@@ -194,13 +203,23 @@ class MeetingArranger(_TimerFirer):
         self._piles_up = bool(draws.below(2))
         self._takes_any = not draws.below(3)
         """Other meetings that cancel a task are arranged, too, if they happen to be possible."""
+        is_harmless = not (shape.cancels(meeting.first) or shape.cancels(meeting.second))
+        self._adds_cancellation = is_harmless and bool(draws.below(2))
+        """What cancels a task is held back, too, and arrives as the third event of a meeting."""
         self._keeps_input = bool(draws.below(2))
         """One input comes last, to show what damage the meetings have done."""
         self._last_input: Event | None = None
         self._holds_all = bool(draws.below(2))
-        self._probability = 1 / (1 + draws.below(1 + draws.below(4)))
+        chances = max(4, shape.kinds.get(meeting.first, KindStats()).count)
+        self._probability = 1 / (1 + draws.below(1 + draws.below(chances)))
         self._kinds: dict[Event, StepKind] = {}
         self._held: list[Event] = []
+        second = shape.kinds.get(meeting.second) if meeting.second[0] == Kind.DELIVER else None
+        self._passes = draws.below(second.count) if second and draws.below(2) else 0
+        """So many messages of the second kind arrive before one is held back."""
+        self._seen: dict[Event, int] = {}
+        self._chain = 0
+        """So many further events are to arrive after the second, before its node is idle again."""
         self._overtakes_until = 0.0
         self._is_aiming = False  # The last step was to be interrupted.
 
@@ -216,6 +235,8 @@ class MeetingArranger(_TimerFirer):
         if not self._planned and (self._patience <= 0 or not self._meetings_left):
             self._budget = 0
         self._patience -= 1
+        if self._budget and not self._planned and (overtaking := self._unblock_first(enabled)):
+            return overtaking
         return super().choose(enabled, last)
 
     def _kind(self, event: Event) -> StepKind:
@@ -232,13 +253,32 @@ class MeetingArranger(_TimerFirer):
             pending = [*dict.fromkeys([*self._timers_of(node), *pending])]
         return [event for event in pending if self._kind(event) == kind]
 
+    def _seconds_to_hold(self, enabled: Sequence[Event]) -> list[Event]:
+        """Return the pending events of the meeting's second kind, except those that may pass."""
+        seen, pending = self._seen, self._pending(self._meeting.second, enabled)
+        return [event for event in pending if seen.setdefault(event, len(seen)) >= self._passes]
+
+    def _unblock_first(self, enabled: Sequence[Event]) -> Event | None:
+        """If the first event is a timeout that the policy keeps from expiring while the second one waits,
+        return the input that allows this.
+        """
+        first, second = self._meeting
+        if first[0] != Kind.TIMER or first == second:
+            return None
+        seconds = self._seconds_to_hold(enabled)
+        timers = [timer for timer in self._timers_of(self._node) if self._kind(timer) == first]
+        is_blocked = (
+            timers and timers[0] not in enabled and seconds and seconds[0] not in self._timers
+        )
+        return self._let_overtake(timers[0]) if is_blocked else None
+
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Hide the second event, and the first until it can be met. Piling up also hides timers."""
         if not self._budget:
             return enabled
         world, first = self._world, self._meeting.first
         enabled = self._without_last_input(enabled)
-        seconds = self._pending(self._meeting.second, enabled)
+        seconds = self._seconds_to_hold(enabled)
         firsts = [e for e in enabled if e[1] == self._node and self._kind(e) == first]
         self._held = [event for event in self._held if event in seconds]
         if self._holds_all and (firsts or self._draws.below(8)):
@@ -246,6 +286,8 @@ class MeetingArranger(_TimerFirer):
         elif seconds and len(self._held) != 1:
             self._held = [self._draws.choice(seconds)]
         others = [event for event in enabled if event not in self._held and event not in firsts]
+        if self._adds_cancellation:
+            others = [event for event in others if not self._is_cancellation(event)]
         urgent = [
             event
             for event in others
@@ -259,12 +301,17 @@ class MeetingArranger(_TimerFirer):
             return urgent
         return sorted([*others, *firsts]) or enabled
 
+    def _is_cancellation(self, event: Event) -> bool:
+        """Return whether an event is a message or an input that may cancel a task of the meeting's node."""
+        is_candidate = event[1] == self._node and event[0] != Kind.TIMER
+        return is_candidate and self._shape.cancels(self._kind(event))
+
     def _without_last_input(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Hide the input that is kept for the end, unless nothing else can happen."""
         if self._keeps_input:
-            world, kinds = self._world, self._shape.kinds
+            world = self._world
             inputs = [e for e in enabled if e[0] == Kind.INJECT and _runs_program(world, e)]
-            harmless = [e for e in inputs if not kinds.get(self._kind(e), KindStats()).cancels]
+            harmless = [e for e in inputs if not self._shape.cancels(self._kind(e))]
             if len(harmless) > 1:
                 self._keeps_input, self._last_input = False, self._draws.choice(harmless)
         return [event for event in enabled if event != self._last_input] or enabled
@@ -272,9 +319,9 @@ class MeetingArranger(_TimerFirer):
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """With some probability, interrupt the chosen step if it is the first of a possible meeting."""
         draws, shape, kind = self._draws, self._shape, self._kind(event)
-        if event[1] != self._node or kind not in shape.kinds or not shape.kinds[kind].loop_turns:
+        if event[1] != self._node or not (turns := shape.turns_of(kind)):
             return event
-        turn = 1 + draws.below(shape.kinds[kind].loop_turns) if draws.below(4) else 1
+        turn = 1 + draws.below(turns) if draws.below(4) else 1
         if kind == self._meeting.first and self._can_meet(event, self._meeting.second, enabled):
             if draws.unit() >= self._probability:
                 return event
@@ -293,6 +340,7 @@ class MeetingArranger(_TimerFirer):
                 return event
             self._second = draws.choice(others)
         self._meetings_left -= 1
+        self._chain = int(self._adds_cancellation or not draws.below(4))
         self._patience, self._is_aiming = self._max_patience, True
         return self._insert(INTERRUPT, {TURNS: turn}, event)
 
@@ -303,10 +351,22 @@ class MeetingArranger(_TimerFirer):
 
     def _intrude(self, enabled: Sequence[Event]) -> Event | None:
         """Return the next event for the node that has stopped between two turns, or None if it has none."""
-        seconds = self._pending(self._second, enabled)
+        draws, second = self._draws, self._second
+        if second is None:  # The third event of a meeting is of any kind.
+            pending = _pending_at(self._world, self._node, enabled)
+            seconds = [event for event in pending if not is_continuation(event)]
+            if self._adds_cancellation:
+                seconds = [*filter(self._is_cancellation, seconds)] or seconds
+        else:
+            seconds = self._pending(second, enabled)
         possible = [event for event in seconds if event in enabled]
+        has_third = self._chain and len(_pending_at(self._world, self._node, enabled)) > 2
+        if possible and has_third and self._budget > 0:
+            self._chain, self._second, self._is_aiming = self._chain - 1, None, True
+            turns = 1 + draws.below(1 + draws.below(MAX_TURNS))
+            return self._insert(INTERRUPT, {TURNS: turns}, draws.choice(possible))
         if possible:
-            return self._draws.choice(possible)
+            return draws.choice(possible)
         timers = [event for event in seconds if event in self._timers]
         return self._approach(timers[0], enabled) if timers and self._budget > 0 else None
 
@@ -324,8 +384,38 @@ class MeetingArranger(_TimerFirer):
         if earlier is not None:
             self._is_aiming = True
             return self._insert(INTERRUPT, {TURNS: 1}, earlier)
-        if self._max_seconds <= self._horizon or due <= self._overtakes_until:
+        overtaking = self._let_overtake(timer)
+        self._is_aiming = overtaking is not None
+        return overtaking
+
+    def _let_overtake(self, timer: Event) -> Event | None:
+        """Return the input that lets a timer overtake other events, or None if it would not help."""
+        due = due_of(self._world, timer)
+        wait = due - node_time_of(self._world, self._node)
+        if not self._horizon < self._max_seconds >= wait or due <= self._overtakes_until:
             return None
-        self._is_aiming, self._overtakes_until = True, due
+        self._overtakes_until = due
         seconds = round(max(wait, self._horizon) + MARGIN_SECONDS, 4)
-        return self._offer(node, INTERRUPT, {SECONDS: seconds})
+        return self._offer(self._node, INTERRUPT, {SECONDS: seconds})
+
+
+class StartAwaiter(Wrapper):
+    """A strategy that holds inputs back until their node has set its state, which most of them use."""
+
+    def __init__(self, inner: Strategy, nodes: Collection[int]) -> None:
+        super().__init__(inner)
+        self._nodes = nodes
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Let the inner strategy choose without the inputs of starting nodes, unless nothing else is left."""
+        world = self._world
+        starting = [*filterfalse(cast(SupportsLoopTurns, world).has_state, self._nodes)]
+        if starting:
+            enabled = [
+                event
+                for event in enabled
+                if not (
+                    event[0] == Kind.INJECT and event[1] in starting and _runs_program(world, event)
+                )
+            ] or enabled
+        return self._inner.choose(enabled, last)

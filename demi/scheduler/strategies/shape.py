@@ -30,6 +30,9 @@ from demi.interpose.network.model import is_continuation
 StepKind = tuple[int, int, int, str]
 """The kind of event, the node, the sender of a message (else -1), and the label without numbers."""
 
+UNSEEN_TIMEOUT_TURNS = 4
+"""How many turns are assumed for a timeout that has expired in no ordinary run."""
+
 _NUMBERS = re.compile(r"\.?\d+")
 
 
@@ -106,11 +109,22 @@ class RunShape:
     places: dict[tuple[int, str], PlaceStats] = field(default_factory=dict)
     meetings: dict[Meeting, None] = field(default_factory=dict)
     """The meetings that event loops allow, as an ordered set."""
+    late_starters: set[int] = field(default_factory=set)
+    """The asyncio services that set their state only after some events."""
+
+    def turns_of(self, kind: StepKind) -> int:
+        """Return after how many turns a step of an event loop can be interrupted at most."""
+        if kind in self.kinds:
+            return self.kinds[kind].loop_turns
+        return UNSEEN_TIMEOUT_TURNS if kind[0] == Kind.TIMER else 0
+
+    def cancels(self, kind: StepKind) -> bool:
+        """Return whether a kind of step cancels a task, or is a timeout that has never expired."""
+        return self.kinds[kind].cancels if kind in self.kinds else kind[0] == Kind.TIMER
 
     def may_cancel(self, meeting: Meeting) -> bool:
-        """Return whether an event of a meeting cancels a task, or is a timeout that has never expired."""
-        kinds = self.kinds
-        return any(kinds[k].cancels if k in kinds else k[0] == Kind.TIMER for k in meeting)
+        """Return whether one of the events of a meeting may cancel a task."""
+        return self.cancels(meeting.first) or self.cancels(meeting.second)
 
 
 class ShapeRecorder:

@@ -1,0 +1,41 @@
+"""End a run of asyncio services by reporting the errors that nobody has handled.
+
+Invariants that read the log then see "Task exception was never retrieved", as they would in
+production. A target without invariants has no other way to notice such an error, so there it is a
+possible violation.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import cast
+
+from demi.core.events import INTERRUPT, External, Kind
+from demi.core.world import COLLECT, FAIL, LOG, SupportsLoopTurns
+from demi.scheduler.execute import Scripted, Subject, execute
+from demi.scheduler.outcome import Observer, Outcome
+from demi.scheduler.session import Session
+
+INPUT_NUMBER = 9999
+"""Gives the input that collects garbage another id than any interruption before it."""
+
+
+def look_for_lost_errors(
+    subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
+) -> Outcome:
+    """Collect garbage on the nodes that have unhandled errors. Return an outcome with the violation that
+    this shows, or else the run's own.
+    """
+    if outcome.violation is not None:
+        return outcome
+    world, args = subject.world, {COLLECT: LOG if session.invariants else FAIL}
+    inputs = [
+        External(Kind.INJECT, (world.names[node],), INTERRUPT, args, INPUT_NUMBER)
+        for node in cast(SupportsLoopTurns, world).nodes_with_errors(not session.invariants)
+    ]
+    if not inputs:
+        return outcome
+    script = Scripted(inputs)
+    script.continue_in(world)
+    longer = execute(subject, script, session.seed, observer=observer, session=session)
+    return longer if longer.violation is not None else replace(outcome, steps=session.steps)

@@ -1,0 +1,224 @@
+"""The plain search of asyncio services: meetings, late messages, latency and lost errors."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+import demi
+from demi.core.invariant import Severity
+
+
+def severities(target, runs=100, **options):
+    hunt = demi.fuzz(target, seed=1, runs=runs, strict=True, **options)
+    return [found.best.violation.severity for found in hunt.violations]
+
+
+def watching_log(target, text):
+    @target.invariant
+    def log_is_clean(view):
+        return next((line for line in view.printed("app") if text in line), None)
+
+    return target
+
+
+async def echo():
+    async def session(reader, writer):
+        while line := await reader.readline():
+            writer.write(line)
+
+    await asyncio.start_server(session, "0.0.0.0", 700)
+
+
+def test_timers_with_one_deadline_expire_in_one_turn():
+    async def app():
+        woken = asyncio.get_running_loop().create_future()
+
+        async def wait():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(0.1):
+                    await woken
+            timer.cancel()
+
+        task = asyncio.create_task(wait())
+        await asyncio.sleep(0)
+        timer = asyncio.get_running_loop().call_later(0.1, woken.set_result, None)
+        await task
+
+    target = watching_log(demi.services("together", {"app": app}), "Exception in callback")
+    assert severities(target, runs=29) == [Severity.FAILURE]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "options", "expected"),
+    [
+        (0.5, {}, [Severity.FAILURE]),
+        (10, {}, [Severity.POSSIBLE]),
+        (10, {"timers": "bounded(1)"}, []),
+    ],
+)
+def test_a_response_arrives_just_after_its_timeout_has_cancelled_the_future(
+    seconds, options, expected
+):
+    async def app():
+        loop, waiting = asyncio.get_running_loop(), [asyncio.Future()]
+
+        class Client(asyncio.Protocol):
+            def data_received(self, data):
+                waiting and waiting[0].set_result(data)
+
+        transport, _ = await loop.create_connection(Client, "echo", 700)
+        transport.write(b"hello\n")
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await waiting[0]
+        await asyncio.sleep(0)
+        waiting.clear()
+
+    target = demi.services("late", {"echo": echo, "app": app}, **options)
+    assert severities(watching_log(target, "InvalidStateError"), runs=29) == expected
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"), [(0.005, Severity.FAILURE), (0.5, Severity.POSSIBLE)]
+)
+def test_a_timeout_expires_inside_the_step_that_has_set_it(seconds, expected):
+    async def app(host):
+        await asyncio.sleep(1)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await asyncio.sleep(0)
+                print("locked")
+                await asyncio.sleep(0)
+                return
+        print("left open")
+
+    target = watching_log(demi.services("inside", {"app": app}), "left open")
+    assert severities(target, runs=29) == [expected]
+
+
+def test_a_short_timeout_expires_while_a_service_starts():
+    async def app():
+        async with asyncio.timeout(0.001):
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+
+    assert severities(demi.services("start", {"app": app})) == [Severity.POSSIBLE]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, [Severity.POSSIBLE]),
+        ({"latency": "true"}, [Severity.FAILURE]),
+        ({"latency": "false"}, []),
+    ],
+)
+@pytest.mark.parametrize("waits_for", ["connection", "name", "executor"])
+def test_other_tasks_run_to_their_end_while_one_waits_for(waits_for, settings, expected):
+    async def app():
+        async def close():
+            for _ in range(20):
+                await asyncio.sleep(0)
+
+        closing = asyncio.create_task(close())
+        if waits_for == "connection":
+            await asyncio.open_connection("echo", 700)
+        elif waits_for == "name":
+            await asyncio.get_running_loop().getaddrinfo("echo", 700)
+        else:
+            await asyncio.to_thread(int)
+        assert not closing.done()
+
+    target = demi.services("slow", {"echo": echo, "app": app})
+    assert severities(target, runs=40, settings=settings) == expected
+
+
+def test_an_invariant_that_relies_on_an_instant_start_is_not_broken_by_latency():
+    async def app(host):
+        await asyncio.open_connection("echo", 700)
+        host.state = SimpleNamespace(errors=0)
+
+    target = demi.services("instant", {"echo": echo, "app": app})
+
+    @target.invariant
+    def has_no_errors(view):
+        return "errors" if view["app"].errors else None
+
+    assert severities(target, runs=70) == []
+
+
+def failing(what, is_kept):
+    async def fail():
+        raise KeyError("lost")
+
+    async def app(host):
+        owner = SimpleNamespace()
+        owner.cycle = owner
+        if what == "Task":
+            owner.task = asyncio.create_task(fail())
+        else:
+            owner.future = asyncio.get_running_loop().create_future()
+            owner.future.set_exception(KeyError("lost"))
+        if is_kept:
+            host.state = SimpleNamespace(_owner=owner)
+
+    return demi.services("lost", {"app": app})
+
+
+@pytest.mark.parametrize("what", ["Task", "Future"])
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_an_error_that_nobody_can_await_is_logged(what, is_kept):
+    target = watching_log(failing(what, is_kept), f"{what} exception was never retrieved: KeyError")
+    assert severities(target, runs=2) == ([] if is_kept else [Severity.FAILURE])
+
+
+def test_without_invariants_a_lost_error_is_a_possible_crash():
+    (found,) = demi.fuzz(failing("Task", False), runs=2, strict=True).violations
+    assert found.best.violation.fingerprint.startswith("crash/KeyError@fail")
+    assert found.best.violation.severity is Severity.POSSIBLE
+
+
+def test_errors_reach_only_the_handlers_of_their_own_service():
+    async def app(host):
+        host.state = state = SimpleNamespace(errors=[])
+        asyncio.get_running_loop().set_exception_handler(lambda _, report: state.errors.append(1))
+
+    async def other():
+        asyncio.get_running_loop().call_later(1, int, "x")
+
+    target = demi.services("handlers", {"app": app, "other": other})
+
+    @target.invariant
+    def sees_no_error(view):
+        return "error" if view["app"].errors else None
+
+    assert severities(target, runs=2) == []
+
+
+def test_a_logged_record_shows_its_exception():
+    async def app():
+        logging.getLogger("pool").error("failed", exc_info=KeyError("gone"))
+
+    target = watching_log(demi.services("record", {"app": app}), "pool: failed: KeyError: 'gone'")
+    assert severities(target, runs=1) == [Severity.FAILURE]
+
+
+def test_inputs_wait_for_the_state_that_they_use():
+    async def app(host):
+        await asyncio.sleep(1)
+        host.state = SimpleNamespace(count=0)
+
+    target = demi.services("waits", {"app": app}, items=(8, 8), spacing=(0, 0))
+
+    @target.input("app")
+    def count(host):
+        host.state.count += 1
+
+    @target.invariant
+    def is_below_eight(view):
+        return "eight" if view["app"] and view["app"].count == 8 else None
+
+    assert all(demi.fuzz(target, seed=seed, runs=1, minimize=False) for seed in (1, 2, 3, 5, 6, 7))
