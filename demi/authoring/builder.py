@@ -440,9 +440,7 @@ class TargetBuilder:
             def make_invariant(config: Config) -> Invariant:
                 """Build the invariant for one configuration."""
                 made = kind(Property(title, doc, partial(call, given=config), place))
-                if HANG_LIMIT in config and isinstance(made, Obligation):
-                    return made.with_assumed_limit(_hang_limit(config[HANG_LIMIT]))
-                return made
+                return with_hang_limit(made, config) if isinstance(made, Obligation) else made
 
             self._invariants.append(make_invariant)
             return function
@@ -617,6 +615,13 @@ def _obligation_factory(
         remedy = "give a whole number of events, as in events=1000"
         raise TargetError(f"events={events!r}"[:200], where=user_line(), remedy=remedy)
     return partial(Obligation, premise=premise, limit_seconds=within, limit_events=events)
+
+
+def with_hang_limit(obligation: Obligation, config: Config) -> Obligation:
+    """Return an obligation with the time limit of the setting `hang_limit`, if that is given."""
+    if HANG_LIMIT not in config:
+        return obligation
+    return obligation.with_assumed_limit(_hang_limit(config[HANG_LIMIT]))
 
 
 def _hang_limit(setting: object) -> float:

@@ -193,7 +193,7 @@ class Obligation(PropertyInvariant):
         if not self.is_limit_assumed:
             return hang
         condition = f"{span} without progress are a hang; eventually(within=SECONDS) states a limit"
-        return replace(hang, condition=condition)
+        return replace(hang, condition=hang.condition or condition)
 
     def _verdict(self, view: View, owed: Detail, how: str, why: str) -> Detail:
         """Build the violation of an open obligation, with the kind `how` and the explanation `why`."""

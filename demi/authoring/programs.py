@@ -30,10 +30,20 @@ from demi.authoring.faults import ALL_WORLDS, PROCESSES, PROGRAMS, Make
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions
+from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
 from demi.core.invariant import Invariant
-from demi.core.target import EPISODES, TRY_SWITCHES, Config, Profile, Target
+from demi.core.target import (
+    EPISODES,
+    TIME_SLICES,
+    TRY_HANGS,
+    TRY_LOGS,
+    TRY_SWITCHES,
+    Config,
+    Profile,
+    Target,
+)
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
@@ -42,7 +52,7 @@ from demi.interpose.processes.node_output import NodeOutput
 from demi.interpose.processes.program import Server, split_command, unknown_names
 from demi.interpose.processes.start_date import START_DATE
 from demi.interpose.processes.world import ProcessWorld
-from demi.interpose.threads.program import Program
+from demi.interpose.threads.program import Program, split_main
 from demi.interpose.threads.watchdog import WALL_SECONDS
 from demi.interpose.threads.world import ThreadsWorld
 
@@ -80,7 +90,8 @@ def programs(
 
     Args:
         nodes: Each node's main function, as `file.py:function` (relative to the target's file) or
-            `module:function`; or a `Program`; or a function of settings that returns one of these.
+            `module:function`; or `file.py`, which runs as a script; or a `Program`; or a function of
+            settings that returns one of these.
         framing: How each port's bytes are split into messages, as in {700: demi.Lines()}. HTTP/1.1 is
             detected automatically.
     """
@@ -89,7 +100,19 @@ def programs(
     world = {"timers": str(timers), "show": show, "wall": wall}
     check_formats(framing)
     adapter = _Programs(nodes, folder, framing or {}, world)
-    return TargetBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+    return _ProgramBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+
+
+class _ProgramBuilder(TargetBuilder):
+    """A `TargetBuilder` for threaded programs, which adds the checks that a search tries by itself."""
+
+    @cached_property
+    def target(self) -> Target:
+        """The finished target, as the engines use it."""
+        plain = super().target
+        return replace(
+            plain, invariants=lambda config: [*plain.invariants(config), *tried_checks(config)]
+        )
 
 
 class _Programs:
@@ -99,7 +122,14 @@ class _Programs:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | PROGRAMS
     extras: Sequence[str] = ("program", "modules")
-    unlisted: Sequence[str] = (SWITCHES, FREE_THREADED, TRY_SWITCHES)
+    unlisted: Sequence[str] = (
+        SWITCHES,
+        FREE_THREADED,
+        TRY_SWITCHES,
+        TRY_HANGS,
+        TRY_LOGS,
+        TIME_SLICES,
+    )
 
     def __init__(
         self,
@@ -174,18 +204,26 @@ class _Programs:
         switches = tuple(dict.fromkeys((*program.switches, *modules)))
         if not switches and (tried := given.get(TRY_SWITCHES, "").replace(",", " ").split()):
             program, switches = replace(program, tentative_switches=True), tuple(tried)
-        return replace(program, switches=switches, free_threaded=is_free == "true")
+            is_free = given.get(FREE_THREADED, "true").lower()
+        return replace(
+            program,
+            switches=switches,
+            free_threaded=is_free == "true",
+            time_slices=given.get(TIME_SLICES, str(program.time_slices)).lower() == "true",
+        )
 
     def _program(self, name: str, main: object) -> Program:
         """Resolve a node's main function to a `Program`, with its file relative to the target's."""
         program = Program(main) if isinstance(main, str) else main
-        if not isinstance(program, Program) or program.main.count(":") != 1:
+        if not isinstance(program, Program) or not (
+            program.main.count(":") == 1 or program.main.endswith(".py")
+        ):
             raise TargetError(
                 f"the program of {name} is {main!r}"[:200],
                 where=user_line(),
-                remedy="as in 'server.py:serve', 'package.server:serve' or demi.Program(...)",
+                remedy="as in 'server.py:serve', 'package.server:serve', 'script.py' or demi.Program(...)",
             )
-        place, function = program.main.split(":")
+        place, function = split_main(program.main)
         if place.endswith(".py"):
             file = self._folder / place
             if not file.is_file():
@@ -194,7 +232,7 @@ class _Programs:
                     where=user_line(),
                     remedy="give the program's path relative to the target's file",
                 )
-            program = replace(program, main=f"{file}:{function}")
+            program = replace(program, main=f"{file}:{function}" if function else str(file))
         return program
 
 
@@ -206,7 +244,7 @@ class _ModuleCopies:
 
     def with_recording_hook(self, node: str, program: Program) -> Program:
         """Return the program with a hook that records each new copy of its modules."""
-        place = program.main.partition(":")[0]
+        place = split_main(program.main)[0]
         main = Path(place).stem if place.endswith(".py") else place
 
         def prepare(modules: Modules) -> None:

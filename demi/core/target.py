@@ -32,6 +32,14 @@ LATENCY = "latency"
 """The setting that, if true, lets asyncio services wait for connections, name lookups and executors."""
 TRIED = "tried"
 """The value of `latency` that a search gives by itself. What needs it is only a possible violation."""
+TRY_HANGS = "try_hangs"
+"""The setting by which a search reports deadlocks of threads, and the listed nodes' main functions that
+do not return, although the target states no obligation."""
+TRY_LOGS = "try_logs"
+"""The setting by which a search reports programming errors that a threaded program catches and logs,
+once the main functions of the listed nodes have returned."""
+TIME_SLICES = "time_slices"
+"""The setting by which a thread that never waits is preempted regularly, so that others can run."""
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 

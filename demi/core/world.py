@@ -219,6 +219,15 @@ class RunDiagnostics:
     """For each function that `Server.functions` selects: whether any node has entered it."""
     uninstrumented_modules: Mapping[str, int] = field(default_factory=dict)
     """The modules to name in `switches` if no program has any, with the bytes of their source."""
+    executed_modules: Mapping[str, int] = field(default_factory=dict)
+    """The single modules outside the standard library that ran while places were being recorded, if no
+    program has `switches`, with the bytes of their source."""
+    finished_programs: Sequence[str] = ()
+    """The running nodes whose main function has returned."""
+    has_logged_error: bool = False
+    """A threaded program has logged an exception that looks like a programming error."""
+    needs_time_slices: bool = False
+    """A thread never waited, and so kept another thread of its node from running."""
 
 
 # ---- optional protocols
@@ -268,6 +277,18 @@ RUNNING_PLACE = "running"
 """No place in the code: its visit only says that a thread has run."""
 
 
+UNKNOWN_OWNER = 0
+
+
+class Access(NamedTuple):
+    """A statement's use of an attribute or a shared variable."""
+
+    name: str
+    writes: bool
+    is_own: bool = False
+    """It is an attribute of the function's first argument, such as `self`."""
+
+
 class PlaceVisit(NamedTuple):
     """A record that a thread has reached a place in the code where it could be preempted."""
 
@@ -279,6 +300,12 @@ class PlaceVisit(NamedTuple):
     writes: Collection[Hashable] = ()
     only_reads: bool = False
     """A preemption here cannot matter unless some thread writes what is read."""
+    accesses: Collection[Access] = ()
+    """What a Python statement is about to use, in more detail than `reads` and `writes`."""
+    owner: int = UNKNOWN_OWNER
+    """The number of the object that is the function's first argument."""
+    locks: frozenset[int] = frozenset()
+    """The numbers of the locks that the thread holds."""
 
 
 @runtime_checkable

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from demi.core.formatting import plural
 from demi.core.target import HANG_LIMIT
-from demi.core.world import CALLS, LOOP
+from demi.core.world import CALLS, LOOP, STATEMENTS
 from demi.fuzzer.diagnostics import TIMER, RunStats
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
-from demi.fuzzer.instrumentation import (
-    build_instrumented_subject,
-    modules_to_try,
-    uninstrumented_modules,
-)
+from demi.fuzzer.instrumentation import build_variant, modules_to_try, uninstrumented_modules
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics
+from demi.fuzzer.tactics import SHUFFLE_FACTOR
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS
@@ -44,13 +41,21 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
             bound += "; threads run only between two of its turns"
         return bound
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
-    tried = modules_to_try(subject, plan.profile) if not plan.vary else ()
-    if tried and build_instrumented_subject(subject, plan.profile) is not None:
+    shuffled = f"up to {SHUFFLE_FACTOR * most} where they race"
+    if tried := _tried_packages(subject, plan):
         statements = f"in half of the runs between the statements of {', '.join(tried)}"
-        return f"{bound}: where they wait or use a lock, and {statements}"
+        return f"{bound} ({shuffled}): where they wait or use a lock, and {statements}"
     if uninstrumented_modules(subject):
         return f"{bound}, and only where they wait or use a lock"
-    return bound
+    return f"{bound} ({shuffled})" if turns == STATEMENTS else bound
+
+
+def _tried_packages(subject: Subject, plan: FuzzPlan) -> list[str]:
+    """Return the packages in all or some of whose modules the search adds preemption points itself."""
+    modules = modules_to_try(subject, plan) if build_variant(subject, plan) else ()
+    whole = {name for name in modules if "." not in name}
+    parts = {name.partition(".")[0] for name in modules} - whole
+    return [*sorted(whole), *(f"parts of {name}" for name in sorted(parts))]
 
 
 def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
@@ -81,8 +86,7 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[
     """
     capabilities, settings = subject.world.capabilities, {}
     modules = [*uninstrumented_modules(subject)]
-    is_tried = not plan.vary and build_instrumented_subject(subject, plan.profile) is not None
-    if modules and not (is_tried and modules == modules_to_try(subject, plan.profile)):
+    if modules and not {*modules} <= {*_tried_packages(subject, plan)}:
         settings["switches"] = ",".join(modules)
     if capabilities.timers == "free" or not capabilities.exact or races_timers(subject, plan):
         return settings

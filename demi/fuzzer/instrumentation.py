@@ -1,31 +1,31 @@
-"""Give half of the runs more preemption points than the target asks for, by a setting of their own.
+"""Run half of a search of threads on a variant of the target that can show more than the target asks for.
 
-Threads are preempted between statements, even if the target names no `switches`. Without that, a search
-misses every race that involves no lock, and its user would have to know the option. Since the target
-has not asked for it, what such a run finds is only a possible violation.
-
-In a third of their runs, asyncio services get `latency` in the same way, so that other events can happen
-while they connect or await an executor.
+The variant preempts threads between statements even if the target names no `switches`, and notices
+hangs and logged errors that no invariant asks about. Without it, a search misses every race without a
+lock, and its user would have to know the option. Since the target has not asked for any of this, what
+such a run finds is only a possible violation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from weakref import WeakKeyDictionary
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
 
-from demi.core.errors import DemiError
-from demi.core.target import LATENCY, TRIED, TRY_SWITCHES, Profile
-from demi.core.world import STATEMENTS, World, diagnostics_of
+from demi.core.target import TIME_SLICES, TRY_HANGS, TRY_LOGS, TRY_SWITCHES
+from demi.core.world import STATEMENTS, diagnostics_of
+from demi.fuzzer.hangs import is_hang_check
+from demi.fuzzer.latency import with_latency_for_seed
+from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, with_drawn_settings
+from demi.fuzzer.survey import shape_of
 from demi.scheduler.execute import Subject
+from demi.scheduler.outcome import Observer
 
 BLOCK_RUNS = 32
-"""Blocks of so many seeds alternate between the target as it is and its instrumented variant."""
-LATENCY_BLOCK_RUNS = 30
-"""The same for `latency`. It is a multiple of the period in which runs arrange meetings."""
+"""Blocks of so many seeds alternate between the target as it is and its variant."""
 SOURCE_BYTES_MAX = 1_500_000
-"""Instrumenting takes a few seconds for so much source. Larger packages are left out."""
-
-_starts = WeakKeyDictionary[World, bool]()
+"""Instrumenting takes a few seconds for so much source. The limit applies once to whole packages, and
+once to the single modules of other packages."""
 
 
 def uninstrumented_modules(subject: Subject) -> Mapping[str, int]:
@@ -36,72 +36,84 @@ def uninstrumented_modules(subject: Subject) -> Mapping[str, int]:
     return diagnostics_of(subject.world).uninstrumented_modules if has_threads else {}
 
 
-def modules_to_try(subject: Subject, profile: Profile) -> list[str]:
-    """Return the modules to which a search adds preemption points without being asked, smallest first up
-    to `SOURCE_BYTES_MAX` of source.
-    """
+def has_variant(subject: Subject, plan: FuzzPlan) -> bool:
+    """Return whether a search may run a variant of this system under test."""
     is_possible = TRY_SWITCHES in subject.target.unlisted and TRY_SWITCHES not in subject.config
-    if not (is_possible and profile.interruptions):
+    return is_possible and plan.profile.interruptions > 0 and not plan.vary
+
+
+def modules_to_try(subject: Subject, plan: FuzzPlan) -> list[str]:
+    """Return the modules to which a search adds preemption points without being asked.
+
+    These are the packages that the programs import themselves, and of all other packages, and of those
+    that are too large, the modules whose code ordinary runs execute.
+    """
+    if not has_variant(subject, plan):
         return []
-    sizes, total, chosen = uninstrumented_modules(subject), 0, []
-    for name in sorted(sizes, key=sizes.__getitem__):
+    packages = _smallest(uninstrumented_modules(subject))
+    executed = shape_of(subject, plan).executed_modules
+    others = {name: size for name, size in executed.items() if name.split(".")[0] not in packages}
+    return sorted({*packages, *_smallest(others)})
+
+
+def _smallest(sizes: Mapping[str, int]) -> list[str]:
+    """Return the smallest modules that together have at most `SOURCE_BYTES_MAX` of source."""
+    total, chosen = 0, []
+    for name in sorted(sizes, key=lambda name: (sizes[name], name)):
         total += sizes[name]
         if total <= SOURCE_BYTES_MAX:
             chosen.append(name)
-    return sorted(chosen)
+    return chosen
 
 
-def build_instrumented_subject(subject: Subject, profile: Profile) -> Subject | None:
-    """Return a variant of the system under test with preemption points in the `modules_to_try`, or None
-    if there are no such modules.
+def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
+    """Return the variant of the system under test, or None if it needs none or cannot be built."""
+    if not has_variant(subject, plan):
+        return None
+    shape, profile, settings = shape_of(subject, plan), plan.profile, {}
+    if modules := modules_to_try(subject, plan):
+        settings[TRY_SWITCHES] = ",".join(modules)
+        # After an input or a fault, a program may have a good reason to wait or to log an error.
+        is_closed = not (profile.choices or profile.prefix or profile.postfix)
+        if is_closed and not subject.invariants and not shape.logs_errors:
+            settings[TRY_LOGS] = ",".join(shape.finished_programs)
+        if not any(map(is_hang_check, subject.invariants)):
+            settings[TRY_HANGS] = ",".join(shape.finished_programs if is_closed else ())
+    if shape.needs_time_slices:
+        settings[TIME_SLICES] = "true"
+    return subject.variant(settings) if settings else None
+
+
+@contextmanager
+def drawn(
+    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None
+) -> Iterator[tuple[Subject, FuzzPlan]]:
+    """Yield, as a context manager, the system under test and the plan for run `number`.
+
+    Args:
+        observer: Sees the ordinary runs that decide on the variant, if they have not been made yet.
     """
-    modules = modules_to_try(subject, profile)
-    return subject.variant({TRY_SWITCHES: ",".join(modules)}) if modules else None
+    if plan.vary:
+        with with_drawn_settings(subject, plan, number) as own:
+            yield own
+    elif has_loop_tactics(subject.world, plan):
+        yield with_latency_for_seed(subject, plan.seed + number), plan
+    elif not has_variant(subject, plan):
+        yield subject, plan
+    elif shape_of(subject, plan, observer).needs_time_slices:
+        yield build_variant(subject, plan) or subject, plan
+    else:
+        yield _alternate(subject, plan, plan.seed + number)
 
 
-def instrumented_for_seed(subject: Subject, profile: Profile, seed: int) -> Subject:
-    """Return the system under test for a seed. Blocks of seeds alternate between the plain one and its
-    variant with extra preemption points.
-    """
+def _alternate(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:
+    """Return the system under test or its variant, by the seed's block, with the plan for that run."""
+    pairs, is_odd = divmod(seed // BLOCK_RUNS, 2)
+    variant = build_variant(subject, plan) if pairs or is_odd else None
+    if variant is None:
+        return subject, plan
+    skipped = (pairs + is_odd) * BLOCK_RUNS
     return (
-        build_instrumented_subject(subject, profile) if seed // BLOCK_RUNS % 2 else None
-    ) or subject
-
-
-def with_latency_for_seed(subject: Subject, seed: int) -> Subject:
-    """Return the asyncio services for a seed. One block of seeds in three gets their variant with
-    `latency`, unless the user has set that or the invariants rely on a start without it.
-    """
-    is_possible = LATENCY in subject.target.unlisted and LATENCY not in subject.config
-    if not (is_possible and has_latency(seed)):
-        return subject
-    variant = subject.variant({LATENCY: TRIED})
-    return variant if variant is not None and _can_start(variant) else subject
-
-
-def has_latency(seed: int) -> bool:
-    """Return whether a seed belongs to a block with latency."""
-    return seed // LATENCY_BLOCK_RUNS % 3 == 1
-
-
-def _can_start(subject: Subject) -> bool:
-    """Return whether a system starts without an error, such as that of an invariant which reads a state
-    that is not there yet.
-    """
-    if subject.world not in _starts:
-        try:
-            subject.session(0).start()
-        except DemiError:
-            _starts[subject.world] = False
-        else:
-            _starts[subject.world] = True
-    return _starts[subject.world]
-
-
-def rank_in_variant(seed: int) -> int:
-    """Return how many lower seeds are like this one in having latency or not."""
-    block, position = divmod(seed, LATENCY_BLOCK_RUNS)
-    rounds, index = divmod(block, 3)
-    return (
-        rounds if has_latency(seed) else 2 * rounds + index // 2
-    ) * LATENCY_BLOCK_RUNS + position
+        variant if is_odd else subject,
+        replace(plan, skipped_seeds=skipped, only_preempts=bool(is_odd)),
+    )

@@ -20,7 +20,7 @@ from demi.fuzzer.aiming import (
     place_faults,
     take_turn,
 )
-from demi.fuzzer.instrumentation import has_latency, rank_in_variant
+from demi.fuzzer.latency import has_latency, rank_in_variant
 from demi.fuzzer.plan import AIMING_PERIOD, AIMING_RUNS, FuzzPlan, arranges_meeting
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy

@@ -17,7 +17,6 @@ from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wa
 from demi.core.invariant import Violation
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
 from demi.core.world import LOOP, SupportsSharedClock, World, supports
-from demi.fuzzer.instrumentation import instrumented_for_seed, with_latency_for_seed
 from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -116,6 +115,10 @@ class FuzzPlan:
     """What ordinary runs look like, for each combination of settings that has been surveyed."""
     strict: bool = False
     reported: frozenset[str] = frozenset()
+    skipped_seeds: int = 0
+    """How many lower seeds have gone to another variant of the target, and so had no turn at a place."""
+    only_preempts: bool = False
+    """Every run preempts threads, because another variant of the target makes the other runs."""
 
 
 def make_plan(
@@ -140,16 +143,12 @@ def make_plan(
 
 
 @contextmanager
-def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
+def with_drawn_settings(
+    subject: Subject, plan: FuzzPlan, number: int
+) -> Iterator[tuple[Subject, FuzzPlan]]:
     """Yield, as a context manager, the system under test and the plan for run `number`, with a random
     value for each setting in `plan.vary`.
     """
-    if not plan.vary and has_loop_tactics(subject.world, plan):
-        yield with_latency_for_seed(subject, plan.seed + number), plan
-        return
-    if not plan.vary:
-        yield instrumented_for_seed(subject, plan.profile, plan.seed + number), plan
-        return
     draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
     for name, values in plan.vary.items():
         config[name] = values[draws.below(len(values))]

@@ -21,7 +21,8 @@ from demi.core.invariant import CRASH, Detail, Verdict, Violation
 from demi.core.target import HANG_LIMIT
 from demi.core.world import Step, World
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
-from demi.fuzzer.plan import FuzzPlan, drawn, program_of
+from demi.fuzzer.instrumentation import drawn
+from demi.fuzzer.plan import FuzzPlan, program_of
 from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, one_run
 from demi.fuzzer.survey import shape_of
@@ -181,7 +182,9 @@ class _StreamingRecording(Recording):
 def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, number: int) -> None:
     """In a child process, repeat a run and stream its events to the parent."""
     begin_worker(parent)
-    with drawn(Subject(subject.target, subject.config), plan, number) as (own, its):
-        # It may be one of the survey's runs, whose seeds count from 0, that ends the process.
+    subject = Subject(subject.target, subject.config)
+    # It may be one of the survey's runs, whose seeds count from 0, that ends the process.
+    survey = _StreamingRecording(subject, pipe, plan, count())
+    with drawn(subject, plan, number, survey) as (own, its):
         shape_of(own, its, _StreamingRecording(own, pipe, plan, count()))
         one_run(own, its, number, _StreamingRecording(own, pipe, plan, count(plan.seed + number)))

@@ -26,15 +26,9 @@ from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
+from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.lost_errors import look_for_lost_errors
-from demi.fuzzer.plan import (
-    FuzzPlan,
-    drawn,
-    has_loop_tactics,
-    matches,
-    program_of,
-    runs_in_episodes,
-)
+from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches, program_of, runs_in_episodes
 from demi.fuzzer.results import (
     NOTHING,
     REFUSED_MAX,
@@ -286,7 +280,7 @@ def fill_block(
                 break
             if number > block.first and time.monotonic() - started > seconds:
                 break
-            with drawn(subject, plan, number) as (own, its):
+            with drawn(subject, plan, number, deadline) as (own, its):
                 row = (
                     0 if _add_run_to_block(own, its, block, number, coverage, deadline) else row + 1
                 )

@@ -40,7 +40,9 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
         return RunShape()
     key = repr(sorted(subject.config.items()))
     if key not in plan.shapes:
-        plan.shapes[key] = _survey(subject, plan, observer)
+        # The result must not depend on which run is the first to need it.
+        neutral = replace(plan, skipped_seeds=0, only_preempts=False)
+        plan.shapes[key] = _survey(subject, neutral, observer)
     return plan.shapes[key]
 
 
@@ -81,6 +83,8 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         recorder.finish()
         if len(shape.kinds) + len(shape.places) + len(shape.meetings) > known:
             last_discovery = seed
+        if shape.needs_time_slices:
+            break  # Every further run would use up the wall-time limit of a step.
         if events >= MAX_EVENTS or seed - last_discovery >= (1 if in_processes else PATIENCE_RUNS):
             break
     return shape

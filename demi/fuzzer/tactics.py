@@ -35,6 +35,7 @@ from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
     PlacePreempter,
+    Shuffler,
     SystemCallPreempter,
 )
 from demi.scheduler.strategies.shape import PlaceStats, RunShape, StepKind
@@ -44,6 +45,8 @@ _Item = TypeVar("_Item")
 
 LENGTH_MARGIN = 1.25
 """Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
+SHUFFLE_FACTOR = 4
+"""A run that shuffles threads preempts them at so many times more places than other runs."""
 MAX_STALLED_TURN = 8
 
 
@@ -53,6 +56,10 @@ class Tactic(Enum):
     NONE = auto()
     CONFLICT = auto()
     """Preempt threads at a place where they conflict."""
+    RACE = auto()
+    """Preempt a thread at a statement that races, and sometimes another one at its rival."""
+    SHUFFLE = auto()
+    """Preempt threads at many statements that race with each other."""
     PLACE = auto()
     """Preempt threads at any place."""
     COUNT = auto()
@@ -66,9 +73,13 @@ class Tactic(Enum):
 
 
 _THREAD_ROTATION = (
-    *(Tactic.CONFLICT, Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.PLACE, Tactic.CONFLICT),
-    *(Tactic.NONE, Tactic.CONFLICT, Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE),
-    Tactic.DELAY,
+    *(Tactic.CONFLICT, Tactic.NONE, Tactic.RACE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.SHUFFLE),
+    *(Tactic.PLACE, Tactic.CONFLICT, Tactic.RACE, Tactic.NONE, Tactic.CONFLICT, Tactic.RACE),
+    *(Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE, Tactic.DELAY),
+)
+_PREEMPTING_ROTATION = (
+    *(Tactic.RACE, Tactic.SHUFFLE, Tactic.RACE, Tactic.CONFLICT, Tactic.RACE, Tactic.SHUFFLE),
+    *(Tactic.RACE, Tactic.PLACE, Tactic.RACE, Tactic.COUNT, Tactic.RACE),
 )
 _PROCESS_ROTATION = (
     *(Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.STALL, Tactic.DELAY, Tactic.PLACE),
@@ -135,16 +146,20 @@ class _Tactician:
         self._max_delay = MAX_DELAY_SECONDS if self._overrides_policy else policy.horizon
         self._places = [place for place in shape.places.values() if place.matters]
         self._conflicts = [place for place in self._places if place.conflicts] or self._places
+        self._races = [place for place in self._places if place.rivals]
+        self._only_preempts, self._position = plan.only_preempts, seed - plan.skipped_seeds
 
     def wrap(self, strategy: Strategy) -> Strategy:
         """Wrap a strategy in this run's tactic; consecutive seeds rotate through the usable tactics."""
         if self._in_processes:
             kinds = self._kinds_for(Tactic.DELAY)
             strategy = place_faults(strategy, self._world, self._shape, kinds, self._seed)
-        tactics = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
+        tactics: Sequence[Tactic] = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
+        if self._only_preempts:
+            tactics = _PREEMPTING_ROTATION
         usable = {tactic for tactic in Tactic if self._has_targets(tactic)}
         rotation = [tactic for tactic in tactics if tactic in usable]
-        tactic, self._turn = take_turn(rotation, self._seed)
+        tactic, self._turn = take_turn(rotation, self._position)
         if tactic is Tactic.NONE:
             return strategy
         strategy = self._apply(tactic, strategy)
@@ -157,6 +172,8 @@ class _Tactician:
         """Return whether the target has any code location or step to which this tactic applies."""
         if tactic in (Tactic.CONFLICT, Tactic.PLACE):
             return bool(self._conflicts if tactic is Tactic.CONFLICT else self._places)
+        if tactic in (Tactic.RACE, Tactic.SHUFFLE):
+            return bool(self._races)
         return tactic in (Tactic.NONE, Tactic.COUNT) or bool(self._kinds_for(tactic))
 
     def _kinds_for(self, tactic: Tactic) -> list[StepKind]:
@@ -179,6 +196,8 @@ class _Tactician:
             return self._preempt(
                 strategy, self._conflicts if tactic is Tactic.CONFLICT else self._places
             )
+        if tactic in (Tactic.RACE, Tactic.SHUFFLE):
+            return self._race(strategy) if tactic is Tactic.RACE else self._shuffle(strategy)
         if tactic is Tactic.STALL:
             kind, turn = self._next_of(
                 [
@@ -202,9 +221,37 @@ class _Tactician:
         chosen = [self._next_of(places)]
         chosen += [draws.choice(places) for _ in range(draws.below(self._max_places))]
         strategy = PlacePreempter(strategy, [*map(self._aim_at, chosen)], draws, numbers)
+        return self._let_timers_overtake(strategy, one_in=3)
+
+    def _race(self, strategy: Strategy) -> Strategy:
+        """Wrap a strategy so that it preempts a thread at the racing place whose turn it is, and in half
+        of the runs a second thread at a rival of that place.
+        """
+        draws, place = self._draws, self._next_of(self._races)
+        aims = [self._aim_at(place)]
+        if self._max_places > 1 and draws.below(2):
+            aims.append(Aim(self._draw_rival(place), is_second=True))
+        strategy = PlacePreempter(strategy, aims, draws, self._numbers)
+        return self._let_timers_overtake(strategy, one_in=2)
+
+    def _shuffle(self, strategy: Strategy) -> Strategy:
+        """Wrap a strategy so that it preempts threads at a racing place and at several related ones."""
+        draws, places = self._draws, [self._next_of(self._races)]
+        for _ in range(1 + draws.below(SHUFFLE_FACTOR * self._max_places - 1)):
+            places.append(self._draw_rival(draws.choice(places)))
+        aims = {place.name: Aim(place, repeats=bool(draws.below(2))) for place in places}
+        strategy = Shuffler(strategy, [*aims.values()], draws, self._numbers)
+        return self._let_timers_overtake(strategy, one_in=3)
+
+    def _draw_rival(self, place: PlaceStats) -> PlaceStats:
+        """Return one of the places with which a place races."""
+        return self._shape.places[place.node, self._draws.choice(sorted(place.rivals))]
+
+    def _let_timers_overtake(self, strategy: Strategy, one_in: int) -> Strategy:
+        """In one of so many runs, keep a preempted thread waiting until a timer has fired."""
         has_timers = any(stats.races_timer for stats in self._shape.kinds.values())
-        if self._overrides_policy and has_timers and not draws.below(3):
-            return Delayer(strategy, None, self._max_delay, True, draws, numbers)
+        if self._overrides_policy and has_timers and not self._draws.below(one_in):
+            return Delayer(strategy, None, self._max_delay, True, self._draws, self._numbers)
         return strategy
 
     def _aim_at(self, place: PlaceStats) -> Aim:

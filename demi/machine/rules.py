@@ -66,6 +66,10 @@ class Rules:
     """asyncio hosts share one exception handler, log errors without `logging` and records without their
     exceptions, and lose what they print after 50 lines in a step."""
 
+    bare_interpreter: bool = False
+    """In threaded programs, SIGINT ends the process, `atexit` keeps no function, thread-local data
+    outlives its thread, no thread can raise an exception in another, and `cached_property` and the
+    buffered files of sockets exclude no thread."""
     late_safepoints: bool = False
     """A JVM that stops its threads for a garbage collection may stand still until its next timeout."""
 
@@ -105,6 +109,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
+    bare_interpreter=True,
     late_safepoints=True,
     terse_errors=True,
     skips_overdue_naps=True,

@@ -10,6 +10,7 @@ import functools
 import os
 import re
 import sys
+import traceback
 import types
 from collections.abc import Iterable
 from types import TracebackType
@@ -69,6 +70,21 @@ def place_in_program(frame: types.FrameType | None) -> str:
                 return site_of(frame)
         frame = frame.f_back
     return site_of(nearest) if nearest is not None else "?:0"
+
+
+def importing_modules(frames: Iterable[types.FrameType] | None = None) -> list[str]:
+    """Return the modules whose top-level code is among some frames, by default those of the running
+    simulated thread or import. The innermost comes first.
+    """
+    if frames is None:
+        frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)))
+    found = []
+    for frame in frames:
+        if frame.f_code.co_qualname == "Image._load":
+            break  # Its callers belong to demi and to the target.
+        if frame.f_code.co_name == "<module>":
+            found.append(str(frame.f_globals.get("__name__", "")))
+    return found
 
 
 def application_line() -> str:

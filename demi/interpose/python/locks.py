@@ -162,6 +162,14 @@ def register_threads(find_running_thread: Callable[[], int | None]) -> None:
     _thread_finders.append(find_running_thread)
 
 
+_first_use_hooks: list[Callable[[LocalStorage], None]] = []
+
+
+def register_first_use(hook: Callable[[LocalStorage], None]) -> None:
+    """Add a runtime's function that is called when a thread first uses a thread-local object."""
+    _first_use_hooks.append(hook)
+
+
 def _thread_key() -> int:
     """Return a key for the running simulated thread, or else the real thread's id."""
     for find in _thread_finders:
@@ -178,6 +186,12 @@ class LocalStorage:
         self.args, self.kwargs = args, kwargs
         self.by_thread: dict[int, dict[str, object]] = {}
 
+    def add_thread(self, key: int, attributes: dict[str, object]) -> None:
+        """Store the attributes of the running thread, whose key is given."""
+        self.by_thread[key] = attributes
+        for hook in _first_use_hooks:
+            hook(self)
+
 
 class Local:
     """The behaviour of `threading.local`: each access first installs the running thread's attributes."""
@@ -191,7 +205,7 @@ class Local:
         self = object.__new__(cls)
         storage = LocalStorage(args, kwargs)
         object.__setattr__(self, "_storage", storage)
-        storage.by_thread[_thread_key()] = object.__getattribute__(self, "__dict__")
+        storage.add_thread(_thread_key(), object.__getattribute__(self, "__dict__"))
         return self
 
     def __getattribute__(self, name: str) -> Any:
@@ -225,7 +239,8 @@ def _install_attributes(local: Local) -> None:
     storage, key = storage_of(local), _thread_key()
     attributes = storage.by_thread.get(key)
     if attributes is None:
-        attributes = storage.by_thread[key] = {}
+        attributes = {}
+        storage.add_thread(key, attributes)
         object.__setattr__(local, "__dict__", attributes)
         type(local).__init__(local, *storage.args, **storage.kwargs)
     object.__setattr__(local, "__dict__", attributes)

@@ -30,6 +30,7 @@ import types
 import typing
 import warnings
 from collections.abc import Callable, Iterator
+from importlib.machinery import ModuleSpec
 from importlib.util import resolve_name
 from types import ModuleType
 from typing import Any
@@ -284,20 +285,31 @@ OPTIMIZED = 1  # the code flag that functions have, but not the bodies of module
 
 def import_late(module: types.ModuleType) -> None:
     """Import the modules that a module's functions import. Errors are left for the run to report."""
-    find = getattr(getattr(module.__spec__, "loader", None), "get_code", None)
-    code = find(module.__name__) if find is not None else None
-    if code is None:
-        return
-    for name in dict.fromkeys(_imports_in_functions(code)):
+    for name in imported_names(module.__spec__):
         with contextlib.suppress(Exception):
-            importlib.import_module(resolve_name(name, module.__package__ or ""))
+            importlib.import_module(name)
 
 
-def _imports_in_functions(code: types.CodeType) -> Iterator[str]:
-    """Yield the modules that functions import, in source order. Relative names start with dots."""
+def imported_names(spec: ModuleSpec | None, *, top_level: bool = False) -> Iterator[str]:
+    """Yield the absolute names that a module's functions import, and with `top_level` the rest of its
+    source. `from a import b` yields `a` and `a.b`, although the latter may be no module.
+    """
+    find = getattr(getattr(spec, "loader", None), "get_code", None)
+    code = find(spec.name) if spec is not None and find is not None else None
+    if spec is None or code is None:
+        return
+    for name in dict.fromkeys(_imports_in(code, top_level)):
+        with contextlib.suppress(ImportError):
+            yield resolve_name(name, spec.parent)
+
+
+def _imports_in(code: types.CodeType, top_level: bool) -> Iterator[str]:
+    """Yield the modules that functions import, and with `top_level` other code, in source order.
+    Relative names start with dots.
+    """
     import dis  # not for commands that run nothing
 
-    if code.co_flags & OPTIMIZED:
+    if top_level or code.co_flags & OPTIMIZED:
         level: int = 0
         names: tuple[str, ...] = ()
         for instruction in dis.get_instructions(code):
@@ -310,7 +322,7 @@ def _imports_in_functions(code: types.CodeType) -> Iterator[str]:
                 level, names = names, instruction.argval  # type: ignore[assignment]  # the last two constants
     for part in code.co_consts:
         if isinstance(part, types.CodeType):
-            yield from _imports_in_functions(part)
+            yield from _imports_in(part, top_level)
 
 
 PR_SET_PDEATHSIG = 1  # <sys/prctl.h>

@@ -9,6 +9,10 @@ from __future__ import annotations
 import ast
 from collections.abc import Collection, Iterator
 
+from demi.core.world import Access
+
+FILES = "<files>"
+"""Stands for all files and databases of a node."""
 ANY_ELEMENT = "[]"
 """Stands for an element of a container that has only a local name."""
 
@@ -18,6 +22,16 @@ _METHODS = """
     put release remove set setdefault update
 """
 _MUTATING_METHODS = frozenset(_METHODS.split())
+_STATEFUL_METHODS = _MUTATING_METHODS | {
+    *("cancel", "flush", "get_nowait", "notify", "notify_all", "put_nowait", "read", "readline"),
+    *("recv", "reverse", "rotate", "seek", "send", "sendall", "shutdown", "sort", "start", "stop"),
+    *("submit", "task_done", "wait", "write"),
+}
+_FILE_READERS = {"exists", "glob", "is_dir", "is_file", "isdir", "isfile", "listdir", "stat"}
+_FILE_WRITERS = {
+    *("commit", "execute", "makedirs", "mkdir", "open", "remove", "rename", "replace", "rmdir"),
+    *("rmtree", "touch", "unlink", "write_bytes", "write_text"),
+}
 
 
 def module_variables(module: ast.Module) -> frozenset[str]:
@@ -59,6 +73,74 @@ def accessed_names(
             case ast.Call(func=ast.Attribute(value=owner, attr=name)) if name in _MUTATING_METHODS:
                 writes.add(name_of(owner) or ANY_ELEMENT)
     return frozenset(reads - {""}), frozenset(writes - {""})
+
+
+class FunctionScope:
+    """The local names of one function, from which follows what its statements may share with others.
+
+    Attributes:
+        receiver: The name of its first argument, or "" if that is not available in every statement.
+    """
+
+    def __init__(self, function: ast.FunctionDef | ast.AsyncFunctionDef | None) -> None:
+        """Analyze a function, or for None the top level of a module, which has no local names."""
+        self._locals: set[str] = set()
+        self.receiver, self._is_constructor = "", False
+        if function is None:
+            return
+        nodes = list(ast.walk(function))
+        names = [node for node in nodes if isinstance(node, ast.Name)]
+        declared = (node.names for node in nodes if isinstance(node, ast.Global | ast.Nonlocal))
+        assigned = {node.id for node in names if not isinstance(node.ctx, ast.Load)}
+        self._locals = assigned.difference(*declared)
+        self._locals.update(node.arg for node in nodes if isinstance(node, ast.arg))
+        first = [argument.arg for argument in (*function.args.posonlyargs, *function.args.args)][:1]
+        assigned.update(node.name or "" for node in nodes if isinstance(node, ast.ExceptHandler))
+        self.receiver = first[0] if first and first[0] not in assigned else ""
+        self._is_constructor = function.name in ("__init__", "__post_init__")
+
+    def accesses(self, statement: ast.stmt) -> frozenset[Access]:
+        """Return a statement's uses of attributes, of variables that are not local, and of files."""
+        found: list[Access | None] = []
+        for node in _own_nodes(statement):
+            match node:
+                case ast.Attribute() | ast.Name():
+                    found.append(self._access(node, not isinstance(node.ctx, ast.Load)))
+                case ast.Subscript():
+                    found.append(self._access(node.value, not isinstance(node.ctx, ast.Load), True))
+                case ast.withitem():
+                    found.append(self._access(node.context_expr, True))
+                case ast.Call():
+                    found += self._call_accesses(node)
+        return frozenset(filter(None, found))
+
+    def _call_accesses(self, call: ast.Call) -> Iterator[Access | None]:
+        """Yield what a call probably uses, judging by the name of its function."""
+        function = call.func
+        name = getattr(function, "attr", None) or getattr(function, "id", "")
+        if isinstance(function, ast.Attribute) and name in _STATEFUL_METHODS:
+            yield self._access(function.value, True, True)
+        owner = getattr(getattr(function, "value", None), "id", "")
+        if name in ("remove", "replace") and owner != "os":
+            return  # Lists and strings have these methods, too.
+        if name in _FILE_READERS or name in _FILE_WRITERS:
+            yield Access(FILES, name in _FILE_WRITERS)
+
+    def _access(self, node: ast.expr, writes: bool, of_contents: bool = False) -> Access | None:
+        """Return the use of an expression, or with `of_contents` of its elements; None if it is local."""
+        if isinstance(node, ast.Attribute):
+            is_own = isinstance(node.value, ast.Name) and node.value.id == self.receiver
+            # Other threads can hardly know an object that is being constructed.
+            is_new = is_own and self._is_constructor and not of_contents
+            return Access(node.attr, writes and not is_new, is_own)
+        if isinstance(node, ast.Subscript):
+            return self._access(node.value, writes, True)
+        if not isinstance(node, ast.Name):
+            return None
+        if node.id not in self._locals:
+            return Access(node.id, writes)
+        is_own = of_contents and node.id == self.receiver
+        return Access(ANY_ELEMENT, writes, True) if is_own else None
 
 
 def lines_before_conflicts(module: ast.Module) -> frozenset[int]:

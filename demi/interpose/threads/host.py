@@ -9,20 +9,25 @@ long list, and the iterator's position is the count.
 
 from __future__ import annotations
 
+import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from operator import attrgetter
 from typing import Any, Protocol
 
 from demi.core.errors import ContractError
-from demi.core.world import PlaceVisit
+from demi.core.invariant import Failure
 from demi.interpose.network.host import NodeHost
 from demi.interpose.network.model import timer_slot
 from demi.interpose.python import filesystem as files
-from demi.interpose.python.call_sites import call_site
+from demi.interpose.python.call_sites import MissingError, call_site, failure_of
+from demi.interpose.python.locks import LocalStorage
 from demi.interpose.python.sandbox import collecting
-from demi.interpose.threads.places import Place, lock_place
+from demi.interpose.threads.interpreter_state import InterpreterState
+from demi.interpose.threads.places import ACQUIRE, Place, lock_place
+from demi.interpose.threads.visits import VisitRecorder
 from demi.machine.disk import Disk
 
 
@@ -32,7 +37,10 @@ class Task:
     Attributes:
         waits: A description of what it is waiting for, for reports.
         lock: The lock that it is waiting for, if any.
+        locals: The thread-local objects that it has used.
         serving: The id of the call that it was serving when it began to wait.
+        slice_used: How many statements it has executed since it was last resumed, with time slices.
+        lonely_slices: How many time slices in a row it has used up while no other thread could run.
         between: Functions to call in this thread that interrupt its wait.
     """
 
@@ -48,12 +56,15 @@ class Task:
         "key",
         "killed",
         "kwargs",
+        "locals",
         "lock",
+        "lonely_slices",
         "name",
         "nth",
         "ready",
         "sentinel",
         "serving",
+        "slice_used",
         "slot",
         "waits",
         "woken",
@@ -73,8 +84,10 @@ class Task:
         self.ready = True
         self.waits = "its first step"
         self.serving = ""
+        self.slice_used = self.lonely_slices = 0
         self.between: list[Callable[[], object]] = []
         self.lock: Any = None
+        self.locals: list[weakref.ref[LocalStorage]] = []
         self.sentinel: Any = None
         self.green: Any = None
 
@@ -94,7 +107,13 @@ class WaitSlot:
         self.fresh = True
 
 
+_PROGRAMMING_ERRORS = (
+    *(AssertionError, AttributeError, IndexError, KeyError, RuntimeError, TypeError),
+    *(UnboundLocalError, ValueError),
+)
 STOPPED = -1
+SLEEPING, SLICED = "time to pass", "its next time slice"  # what a thread waits for
+FIRST_SLICE_STATEMENTS = 20_000
 LONG = 4  # statements in a step, as long as nothing is known of a node
 
 
@@ -109,6 +128,11 @@ class ThreadHost(NodeHost):
         self.signs: Sequence[Sequence[Any]] = ()  # not empty: something happened that is to be told
         self.switches: Sequence[str] = ()  # modules between whose statements threads may be stopped
         self.free_threaded = False  # may they be stopped inside an augmented assignment, too?
+        self.opened_at_import: set[str] = (
+            set()
+        )  # the modules whose import has opened a socket or pipe
+        self.time_slices = False  # is a thread that never waits preempted regularly?
+        self.recorder: VisitRecorder | None = None  # while `visits` are being recorded
         super().__init__(index, name, clock)
 
     def reset(self, seed: int) -> None:
@@ -124,11 +148,20 @@ class ThreadHost(NodeHost):
         self.handlers: dict[int, Any] = {}  # of signals
         self.alarm: Any = None  # `ITIMER_REAL`, once it was set
         self.socket_timeout: float | None = None  # of new sockets
+        self.interruption: BaseException | None = None  # that SIGINT has raised last
         self.signal = 0  # that a thread has waited for
         self.preempted: list[Task] = []  # in this step
         self.stopped_at: list[Place] = []  # the breakpoints that were hit in this step
         # Of this step; where no module counts them, locks taken.  stop: before which, or STOPPED
         self.statements = self.stop = 0
+        self.slice_length = FIRST_SLICE_STATEMENTS
+        self.interpreter = InterpreterState()
+        self.logged_error: Failure | None = None  # the first; see `note_logged`
+        self.has_exited = False  # its script has ended, so only daemon threads are left
+        self.collector: Any = None  # its `LockedCollector`, in runs that have one
+        self.clock_spins = 0  # how often a thread was made to wait for reading the clock
+        self.slices = 0  # that its threads have used up
+        self.was_starved = False  # a thread has never waited, although it was not the only one
         self.longest = 0  # the most statements of a step
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 
@@ -145,14 +178,16 @@ class ThreadHost(NodeHost):
         if self.statements == self.stop:
             self.stop_now()
 
-    def reach(self, place: Place | None) -> None:
-        """Record that the running thread is at a place, and preempt it if a breakpoint is there."""
+    def reach(self, place: Place | None, owner: object = None) -> None:
+        """Record that the running thread is at a place, and preempt it if a breakpoint is there.
+
+        `owner` is the first argument of the function that the place is in.
+        """
         task = CURRENT.task
         if place is None or task is None or CURRENT.dying or collecting:
             return
-        if self.visits is not None:
-            visit = PlaceVisit(self.index, place.name, task.ident, place.reads, place.writes)
-            self.visits.append(visit)
+        if self.recorder is not None:
+            self.recorder.add(task, place, owner)
         if self.breakpoints.is_hit(place.name):
             self.stopped_at.append(place)
             self.stop_now()
@@ -160,6 +195,33 @@ class ThreadHost(NodeHost):
     def reach_lock(self, lock: object, operation: str) -> None:
         """Record that the running thread is about to acquire a lock or has just released one."""
         self.reach(lock_place(lock, operation))
+        if self.recorder is not None and operation == ACQUIRE and CURRENT.task is not None:
+            self.recorder.add_lock(CURRENT.task, lock)
+
+    def begin(self, seed: int) -> None:
+        """Start a new run, in which no visits are recorded."""
+        self.recorder = None
+        super().begin(seed)
+
+    def note_logged(self, error: BaseException | None) -> None:
+        """Remember an exception that the program has logged, if its type suggests a programming error."""
+        if error is not None and type(error) in _PROGRAMMING_ERRORS and self.logged_error is None:
+            with suppress(MissingError):  # The fault is demi's.
+                self.logged_error = failure_of(self.name, error)
+
+    def main_thread(self) -> Task | None:
+        """Return the main thread, or None if it has ended."""
+        return next((task for task in self.tasks if task.ident == self.main_ident), None)
+
+    def is_starving(self, busy: Task) -> bool:
+        """Return whether a thread that never waits keeps another one from running: one that is ready, or
+        that sleeps or waits for a lock with a timeout.
+        """
+        return any(
+            task.ready or (task.deadline is not None and task.waits in (SLEEPING, SLICED, "a lock"))
+            for task in self.tasks
+            if task is not busy
+        )
 
     def stop_now(self) -> None:
         """Preempt the running thread, so that other events can happen before the rest of its step."""

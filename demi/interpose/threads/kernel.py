@@ -34,7 +34,7 @@ from demi.interpose.threads.host import (
     rewind,
     unread,
 )
-from demi.interpose.threads.watchdog import WallBudget, set_aside
+from demi.interpose.threads.watchdog import WallBudget, set_aside, stop_running
 
 _NOT_IN_A_WORD = re.compile(r"[^\w.-]")
 _KILLS_MAX = 50  # a thread that catches its own end this often is left where it is
@@ -91,6 +91,8 @@ def exit_thread() -> bool:
     raise greenlet.GreenletExit
 
 
+MAX_SURVEYED_SPINS = 20
+"""If threads spin on the clock more often in an ordinary run, a search gives them time slices instead."""
 SPIN_SECONDS = 0.05  # what a thread that spins on the clock is made to wait then
 _now_running = greenlet.getcurrent
 _LATER: Any = CURRENT  # the same after a switch, when it may say something else
@@ -159,6 +161,12 @@ class Kernel:
         if CURRENT.dying:
             exit_thread()
         if CURRENT.task is not None:
+            host = CURRENT.task.host
+            host.clock_spins += 1
+            is_surveyed = host.recorder is not None and not host.time_slices
+            if is_surveyed and host.clock_spins > MAX_SURVEYED_SPINS and len(host.tasks) > 1:
+                host.was_starved = True
+                stop_running("never waits")
             self.spun.append(SPINS + call_site(2))
             self.block(SPIN_SECONDS, "the clock it spins on")
 
@@ -186,6 +194,7 @@ class Kernel:
         """Run a thread's function, record any exception, and mark the thread as finished."""
         try:
             task.func(*task.args, **task.kwargs)
+            self._drop_locals(task)
         except (SystemExit, greenlet.GreenletExit):
             pass
         except BaseException as error:
@@ -198,6 +207,14 @@ class Kernel:
             if task.sentinel is not None and task.sentinel.locked():
                 task.sentinel.release()
 
+    def _drop_locals(self, task: Task) -> None:
+        """Release the thread-local data of a thread that ends. The main thread keeps its own."""
+        if not task.locals or task.ident == task.host.main_ident:
+            return
+        while task.locals and not self.network.rules.bare_interpreter:
+            if (storage := task.locals.pop()()) is not None:
+                storage.by_thread.pop(task.ident, {}).clear()
+
     def failed(self, host: ThreadHost, error: BaseException) -> None:
         """Record, once, that a thread's function has raised an exception.
 
@@ -207,7 +224,12 @@ class Kernel:
         task = CURRENT.task
         if CURRENT.dying or any(known is error for _, known in self.failures):
             return
-        if isinstance(error, PEER_GONE) and task is not None and task.ident != host.main_ident:
+        is_main = task is None or task.ident == host.main_ident
+        if host.has_exited and not isinstance(error, DemiError):
+            return  # The interpreter would have stopped this daemon thread.
+        if error is host.interruption and is_main:
+            host.ended = "signal 2"
+        elif isinstance(error, PEER_GONE) and task is not None and not is_main:
             line = f"thread {task.name} ended, its peer is gone: {error}"
             if line not in self.spun[-1:]:
                 self.spun.append(line)
@@ -222,7 +244,7 @@ class Kernel:
             runnable.popleft()
         else:
             runnable.remove(task)
-        task.ready = False
+        task.ready, task.slice_used = False, 0
         outer = _now_running()
         if green.parent is not outer:
             green.parent = outer
@@ -258,7 +280,10 @@ class Kernel:
             raise ContractError(
                 f"a call outside the node's simulated threads would wait forever for {waits or 'something'}",
                 where=call_site(2),
-                remedy="do not block while a module is being imported or in `observe`",
+                remedy=(
+                    "do not block while a module is being imported or in `observe`; to run a "
+                    "script, name its file without a function"
+                ),
             )
         end = 0.0
         while True:

@@ -6,7 +6,7 @@ So the end of a node is a single step of that node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from demi.core.calls import CallTree
@@ -19,7 +19,7 @@ from demi.core.events import (
     External,
     remove_sorted,
 )
-from demi.core.invariant import View, is_quiescent
+from demi.core.invariant import Failure, View, is_quiescent
 from demi.core.world import AT_PLACE, SECONDS
 from demi.interpose.breakpoints import check_interrupt, has_argument
 from demi.interpose.canonical import canonical
@@ -29,8 +29,10 @@ from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.network.world import ConnectedWorld
 from demi.interpose.payload import Freezer
 from demi.interpose.python.call_sites import failure_of, without_addresses
+from demi.interpose.threads.collector import LockedCollector, collects_in_locks
 from demi.interpose.threads.descriptors import unread_of
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
+from demi.interpose.threads.interpreter_state import InterpreterState
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.program import Image
 from demi.machine.disk import CRASHES, Disk
@@ -39,6 +41,8 @@ _new: Any = object.__new__  # an object without running Python code
 Observe = Callable[[Any, Mapping[str, Any]], Any]
 RESERVED = (*CRASHES, *PAUSES, INTERRUPT, *SERVICE)
 """The input labels that are reserved for faults."""
+MAX_IMPORT_SWITCHES = 1000
+"""How often the threads of a node take turns at its start, while its main thread imports the program."""
 
 
 class ThreadsView(View):
@@ -73,6 +77,22 @@ class ThreadsView(View):
     def quiescent(self) -> bool:
         """Return whether no message can arrive and no timer can fire."""
         return is_quiescent(self._world.enabled())
+
+    def unfinished_threads(self, must_end: Collection[str]) -> tuple[str, str] | None:
+        """Return a node and a description of its threads that are deadlocked or, for the nodes in
+        `must_end`, of its main thread if that has not ended. Return None if there are none.
+        """
+        for host in self._world.kernel.hosts:
+            if len(cycle := find_deadlock(host)) > 1:
+                names = " and ".join(task.name for task in cycle)
+                return host.name, f"the threads {names} of {host.name} wait for each other"
+            if host.name in must_end and host.main_thread() is not None:
+                return host.name, f"the main function of {host.name} has not returned"
+        return None
+
+    def logged_error(self) -> Failure | None:
+        """Return the first programming error that a node has logged, or None."""
+        return next(filter(None, (host.logged_error for host in self._world.kernel.hosts)), None)
 
     def ask_every_step(self) -> None:
         """From now on, check invariants even after steps that change no observed state."""
@@ -127,6 +147,7 @@ class ThreadLifecycle(ConnectedWorld):
     _free: bool
     _images: list[Image]
     _labels: dict[int, str]
+    _last_observed: dict[int, object]
     _observe: Observe
     freezer: Freezer
     seed: int
@@ -144,7 +165,7 @@ class ThreadLifecycle(ConnectedWorld):
     def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None while it is down."""
         host, image = self.kernel.hosts[node], self._images[node]
-        if not host.up:
+        if not host.up or image.is_importing:
             return None
         current, kernel = CURRENT, self.kernel
         kept = current.host
@@ -152,10 +173,16 @@ class ThreadLifecycle(ConnectedWorld):
         try:
             threads = _new(Waits)
             threads._host, threads._found = host, None
-            return self._observe(threads, image.modules)
+            state = self._last_observed[node] = self._observe(threads, image.modules)
+            return state
         except DemiError:
             raise
         except Exception as error:
+            if image.is_undefined(error):
+                return None
+            if image.program.tentative_switches and self._condition:
+                # The target has not allowed for the states that only such a preemption exposes.
+                return self._last_observed.get(node)
             what = f"observe raised {type(error).__name__}: {error}"
             raise TargetError(what, where=self.names[node]) from error
         finally:
@@ -208,9 +235,21 @@ class ThreadLifecycle(ConnectedWorld):
         self.net.begins(host)
         host.past.append("boot")
         image.reset()
-        args = (host.name,) if image.takes_name() else ()
+        image.exit_handlers.is_recording = not self.rules.bare_interpreter
+        host.interpreter = InterpreterState(image.arguments)
+        if collects_in_locks(image.program, self.seed):
+            host.collector = LockedCollector(host, self.seed)
+
+        def start() -> None:
+            """Start the main thread. If it has to import the program, let it finish that at once."""
+            self.kernel.spawn(host, image.main, image.main_arguments(), name="main")
+            for _ in range(MAX_IMPORT_SWITCHES):
+                if not (image.is_importing and host.runnable) or host.ended:
+                    break
+                self.kernel.run(host.runnable[0])
+
         with image.placed():
-            self._run(host, lambda: self.kernel.spawn(host, image.main, args, name="main"))
+            self._run(host, start)
 
     def disk_of(self, node: int) -> Disk | None:
         """Return the in-memory disk of a node, or None if it uses the real file system."""

@@ -32,6 +32,7 @@ from demi.interpose.threads.host import CURRENT, Task, ThreadHost
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.output import CapturedOutput
 from demi.interpose.threads.program_state import Finalizers
+from demi.interpose.threads.stdlib.hidden_locks import hold_cached_properties
 
 # Of C, above nothing that is intercepted: the Python form is used.
 ABSENT = ("_queue", "_uuid", "_asyncio")
@@ -80,6 +81,7 @@ def _build_class(*args: Any, **kwargs: Any) -> Any:
     made = _REAL[2](*args, **kwargs)
     if CURRENT.inside is not None:
         CURRENT.inside.modules.finalizers.wrap_class(made)
+        hold_cached_properties(made)
     return made
 
 
@@ -97,6 +99,7 @@ class ModuleSwitch:
         roots: The packages of which each node has its own copy.
         output: Captures what the node writes to its standard streams.
         always: Whether the modules are in `sys.modules` whenever the node runs, or only during imports.
+        is_loading: Whether a thread is importing a module.
         loaded: Called with the modules that a run has imported.
     """
 
@@ -125,7 +128,7 @@ class ModuleSwitch:
         self._outer: list[tuple[Any, Any, Any, float]] = []  # whose code ran around it
         self._placing: Any = None  # the thread that is in `placed`, or this object for who is none
         self._known = 0
-        self._loading = False
+        self.is_loading = False
         self.loaded: Callable[[Modules], object] = len
         host.streams, host.modules = self.output.own, self
         _install()
@@ -226,18 +229,18 @@ class ModuleSwitch:
         Only the first run imports a module, and all runs must count the same and see it in the same
         state.
         """
-        if self._loading or CURRENT.task is None:
+        if self.is_loading or CURRENT.task is None:
             yield
             return
         current, host, step = CURRENT, self.host, len(self.host.past)
         before = current.locks, current.stopping, host.statements, host.stop
-        current.stopping, host.stop, self._loading = None, 0, True
+        current.stopping, host.stop, self.is_loading = None, 0, True
         watching, current.watching = current.watching, None
         known = set(sys.modules)  # with those that are being loaded
         try:
             yield
         finally:
-            self._loading = False
+            self.is_loading = False
             self._adopt()
             new = {name: module for name, module in self.modules.items() if name not in known}
             if new:
@@ -294,6 +297,13 @@ class ModuleSwitch:
             elif name not in self._before or name in self._real:
                 self._take(name, module)
         self._hide()
+
+    def forget(self, packages: Sequence[str]) -> None:
+        """Drop the node's modules of some packages, so that it imports them again. It must not be running."""
+        if packages:
+            for name in [name for name in self.modules if is_under(name, packages)]:
+                del self.modules[name]
+            self._hide()
 
     def _hide(self) -> None:
         """Recompute which entries of `sys.modules` to remove on entering and on leaving the node."""

@@ -15,6 +15,8 @@ from collections.abc import Collection, Hashable
 from types import FrameType
 from typing import NamedTuple
 
+from demi.core.world import Access
+
 ACQUIRE, RELEASE = "acquire", "release"
 STATEMENT_HOOK = "__demi_statement__"
 """The global name by which an instrumented module announces each statement."""
@@ -36,6 +38,7 @@ class Place(NamedTuple):
     writes: Collection[Hashable]
     needs_free_threading: bool = False
     """The place lies inside an augmented assignment, which the GIL makes atomic."""
+    accesses: Collection[Access] = ()
 
 
 _THREAD_START = Place("thread start", "it starts or ends", (), ())

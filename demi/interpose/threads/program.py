@@ -15,29 +15,32 @@ from __future__ import annotations
 import importlib
 import importlib.machinery
 import importlib.util
+import platform
 import ssl
 import sys
+import traceback
 import types
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from demi.core.errors import MISSING, DemiError, TargetError
-from demi.interpose.python.call_sites import is_under
+from demi.core.errors import MISSING, ContractError, DemiError, TargetError
+from demi.interpose.python.call_sites import importing_modules, is_under
 from demi.interpose.python.patching import early_import_error, real_names
-from demi.interpose.python.process_setup import ImportLimit, import_late
+from demi.interpose.python.process_setup import ImportLimit, import_late, imported_names
 from demi.interpose.python.sandbox import EscapeGuard, watch
 from demi.interpose.threads.host import CURRENT, ThreadHost
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.module_switch import ABSENT, Modules, ModuleSwitch, stand_ins
 from demi.interpose.threads.program_state import Snapshot
-from demi.interpose.threads.statements import install_finder, instrument
+from demi.interpose.threads.statements import install_finder, instrument, run_script
+from demi.interpose.threads.stdlib.exit import ExitHandlers, finish_script
+from demi.interpose.threads.stdlib.hidden_locks import hold_socket_files
 from demi.interpose.threads.stdlib.multiprocessing import multiprocessing_module
 from demi.interpose.threads.stdlib.os import (
     OutputLine,
-    atexit_module,
     fcntl_module,
     hold_logging,
     hold_random,
@@ -73,6 +76,8 @@ AGAIN = (
     "multiprocessing",
 )
 
+_NEVER_INSTRUMENTED = sys.stdlib_module_names | {"demi"}
+
 HARDWARE = 0x02_00_00_00_00_00  # the address of the first node's network card, for `uuid.uuid1`
 
 
@@ -82,7 +87,7 @@ class Program:
 
     Attributes:
         main: The function of the node's first thread, as `module:function` or
-            `path/to/file.py:function`.
+            `path/to/file.py:function`. `path/to/file.py` alone runs that file as a script.
         packages: Packages to import afresh for each node, besides the one that contains `main`.
         environ: The program's environment variables; `environment` is an alias.
         path: Directories to search for imports before all others.
@@ -115,6 +120,8 @@ class Program:
     free_threaded: bool = False
     tentative_switches: bool = False
     """demi has chosen `switches`, so a violation that follows a preemption is only a possible one."""
+    time_slices: bool = False
+    """A thread that never waits is preempted regularly in the `switches` modules."""
 
     def __post_init__(self) -> None:
         """Validate and normalize the options. Raises TargetError."""
@@ -135,21 +142,41 @@ class Image:
         modules: The node's modules by name, including the replaced standard modules.
     """
 
-    def __init__(self, program: Program, kernel: Kernel, host: ThreadHost) -> None:
+    def __init__(
+        self,
+        program: Program,
+        kernel: Kernel,
+        host: ThreadHost,
+        imported_in_runs: Sequence[str] = (),
+    ) -> None:
         """Import a private copy of `program` for `host`, with simulated replacements for `_thread`,
-        `_socket`, `time`, `os` and other standard modules.
+        `_socket`, `time`, `os` and other standard modules. The packages `imported_in_runs` are left
+        for the main thread of each run to import; see `load_image`.
         """
         _check(program)
         watch()
         self.program, self.kernel, self.host = program, kernel, host
         self.guard = EscapeGuard(program.files)
-        path, _, self._function = program.main.rpartition(":")
+        path, self._function = split_main(program.main)
         self._file = Path(path) if path.endswith(".py") else None
         self._module = self._file.stem if self._file is not None else path
         self.roots = (*program.packages,) if program.packages else (self._module.partition(".")[0],)
-        self.roots = (*self.roots, *program.switches, self._module)
+        # A single module that demi has chosen is imported afresh anyway, like the rest of its package.
+        named = [
+            name for name in program.switches if "." not in name or not program.tentative_switches
+        ]
+        self.roots = (*self.roots, *named, self._module)
+        is_repeated = imported_in_runs or not self._function
+        self._imported_in_runs = (*imported_in_runs, self._module) if is_repeated else ()
+        self.is_importing = False
+        """The main thread has yet to import the module of the main function."""
+        self.arguments = None if self._function else [path]
+        """What a script sees as `sys.argv`."""
+        self.exit_handlers = ExitHandlers()
+        self._imports: list[str] = []  # the names that the main module's source imports
         if program.switches:
             host.switches, host.free_threaded = program.switches, program.free_threaded
+            host.time_slices = program.time_slices
             install_finder()
         self.modules: Modules = {
             "_thread": thread_module(),
@@ -158,7 +185,7 @@ class Image:
             "time": time_module(),
             "os": os_module(program.environ),
             "signal": signal_module(),
-            "atexit": atexit_module(),
+            "atexit": self.exit_handlers.module(),
             "fcntl": fcntl_module(),
             "_multiprocessing": multiprocessing_module(),
             "ssl": ssl,  # All nodes share it.
@@ -174,7 +201,7 @@ class Image:
         before = dict(sys.modules)
         with self.inside():
             self._load(before)
-        self.place.always = program.late
+        self.place.always = program.late or bool(is_repeated)
         own = {name: module for name, module in self.modules.items() if name not in ABSENT}
         state = (*program.stateful, *AGAIN) if program.stateful else ()
         self._state = state
@@ -193,14 +220,22 @@ class Image:
                 name: module
                 for name, module in modules.items()
                 if getattr(module, "__file__", None)
+                and not is_under(name, self._imported_in_runs)
                 and (not self._state or is_under(name, self._state))
             }
         )
 
     def reset(self) -> None:
         """Restore the program's state to what it was just after the import."""
+        CURRENT.dying = True  # what goes with the old state is finalized by nobody
+        try:
+            self.exit_handlers.reset(self._imported_in_runs)
+            self.place.forget(self._imported_in_runs)
+        finally:
+            CURRENT.dying = False
+        self.is_importing = bool(self._imported_in_runs and self._function)
         with self.inside():
-            CURRENT.dying = True  # what goes with the old state is finalized by nobody
+            CURRENT.dying = True
             try:
                 for late in self._late:
                     late.restore()
@@ -216,22 +251,38 @@ class Image:
         self.finalizers.clear()
 
     def main(self, *args: object) -> Any:
-        """Call the program's main function."""
+        """Call the program's main function, or run its script."""
+        if not self._function:
+            return self._run_script()
+        if self.is_importing:
+            with self.place.loading():
+                self._check_main(self._import_main())
+            self.is_importing = False
+            args = self.main_arguments()
         return getattr(self.modules[self._module], self._function)(*args)
+
+    def _run_script(self) -> None:
+        """Execute the program's file as `__main__`, and end it as the interpreter does."""
+        module = sys.modules[self._module] = self._new_main_module()
+        with suppress(SystemExit):
+            run_script(module)
+        finish_script(self.modules, self.exit_handlers)
+
+    def is_undefined(self, error: Exception) -> bool:
+        """Return whether an error comes from reading a global that a script has not assigned yet."""
+        module = self.modules.get(self._module)
+        return not self._function and isinstance(error, AttributeError) and error.obj is module
 
     def names(self) -> dict[str, Any]:
         """Return the globals of the module that defines the main function."""
-        return vars(self.modules[self._module])
+        module = self.modules.get(self._module)
+        return {} if module is None else vars(module)
 
     def own_packages(self) -> set[str]:
         """Return the program's own packages, and the third-party ones that its main module imports."""
-        origins = (
-            value.__name__ if isinstance(value, types.ModuleType) else value.__module__
-            for value in self.names().values()
-            if isinstance(value, types.ModuleType | types.FunctionType | type)
-        )
-        imported = {str(origin).partition(".")[0] for origin in origins}
-        return {*self.roots} | (imported & self.modules.keys()) - sys.stdlib_module_names - {"demi"}
+        imported = {name.partition(".")[0] for name in self._imports}
+        known = {*self.modules, *self._imported_in_runs}
+        return {*self.roots} | (imported & known) - _NEVER_INSTRUMENTED
 
     def source_bytes(self, package: str) -> int:
         """Return the size of the source files that this node has imported from a package."""
@@ -239,10 +290,33 @@ class Image:
         files = {getattr(module, "__file__", None) or "" for module in modules}
         return sum(Path(file).stat().st_size for file in files if Path(file).is_file())
 
-    def takes_name(self) -> bool:
-        """Return whether the main function takes an argument, which is the node's name."""
-        code = getattr(getattr(self.modules[self._module], self._function), "__code__", None)
-        return code is not None and code.co_argcount == 1
+    def modules_in(self, files: Collection[str]) -> dict[str, int]:
+        """Return the size of each of the node's own modules that comes from one of these files, except
+        those of the standard library and of demi. A package's own file is called `package.__init__`.
+        """
+        sizes = {}
+        for name, module in self.modules.items():
+            file = getattr(module, "__dict__", {}).get("__file__") or ""
+            is_foreign = name.partition(".")[0] not in _NEVER_INSTRUMENTED
+            if file in files and is_foreign and Path(file).is_file():
+                is_package = Path(file).stem == "__init__"
+                sizes[f"{name}.__init__" if is_package else name] = Path(file).stat().st_size
+        return sizes
+
+    def main_arguments(self) -> tuple[str, ...]:
+        """Return the arguments of the main function: the node's name if it takes one."""
+        function = None if self.is_importing else self.names().get(self._function)
+        code = getattr(function, "__code__", None)
+        if code is None or code.co_argcount != 1:
+            return ()
+        name, defaults = self.host.name, getattr(function, "__defaults__", None)
+        if defaults and defaults[0] not in (name, None, ""):
+            self.guard.notices.add(
+                f"{self._function}() of {name} receives the node's name {name!r} as its argument "
+                f"{code.co_varnames[0]}, not the default {defaults[0]!r:.40}; to keep the default, "
+                f"write {self._function}(*, {code.co_varnames[0]}=...)"
+            )
+        return (name,)
 
     def missed(self) -> list[Any]:
         """Return the errors for unsupported library features that the program used since the last call."""
@@ -263,17 +337,20 @@ class Image:
             hold_futures(importlib.import_module("concurrent.futures._base"))
             hold_random(importlib.import_module("random"))
             hold_logging(importlib.import_module("logging"), self.log)
+            hold_socket_files(importlib.import_module("socket"))
+            # The real answer takes a child process, and would depend on this machine.
+            vars(platform.uname()).setdefault("processor", "")
             vars(importlib.import_module("uuid"))["_node"] = HARDWARE + self.host.index
             with ImportLimit("the import of a program"), _known_temporary_folder():
                 for name in self.program.imports:
                     importlib.import_module(name)
-                module = self._import_main()
-                import_late(module)
-            if not callable(getattr(module, self._function, None)):
-                raise TargetError(
-                    f"{self._module} has no function {self._function!r}",
-                    remedy="name the program as 'module:function'",
-                )
+                if self._imported_in_runs:
+                    self._import_dependencies()
+                else:
+                    module = self._import_main()
+                    import_late(module)
+                    self._check_main(module)
+                    self._imports = [*imported_names(module.__spec__, top_level=True)]
         except DemiError:
             raise
         except Exception as error:
@@ -291,19 +368,79 @@ class Image:
             self.program.prepare(self.modules)
         self.missed()
 
+    def _import_dependencies(self) -> None:
+        """Import what the main module needs, except the packages that each run imports again."""
+        # It registers what ends its threads, which would otherwise happen in the first run only.
+        importlib.import_module("concurrent.futures.thread")
+        spec = self._new_main_module().__spec__ if self._file else self._find_main()
+        self._imports = [*imported_names(spec, top_level=True)]
+        for name in self._imports:
+            if not is_under(name, self._imported_in_runs):
+                with suppress(ImportError):  # It may be no module, or an optional one.
+                    importlib.import_module(name)
+
+    def _find_main(self) -> importlib.machinery.ModuleSpec | None:
+        """Return the spec of a main module outside of any package, since finding that imports nothing."""
+        return None if "." in self._module else importlib.util.find_spec(self._module)
+
+    def _check_main(self, module: types.ModuleType) -> None:
+        """Raise TargetError unless a module has the main function."""
+        if not callable(getattr(module, self._function, None)):
+            raise TargetError(
+                f"{self._module} has no function {self._function!r}",
+                remedy="name the program as 'module:function'",
+            )
+
     def _import_main(self) -> types.ModuleType:
         """Import the module that defines the main function, by name or from its file."""
         if self._file is None:
             return importlib.import_module(self._module)
+        module = sys.modules[self._module] = self._new_main_module()
+        module.__loader__.exec_module(module)  # type: ignore[union-attr]
+        return module
+
+    def _new_main_module(self) -> types.ModuleType:
+        """Return a module for the program's file, without executing it."""
+        assert self._file is not None
         spec = instrument(importlib.util.spec_from_file_location(self._module, self._file))
         if spec is None or spec.loader is None or not self._file.exists():
             raise TargetError(
                 f"the program file {self._file} does not exist", remedy="check the path"
             )
-        module = importlib.util.module_from_spec(spec)
-        sys.modules[self._module] = module
-        spec.loader.exec_module(module)
-        return module
+        return importlib.util.module_from_spec(spec)
+
+
+def load_image(program: Program, kernel: Kernel, host: ThreadHost) -> Image:
+    """Import a node's copy of a program.
+
+    A snapshot cannot restore threads, files and sockets. So the packages whose import starts a thread or
+    writes a file, and a main module that opens a socket, are imported again in each run.
+    """
+    again: list[str] = []
+    while True:
+        host.opened_at_import.clear()
+        threads = len(host.tasks)
+        try:
+            image = Image(program, kernel, host, again)
+        except ContractError as error:
+            writes = program.files is None and "real file" in str(error)
+            frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)][::-1]
+            packages = {name.partition(".")[0] for name in importing_modules(frames)}
+            new = sorted(packages - _NEVER_INSTRUMENTED - {*again})
+            if not new or not (writes or len(host.tasks) > threads):
+                raise
+        else:
+            main = image.roots[-1]
+            if again or main not in host.opened_at_import:
+                return image
+            new = [main]
+        again += new
+
+
+def split_main(main: str) -> tuple[str, str]:
+    """Split `Program.main` into its module or file and its function, which is "" for a script."""
+    place, _, function = main.rpartition(":")
+    return (main, "") if main.endswith(".py") else (place, function)
 
 
 @contextmanager
@@ -321,7 +458,7 @@ def _check(program: Program) -> None:
     main: object = program.main
     if callable(main):
         early(main)
-    if not isinstance(main, str) or ":" not in main:
+    if not isinstance(main, str) or not (":" in main or main.endswith(".py")):
         raise TargetError(
             f"a program's main must be a string such as 'module:function', not {program.main!r}"
         )

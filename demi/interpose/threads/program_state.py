@@ -3,8 +3,8 @@
 Modules: importing is slow, so a fresh process is simulated by restoring the contents of the program's
 dicts, lists, sets, classes and module-level objects in place. Containers that have never changed are
 compared in one pass, and the others one by one. The snapshot covers module globals, the program's
-classes, instances and plain containers to any depth. It does not cover closures, caches in C, or
-methods replaced at run time.
+classes, instances, closures and plain containers to any depth, and the compiled objects that
+`_restorer_of` knows. It does not cover other compiled objects.
 
 Finalizers: the garbage collector calls `__del__` at unpredictable moments when a thread must not be
 switched. Such a call therefore only queues the object, and the method runs afterwards as ordinary code
@@ -16,17 +16,19 @@ run by the collector itself and may not wait.
 
 from __future__ import annotations
 
+import _random
 import ctypes
 import functools
 import gc
 import io
 import itertools
+import re
 import sys
 import types
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, EnumMeta
-from operator import attrgetter, ne
+from operator import attrgetter, is_, ne
 from types import FunctionType
 from typing import Any
 
@@ -37,13 +39,10 @@ from demi.interpose.threads.host import CURRENT
 from demi.interpose.threads.stdlib.threading import Lock, RLock
 
 _SKIP = (
-    types.FunctionType,
-    types.BuiltinFunctionType,
-    types.MethodType,
     types.CodeType,
-    property,
-    staticmethod,
-    classmethod,
+    types.WrapperDescriptorType,
+    types.MemberDescriptorType,
+    types.GetSetDescriptorType,
     str,
     bytes,
     int,
@@ -54,16 +53,18 @@ _SKIP = (
     Enum,
     EnumMeta,
 )
-_CODE = (
-    types.FunctionType,
-    types.BuiltinFunctionType,
-    property,
-    staticmethod,
-    classmethod,
-    types.WrapperDescriptorType,
-    types.MemberDescriptorType,
-    types.GetSetDescriptorType,
-)
+_HOLDERS: dict[type, tuple[str, ...]] = {
+    types.MethodType: ("__self__", "__func__"),
+    types.BuiltinFunctionType: ("__self__",),
+    types.MethodWrapperType: ("__self__",),
+    property: ("fget", "fset"),
+    staticmethod: ("__func__",),
+    classmethod: ("__func__",),
+    functools.partial: ("func", "args", "keywords"),
+}
+"""Objects that have no state themselves, with the attributes by which they refer to others."""
+_EMPTY = object()  # the value of a slot or cell that has none
+_LRU_CACHE = type(functools.cache(len))
 _version: Any = attrgetter("value")
 _DICTS = (dict, OrderedDict, defaultdict)
 _HIDDEN = {
@@ -92,6 +93,8 @@ class Snapshot:
         self._buffers: list[
             tuple[Any, str | bytes, int]
         ] = []  # in-memory files, with their position
+        self._variables: list[tuple[Any, str, object]] = []  # cells and slots, with their values
+        self._restorers: list[Callable[[], object]] = []
         todo: list[Any] = list(modules.values())
         while todo:
             thing = todo.pop()
@@ -107,8 +110,12 @@ class Snapshot:
         """
         kind = type(thing)
         if issubclass(kind, types.ModuleType):
-            known = getattr(thing, "__name__", "") in self._names
-            return self._dict(vars(thing), False) if known else ()
+            known = object.__getattribute__(thing, "__dict__")
+            return self._dict(known, False) if known.get("__name__") in self._names else ()
+        if kind is FunctionType:
+            return self._function_parts(thing)
+        if kind in _HOLDERS:
+            return [getattr(thing, name, None) for name in _HOLDERS[kind]]
         if kind in _DICTS:
             return self._dict(thing, True)
         if kind in (list, set, deque):
@@ -117,6 +124,36 @@ class Snapshot:
             return list(thing)
         if kind in (tuple, frozenset):
             return thing
+        if issubclass(kind, type):
+            return self._class_parts(thing)
+        return self._instance_parts(thing)
+
+    def _function_parts(self, function: FunctionType) -> list[object]:
+        """Save a function's closure and attributes, and return them together with its defaults."""
+        code = function.__code__
+        if function.__globals__.get("__name__") not in self._names:
+            return [getattr(function, "__wrapped__", None)]
+        parts: list[object] = [function.__defaults__, *(function.__kwdefaults__ or {}).values()]
+        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+            if name != "__class__" and id(cell) not in self._seen:
+                self._seen[id(cell)] = cell
+                parts.append(self._variable(cell, "cell_contents"))
+        # A function can set its own attributes only if it knows its name.
+        if vars(function) or code.co_name in (*code.co_names, *code.co_freevars):
+            parts += self._dict(vars(function), False)
+        return parts
+
+    def _class_parts(self, kind: type) -> Iterable[object]:
+        """Save the attributes of one of the program's classes, and return them."""
+        if getattr(kind, "__module__", "") not in self._names:
+            return ()
+        state = {key: value for key, value in vars(kind).items() if key not in _HIDDEN}
+        self._kept.append(_Class(kind, state, frozenset(state)))
+        return [*state.values(), *kind.__bases__]
+
+    def _instance_parts(self, thing: Any) -> Iterable[object]:
+        """Save the state of an instance of any other class, and return the objects that it refers to."""
+        kind = type(thing)
         if kind in (io.StringIO, io.BytesIO) and not thing.closed:
             self._buffers.append((thing, thing.getvalue(), thing.tell()))
             return ()
@@ -125,18 +162,23 @@ class Snapshot:
         if kind in (Lock, RLock):
             self._locks.append((thing, thing.save()))
             return ()
-        if issubclass(kind, type):
-            if getattr(thing, "__module__", "") not in self._names:
-                return ()
-            own = {key: value for key, value in vars(thing).items() if key not in _HIDDEN}
-            state = {key: value for key, value in own.items() if not isinstance(value, _CODE)}
-            self._kept.append(_Class(thing, state, frozenset(own)))
-            return state.values()
+        restorer, parts = _restorer_of(thing)
+        self._restorers += [restorer] if restorer else []
+        for base in kind.__mro__:
+            if "__slots__" in vars(base) and base.__module__ in self._names:
+                slots = (s for s in vars(base).values() if type(s) is types.MemberDescriptorType)
+                parts += [self._variable(_Slot(thing, slot), "value") for slot in slots]
         try:
             fields = getattr(thing, "__dict__", None)
         except Exception:  # a proxy for something that is not there yet
-            return ()
-        return self._dict(fields, False) if type(fields) is dict else ()
+            return parts
+        return [*parts, kind, *(self._dict(fields, False) if type(fields) is dict else ())]
+
+    def _variable(self, holder: object, name: str) -> object:
+        """Save the value of a cell or slot, and return it."""
+        value = _value_of(holder, name)
+        self._variables.append((holder, name, value))
+        return value
 
     def _dict(self, found: dict[Any, object], keys: bool) -> list[Any]:
         """Save the contents of a dict and return its values."""
@@ -144,14 +186,23 @@ class Snapshot:
         self._kept.append(_Dict(found, saved, keys))
         return [value for key, value in saved.items() if key not in _HIDDEN]
 
-    def restore(self) -> None:
-        """Restore, in place, everything that has changed since the snapshot."""
+    def _restore_objects(self) -> None:
+        """Restore the locks, cells, slots and compiled objects."""
         for lock, saved in self._locks:
             lock.load(saved)
+        for restore in self._restorers:
+            restore()
+        for holder, name, value in self._variables:
+            if _value_of(holder, name) is not value:
+                delattr(holder, name) if value is _EMPTY else setattr(holder, name, value)
         for buffer, contents, position in self._buffers:
             if buffer.closed or buffer.getvalue() != contents:
                 buffer.__init__(contents)  # Unlike `truncate`, this also opens it again.
             buffer.seek(position)
+
+    def restore(self) -> None:
+        """Restore, in place, everything that has changed since the snapshot."""
+        self._restore_objects()
         for kept in self._busy:
             if not kept.shown.same():
                 kept.restore()
@@ -173,6 +224,79 @@ class Snapshot:
         if threading is not None and "_counter" in vars(threading):
             first = itertools.count(1).__next__
             vars(threading)["_counter"] = first
+
+
+def _value_of(holder: object, name: str) -> object:
+    """Return the value of a cell or `_Slot`, or `_EMPTY` if it has none."""
+    try:
+        return getattr(holder, name)
+    except (AttributeError, ValueError):
+        return _EMPTY
+
+
+class _Slot:
+    """One slot of one object, whose `value` bypasses the object's own attribute access."""
+
+    __slots__ = ("_owner", "_slot")
+
+    def __init__(self, owner: object, slot: Any) -> None:
+        self._owner, self._slot = owner, slot
+
+    value = property(
+        lambda self: self._slot.__get__(self._owner),
+        lambda self, value: self._slot.__set__(self._owner, value),
+        lambda self: self._slot.__delete__(self._owner),
+    )
+
+
+def _restorer_of(thing: Any) -> tuple[Callable[[], object] | None, list[object]]:
+    """Return a function that restores the compiled part of an object, or None if demi knows no way,
+    together with the objects that this part refers to.
+    """
+    kind = type(thing)
+    if kind is _LRU_CACHE:
+        # What the import has put there cannot be put back, and its identity may matter.
+        return None if thing.cache_info().currsize else thing.cache_clear, []
+    if kind is itertools.count and re.fullmatch(r"count\(-?\d{1,18}\)", repr(thing)):
+        position = ctypes.c_ssize_t.from_address(id(thing) + object.__basicsize__)
+        is_known_layout = repr(thing) == f"count({position.value})"
+        restore = functools.partial(setattr, position, "value", position.value)
+        return restore if is_known_layout else None, []
+    if kind is bytearray:
+        return functools.partial(thing.__setitem__, slice(None), bytes(thing)), []
+    if issubclass(kind, _random.Random):
+        return functools.partial(_random.Random.setstate, thing, _random.Random.getstate(thing)), []
+    for base in (OrderedDict, dict, list, set, deque):
+        if issubclass(kind, base):
+            container = _Container(thing, base)
+            return container.restore, [*container.saved]
+    return None, []
+
+
+class _Container:
+    """The saved contents of an instance of a subclass of a built-in container, whose methods it bypasses."""
+
+    def __init__(self, thing: Any, base: Any) -> None:
+        self._thing, self._base = thing, base
+        self.saved = self._contents()
+
+    def _contents(self) -> list[object]:
+        """Return the elements, or for a dict its keys and values in turn."""
+        if not issubclass(self._base, dict):
+            return [*self._base.__iter__(self._thing)]
+        return [*itertools.chain.from_iterable(dict.items(self._thing))]
+
+    def restore(self) -> None:
+        """Put the saved contents back, if they have changed."""
+        base, thing, saved, now = self._base, self._thing, self.saved, self._contents()
+        if len(now) == len(saved) and all(map(is_, now, saved)):
+            return
+        base.clear(thing)
+        if issubclass(base, dict):
+            for key, value in zip(saved[::2], saved[1::2], strict=True):
+                base.__setitem__(thing, key, value)
+        else:
+            (base.update if base is set else base.extend)(thing, saved)
 
 
 class _Quiet:
@@ -253,7 +377,7 @@ class _Dict:
 class _Class:
     """A class and its saved attributes.
 
-    `state` holds its data attributes, and `names` the names of all its attributes.
+    `state` holds its attributes, and `names` their names.
     """
 
     __slots__ = ("_names", "_owner", "_size", "_state", "found", "live", "shown")
@@ -270,10 +394,10 @@ class _Class:
         fields = vars(self._owner)
         for key, value in self._state.items():
             if fields.get(key) is not value:
-                setattr(self._owner, key, value)
+                type.__setattr__(self._owner, key, value)
         if len(fields) != self._size:
             for key in [key for key in fields if key not in self._names and key not in _HIDDEN]:
-                delattr(self._owner, key)
+                type.__delattr__(self._owner, key)
 
 
 class Finalizers:
@@ -306,11 +430,15 @@ class Finalizers:
             if CURRENT.dying or CURRENT.host is None:
                 return  # its process is over
             if collecting:
-                self._found.append((plain, thing))
+                self.add(plain, thing)
             else:
                 _call(plain, thing)
 
         return finalize
+
+    def add(self, finalizer: Callable[[Any], object], thing: object) -> None:
+        """Queue the call `finalizer(thing)` for `run`."""
+        self._found.append((finalizer, thing))
 
     def collect(self) -> bool:
         """Collect garbage, and return whether any finalizers are now queued for `run`."""
@@ -348,5 +476,7 @@ def _ignored(unraisable: Any) -> None:
 def _print(function: object, error: BaseException | None) -> None:
     """Write an "Exception ignored in" line to the node's standard error."""
     if not CURRENT.dying:
+        if CURRENT.host is not None:
+            CURRENT.host.note_logged(error)
         name = getattr(function, "__qualname__", type(function).__name__)
         sys.stderr.write(f"Exception ignored in {name}: {type(error).__name__}: {error}\n")

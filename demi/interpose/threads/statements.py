@@ -20,12 +20,13 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from demi.interpose.python.call_sites import is_under
-from demi.interpose.python.shared_names import accessed_names, module_variables
+from demi.interpose.python.shared_names import FunctionScope, accessed_names, module_variables
 from demi.interpose.threads.host import CURRENT
 from demi.interpose.threads.places import STATEMENT_HOOK, Place, place_name
+from demi.interpose.threads.time_slices import end_slice
 
 _STORE_HOOK = "__demi_store__"
 _Spec = TypeVar("_Spec", bound=ModuleSpec | None)
@@ -34,13 +35,26 @@ _places: list[Place] = []
 """The places of all compiled modules. Compiled code refers to them by index."""
 
 
-def _before_statement(index: int) -> None:
-    """Offer a preemption before a statement; instrumented code calls this with the place's index."""
+def _before_statement(index: int, owner: object = None) -> None:
+    """Offer a preemption before a statement. Instrumented code calls this with the place's index and the
+    function's first argument.
+    """
     task = CURRENT.task
     if task is not None:
         task.host.may_stop()
         if CURRENT.watching is not None:
-            CURRENT.watching.reach(_places[index])
+            CURRENT.watching.reach(_places[index], owner)
+
+
+def _before_sliced_statement(index: int, owner: object = None) -> None:
+    """Replace `_before_statement` in a program with time slices."""
+    task = CURRENT.task
+    # Only the first run imports a module, and all runs must count the same.
+    if task is not None and not task.host.modules.is_loading:
+        task.slice_used += 1
+        if task.slice_used >= task.host.slice_length:
+            end_slice(task)
+    _before_statement(index, owner)
 
 
 def _before_store(operand: object, index: int) -> object:
@@ -55,7 +69,7 @@ def _before_store(operand: object, index: int) -> object:
 
 class _Instrumenter(ast.NodeTransformer):
     """An AST transformer that inserts a call to the preemption hook before each statement in a module's
-    functions.
+    functions, and at the points inside a statement where another thread can make a difference.
     """
 
     def __init__(self, tree: ast.Module, module: str, path: str, free_threaded: bool) -> None:
@@ -63,61 +77,156 @@ class _Instrumenter(ast.NodeTransformer):
         self._file = os.path.basename(path)
         self._free_threaded = free_threaded
         self._scopes = [module]
-        self._function_line: int | None = None  # None outside of functions
+        self._function: FunctionScope | None = None  # None outside of functions
+        self._function_line = 0
 
     def generic_visit(self, node: ast.AST) -> ast.AST:
         """Visit a node, and insert a preemption hook before each statement inside a function."""
-        outer_line, depth = self._function_line, len(self._scopes)
+        outer, depth = (self._function, self._function_line), len(self._scopes)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             self._scopes.append(node.name)
-            self._function_line = None if isinstance(node, ast.ClassDef) else node.lineno
+            self._function = None if isinstance(node, ast.ClassDef) else FunctionScope(node)
+            self._function_line = node.lineno
         super().generic_visit(node)
-        if self._function_line is not None and isinstance(node, ast.comprehension):
+        if self._function is not None and isinstance(node, ast.comprehension):
             node.ifs.insert(0, self._iteration_hook(node))
-        elif self._function_line is not None:
+        elif self._function is not None:
             for field in ("body", "orelse", "finalbody"):
                 block = getattr(node, field, None)
                 if isinstance(block, list):
                     setattr(node, field, [new for old in block for new in self._with_call(old)])
-        self._function_line = outer_line
+        self._function, self._function_line = outer
         del self._scopes[depth:]
         return node
 
+    def visit_script(self, tree: ast.Module) -> None:
+        """Visit a module whose top-level statements run in a thread, like those of a function."""
+        self._function = FunctionScope(None)
+        self.visit(tree)
+
+    def _place(self, statement: ast.stmt, line: int) -> Place:
+        """Return the place before a statement of the current function."""
+        assert self._function is not None
+        return Place(
+            place_name(".".join(self._scopes), line - self._function_line),
+            f"{self._file}:{line} in {self._scopes[-1]}",
+            *accessed_names(statement, self._variables),
+            accesses=self._function.accesses(statement),
+        )
+
     def _iteration_hook(self, loop: ast.comprehension) -> ast.expr:
         """Return a true condition that offers a preemption in each round of a comprehension."""
-        line = loop.iter.lineno
-        name = place_name(".".join(self._scopes), line - (self._function_line or 0))
-        place = Place(
-            f"{name} loop",
-            f"the next round of the comprehension at {self._file}:{line} in {self._scopes[-1]}",
-            *accessed_names(ast.Expr(loop.iter), self._variables),
-        )
-        return _call(
-            _STORE_HOOK, place, loop.iter, ast.copy_location(ast.Constant(True), loop.iter)
+        place = self._place(ast.Expr(loop.iter), loop.iter.lineno)
+        return _hook_condition(
+            _part_of(place, "loop", "the next round of the comprehension at"), loop.iter
         )
 
     def _with_call(self, statement: ast.stmt) -> list[ast.stmt]:
         """Return a statement preceded by a call of the preemption hook."""
         if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
             return [statement]  # It may be the docstring, which has to come first.
-        place = Place(
-            place_name(".".join(self._scopes), statement.lineno - (self._function_line or 0)),
-            f"{self._file}:{statement.lineno} in {self._scopes[-1]}",
-            *accessed_names(statement, self._variables),
-        )
+        if isinstance(statement, ast.ImportFrom) and statement.module == "__future__":
+            return [statement]
+        place = self._place(statement, statement.lineno)
+        if place.accesses or isinstance(statement, ast.With):
+            _divide(statement, place)
         if self._free_threaded and isinstance(statement, ast.AugAssign) and place.writes:
             # Python loads the target before it evaluates the operand, so this call divides the two.
-            store = place._replace(
-                name=f"{place.name} store",
-                description=f"it stores the result of {place.description}",
-                needs_free_threading=True,
-            )
+            store = _part_of(place, "store", "it stores the result of")
+            store = store._replace(needs_free_threading=True)
             statement.value = _call(_STORE_HOOK, store, statement.value, statement.value)
-        call = ast.Expr(_call(STATEMENT_HOOK, place, statement))
-        return [ast.copy_location(call, statement), statement]
+        call = _call(STATEMENT_HOOK, place, statement)
+        if self._function is not None and self._function.receiver:
+            call.args.append(ast.copy_location(ast.Name(self._function.receiver, ast.Load()), call))
+        return [ast.copy_location(ast.Expr(call), statement), statement]
 
 
-def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) -> ast.expr:
+def _part_of(place: Place, suffix: str, words: str) -> Place:
+    """Return a place inside the statement of another one. `words` precede its description."""
+    return place._replace(name=f"{place.name} {suffix}", description=f"{words} {place.description}")
+
+
+def _hook_condition(place: Place, location: ast.expr) -> ast.expr:
+    """Return an expression that offers a preemption at a place, and is true."""
+    return _call(_STORE_HOOK, place, location, ast.copy_location(ast.Constant(True), location))
+
+
+def _divide(statement: ast.stmt, place: Place) -> None:
+    """Add the preemption points that lie inside a statement which uses shared data."""
+    divider = _Divider(place)
+    match statement:
+        case ast.If() | ast.While() | ast.Assert():
+            statement.test = divider.visit(statement.test)
+            if isinstance(statement, ast.While) and not isinstance(statement.test, ast.Constant):
+                again = _part_of(place, "test", "it tests the condition at")
+                statement.test = _after(_hook_condition(again, statement.test), statement.test)
+        case ast.Assign(targets=[ast.Name()]) if not place.writes:
+            statement.value = divider.visit_inside(statement.value)
+        case ast.Expr() | ast.Return() if statement.value is not None:
+            statement.value = divider.visit_inside(statement.value)
+        case ast.With():
+            for item in statement.items[1:]:
+                item.context_expr = divider.before(item.context_expr)
+        case ast.Assign() | ast.AugAssign() | ast.Delete():
+            divider.generic_visit(statement)
+
+
+def _after(condition: ast.expr, value: ast.expr) -> ast.expr:
+    """Return an expression that evaluates a true condition, and then has the value of another one."""
+    return ast.copy_location(ast.BoolOp(ast.And(), [condition, value]), value)
+
+
+class _Divider(ast.NodeTransformer):
+    """An AST transformer that offers preemptions inside one statement: between the operands of `and`, `or`,
+    `if` and `with`, and, if the statement writes shared data, after each call whose result it still needs.
+    """
+
+    def __init__(self, place: Place) -> None:
+        self._place, self._count = place, 0
+        self._writes = any(access.writes for access in place.accesses)
+
+    def _next_place(self) -> Place:
+        """Return the next place inside the statement."""
+        self._count += 1
+        return _part_of(self._place, f"part {self._count}", "it completes the statement at")
+
+    def before(self, operand: ast.expr) -> ast.expr:
+        """Return an operand that offers a preemption before it is evaluated."""
+        return _after(_hook_condition(self._next_place(), operand), operand)
+
+    def _before(self, operand: ast.expr) -> ast.expr:
+        """Call `before` on an operand, if that can read shared data."""
+        can_read = any(
+            isinstance(node, ast.Attribute | ast.Subscript) for node in ast.walk(operand)
+        )
+        return self.before(operand) if can_read else operand
+
+    def visit_inside(self, value: ast.expr) -> ast.expr:
+        """Visit an expression after which its statement uses nothing shared any more."""
+        visited = self.generic_visit(value) if isinstance(value, ast.Call) else self.visit(value)
+        return cast(ast.expr, visited)
+
+    def visit_BoolOp(self, node: ast.BoolOp) -> ast.expr:
+        """Offer a preemption before each operand but the first."""
+        self.generic_visit(node)
+        node.values[1:] = map(self._before, node.values[1:])
+        return node
+
+    def visit_IfExp(self, node: ast.IfExp) -> ast.expr:
+        """Offer a preemption between the condition and the value that it selects."""
+        self.generic_visit(node)
+        node.body, node.orelse = self._before(node.body), self._before(node.orelse)
+        return node
+
+    def visit_Call(self, node: ast.Call) -> ast.expr:
+        """Offer a preemption after a call has returned."""
+        self.generic_visit(node)
+        if not self._writes or getattr(node.func, "id", "") == _STORE_HOOK:
+            return node
+        return _call(_STORE_HOOK, self._next_place(), node, node)
+
+
+def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) -> ast.Call:
     """Register a preemption point, and return the AST of a call to `function` with the point's index as
     its last argument.
     """
@@ -130,27 +239,50 @@ def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) 
 
 
 @cache
-def _compile(source: bytes, path: str, module: str, free_threaded: bool) -> CodeType:
+def _compile(
+    source: bytes, path: str, module: str, free_threaded: bool, is_script: bool
+) -> CodeType:
     """Compile a module's source with a preemption hook before each statement."""
     tree = ast.parse(source, path)
-    _Instrumenter(tree, module, path, free_threaded).visit(tree)
+    instrumenter = _Instrumenter(tree, module, path, free_threaded)
+    (instrumenter.visit_script if is_script else instrumenter.visit)(tree)
     return compile(tree, path, "exec", dont_inherit=True)
 
 
 class _Loader(importlib.machinery.SourceFileLoader):
     """Compiles a module from its source, ignoring cached bytecode."""
 
-    free_threaded = False
+    free_threaded = time_slices = is_script = False
 
     def get_code(self, fullname: str) -> CodeType:
         """Compile the module's source with preemption hooks."""
         path = self.get_filename(fullname)
-        return _compile(self.get_data(path), path, fullname, self.free_threaded)
+        return _compile(self.get_data(path), path, fullname, self.free_threaded, self.is_script)
 
     def exec_module(self, module: ModuleType) -> None:
         """Add the preemption hooks to the module's globals, and execute it."""
-        vars(module).update({STATEMENT_HOOK: _before_statement, _STORE_HOOK: _before_store})
+        self.add_hooks(module)
         super().exec_module(module)
+
+    def add_hooks(self, module: ModuleType) -> None:
+        """Add the preemption hooks to a module's globals."""
+        hook = _before_sliced_statement if self.time_slices else _before_statement
+        vars(module).update({STATEMENT_HOOK: hook, _STORE_HOOK: _before_store})
+
+
+def run_script(module: ModuleType) -> None:
+    """Execute a new module's file under the name `__main__`, with preemption hooks if it gets any."""
+    loader, name = cast(importlib.machinery.SourceFileLoader, module.__loader__), module.__name__
+    if isinstance(loader, _Loader):
+        loader.is_script = True
+        loader.add_hooks(module)
+    module.__name__ = "__main__"
+    exec(cast(CodeType, loader.get_code(name)), vars(module))
+
+
+def _is_selected(module: str, switches: Sequence[str]) -> bool:
+    """Return whether `switches` names a module. `package.__init__` selects only the package's own file."""
+    return is_under(f"{module}.__init__", switches)
 
 
 def instrument(spec: _Spec) -> _Spec:
@@ -158,11 +290,11 @@ def instrument(spec: _Spec) -> _Spec:
     that in `Program.switches`. Return the spec.
     """
     host = CURRENT.host
-    if spec is None or host is None or not is_under(spec.name, host.switches):
+    if spec is None or host is None or not _is_selected(spec.name, host.switches):
         return spec
     if isinstance(spec.loader, importlib.machinery.SourceFileLoader):
         spec.loader = loader = _Loader(spec.loader.name, spec.loader.path)
-        loader.free_threaded = host.free_threaded
+        loader.free_threaded, loader.time_slices = host.free_threaded, host.time_slices
     return spec
 
 
@@ -177,7 +309,7 @@ class _Finder:
         """Return a spec that loads the module with preemption hooks, or None if the running node has not
         asked for them in this module.
         """
-        if CURRENT.host is None or not is_under(name, CURRENT.host.switches):
+        if CURRENT.host is None or not _is_selected(name, CURRENT.host.switches):
             return None
         return instrument(importlib.machinery.PathFinder.find_spec(name, path, target))
 

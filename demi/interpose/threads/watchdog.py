@@ -242,6 +242,7 @@ def _stop_running(frame: types.FrameType | None, why: str = "never waits") -> No
     if frame is None:
         error = StuckError(f"thread {task.name} {why}; it was in {call_site(3)}")
     else:  # the wall clock chose the line: only where the thread began is the same in every run
+        task.host.was_starved = len(task.host.tasks) > 1
         first = first_in_program(frame)
         began = site_of(first).rpartition(":")[0]
         error = StuckError(f"thread {task.name} {why}; it began in {began}")

@@ -30,16 +30,22 @@ from demi.interpose.notices import Notices
 from demi.interpose.payload import Freezer
 from demi.interpose.python import process_setup
 from demi.interpose.python.output import release_streams, route_streams
+from demi.interpose.python.patching import install, remove
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
+from demi.interpose.threads.collector import collects_in_locks
 from demi.interpose.threads.host import CURRENT, LONG, STOPPED, Task, ThreadHost
 from demi.interpose.threads.inspection import ThreadsInside
+from demi.interpose.threads.interpreter_state import read_globals, write_globals
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.lifecycle import RESERVED, Observe, ThreadLifecycle, ThreadsView
-from demi.interpose.threads.program import Image, Program
+from demi.interpose.threads.program import Program, load_image
 from demi.interpose.threads.stdlib.os import entropy
+from demi.interpose.threads.stdlib.threading import ASYNC_EXCEPTIONS
 from demi.interpose.threads.stdlib.time import date
+from demi.interpose.threads.visits import VisitRecorder
 from demi.interpose.threads.watchdog import (
     WALL_SECONDS,
+    StuckError,
     WallBudget,
     interrupt_now,
     release_signals,
@@ -60,6 +66,14 @@ _TURN = "its turn to resume"
 _UNREQUESTED_PREEMPTION = (
     "a thread is preempted between statements of a module that is not in switches"
 )
+_COLLECTED = "the garbage collector runs in a thread that holds a lock"
+_SLICED = "a thread that never waits is preempted, and time passes meanwhile"
+
+
+def _close_for_runs() -> None:
+    """Undo what a world has changed in this process."""
+    remove(ASYNC_EXCEPTIONS)
+    process_setup.close_for_runs()
 
 
 class ThreadsWorld(ThreadLifecycle, ThreadsInside):
@@ -100,7 +114,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             )
         confine_connections()
         process_setup.open_for_runs()
-        self._process = weakref.finalize(self, process_setup.close_for_runs)
+        install(ASYNC_EXCEPTIONS)
+        self._process = weakref.finalize(self, _close_for_runs)
         self.names: Sequence[str] = node_names(programs)
         self.index = {name: i for i, name in enumerate(self.names)}
         self.capabilities = Capabilities(
@@ -138,7 +153,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         for host in self.kernel.hosts:
             self.net.begins(host)
         self._images = [
-            Image(program, self.kernel, host)
+            load_image(program, self.kernel, host)
             for program, host in zip(programs, self.kernel.hosts, strict=True)
         ]
         failures, spun = self.kernel.failures, self.kernel.spun
@@ -162,6 +177,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._labels: dict[int, str] = {}
         self._last: tuple[Event, WirePacket] | None = None
         self._log.clear()
+        self._last_observed = {}
         self._begin(BOOT)
         self._outside = ConnectionFaults(self, "a threaded program", self.net)
         forget_descriptors()
@@ -335,9 +351,20 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
 
     def diagnostics(self) -> RunDiagnostics:
         """Describe the run so far; see `SupportsDiagnostics`."""
+        hosts = self.kernel.hosts
+        facts = replace(
+            super().diagnostics(),
+            finished_programs=[host.name for host in hosts if host.up and not host.main_thread()],
+            has_logged_error=any(host.logged_error for host in hosts),
+            needs_time_slices=any(host.was_starved and not host.time_slices for host in hosts),
+        )
         if any(image.program.switches for image in self._images):
-            return super().diagnostics()
-        return replace(super().diagnostics(), uninstrumented_modules=self._package_sizes)
+            return facts
+        executed = {}
+        for image in self._images:
+            if image.host.recorder is not None:
+                executed.update(image.modules_in(image.host.recorder.files))
+        return replace(facts, uninstrumented_modules=self._package_sizes, executed_modules=executed)
 
     @cached_property
     def _package_sizes(self) -> dict[str, int]:
@@ -352,14 +379,21 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def record_places(self, visits: list[PlaceVisit]) -> None:
         """Append each visit of a preemption point to a list, for the rest of the run."""
         for host in self.kernel.hosts:
-            host.visits = visits
+            host.recorder = VisitRecorder(host.index, visits)
 
     def qualify(self, violation: Violation) -> Violation:
         """Return the violation with its conditions, such as a preemption that the GIL would prevent."""
         if self._divided_at:
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
-        return super().qualify(violation)
+        violation = super().qualify(violation)
+        if any(host.collector and host.collector.has_finalized for host in self.kernel.hosts):
+            violation = violation.with_condition(_COLLECTED)
+        is_sliced = any(host.slices for host in self.kernel.hosts)
+        # A thread that loops for ever does so whether or not it is given time slices.
+        if is_sliced and not violation.detail.key.startswith(StuckError.__name__):
+            return violation.with_condition(violation.detail.condition or _SLICED)
+        return violation
 
     def observe(self) -> ThreadsView:
         """Return the view of the nodes that invariants read."""
@@ -377,9 +411,14 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def _end_run(self, seed: int) -> None:
         """End the threads of the last run, and collect its garbage so that no finalizer runs later."""
         with SilentFinalizers():
+            outer = read_globals()  # Threads that end put back what they have found.
             self.kernel.reset(seed)
+            write_globals(outer)
             self.events, self._last, self._view, self._resumes = [], None, None, {}
-            if should_collect_garbage() or any(image.finalizers.exist for image in self._images):
+            if should_collect_garbage() or any(
+                image.finalizers.exist or collects_in_locks(image.program, seed)
+                for image in self._images
+            ):
                 CURRENT.dying = True
                 try:
                     sweep()
@@ -396,8 +435,14 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         host.statements = 0
         if host.stops or host.stop:
             host.next_stop()
-        CURRENT.watching = host if host.visits is not None or host.breakpoints else None
+        recorder = host.recorder
+        is_watched = recorder is not None or host.collector is not None or host.breakpoints
+        CURRENT.watching = host if is_watched else None
         modules.enter()
+        interpreter = host.interpreter
+        interpreter.enter()
+        if recorder is not None and not host.switches:
+            recorder.watch_files()
         budget.begin()
         locks = CURRENT.locks
         try:
@@ -405,15 +450,15 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
                 first()
             if task is not None:
                 kernel.run(task)
-            elif len(runnable) == 1:
-                if runnable[0].waits is not _TURN:
-                    kernel.run(runnable[0])
             elif runnable:
                 self._run_each([t for t in runnable if t.waits is not _TURN])
             if modules.finalizers.exist:
                 self._finalize(host)
         finally:
             budget.end()
+            if recorder is not None:
+                recorder.stop_watching_files()
+            interpreter.leave()
             modules.leave()
             CURRENT.stopping = CURRENT.watching = None
         interrupt_now()

@@ -79,6 +79,8 @@ class Aim:
     visit: int = 1
     repeats: bool = False
     """It is set again after each preemption, so every thread that comes is stopped."""
+    is_second: bool = False
+    """It is set only once another thread has been preempted."""
 
 
 class PlacePreempter(Preempter):
@@ -88,14 +90,19 @@ class PlacePreempter(Preempter):
         self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
     ) -> None:
         super().__init__(inner, MAX_PREEMPTIONS, draws, numbers)
-        self._unset = list(aims)
+        self._unset = [aim for aim in aims if not aim.is_second]
+        self._second = [aim for aim in aims if aim.is_second]
         self._repeating: list[Aim] = []
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Set the repeating breakpoints again after a preemption, and then choose as usual."""
         if last is not None and last.preempted:
-            self._unset += [Aim(aim.place, repeats=True) for aim in self._repeating]
+            self._unset += [
+                *self._second,
+                *(Aim(aim.place, repeats=True) for aim in self._repeating),
+            ]
             self._repeating.clear()
+            self._second.clear()
         return super().choose(enabled, last)
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
@@ -120,6 +127,19 @@ class PlacePreempter(Preempter):
         first, *self._planned = *inputs, event
         self._planned.reverse()
         return first
+
+
+class Shuffler(PlacePreempter):
+    """A strategy that preempts threads at many places, and lets them compete again at once.
+
+    It finds races that need several threads to take turns in an order that no single preemption gives.
+    """
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Return the enabled events, mostly without the thread that was preempted last."""
+        others = [event for event in enabled if event not in self._preempted[-1:]]
+        can_switch = any(event[0] in RUNS_CODE for event in others)
+        return others if can_switch and self._draws.below(4) else enabled
 
 
 class CountingPreempter(Preempter):

@@ -23,9 +23,11 @@ from demi.core.world import (
     Step,
     SupportsPlaces,
     World,
+    diagnostics_of,
     supports,
 )
 from demi.interpose.network.model import is_continuation
+from demi.scheduler.strategies.races import find_rivals
 
 StepKind = tuple[int, int, int, str]
 """The kind of event, the node, the sender of a message (else -1), and the label without numbers."""
@@ -91,6 +93,8 @@ class PlaceStats:
     """It, or the statement before it, uses something that two threads use and one of them writes."""
     matters: bool = False
     """Its node has several threads, and it does more than read a file that nobody writes."""
+    rivals: set[str] = field(default_factory=set)
+    """The places of its node with which it races; see `find_rivals`."""
 
 
 @dataclass(slots=True)
@@ -109,6 +113,14 @@ class RunShape:
     places: dict[tuple[int, str], PlaceStats] = field(default_factory=dict)
     meetings: dict[Meeting, None] = field(default_factory=dict)
     """The meetings that event loops allow, as an ordered set."""
+    executed_modules: dict[str, int] = field(default_factory=dict)
+    """The bytes of source of each module that Python threads have executed."""
+    finished_programs: tuple[str, ...] = ()
+    """The nodes whose main function has returned in the first run."""
+    logs_errors: bool = False
+    """A program has logged a programming error in the first run."""
+    needs_time_slices: bool = False
+    """A thread that never waits has kept another one from running."""
     late_starters: set[int] = field(default_factory=set)
     """The asyncio services that set their state only after some events."""
 
@@ -186,6 +198,8 @@ class ShapeRecorder:
 
     def finish(self) -> None:
         """Work out at which places the threads of this run conflict."""
+        if self._world.capabilities.turns == STATEMENTS:
+            self._add_thread_facts()
         self._shape.runs += 1
         visits = dict.fromkeys(self._run_visits)
         threads, users = defaultdict[int, set[int]](set), defaultdict[Hashable, set[int]](set)
@@ -214,6 +228,17 @@ class ShapeRecorder:
                     and _names_state(visit)
                 ):
                     after_conflict.add(thread)
+
+    def _add_thread_facts(self) -> None:
+        """Add what a run of Python threads has executed, how it has ended, and where it has raced."""
+        shape, facts = self._shape, diagnostics_of(self._world)
+        shape.executed_modules.update(facts.executed_modules)
+        shape.needs_time_slices |= facts.needs_time_slices
+        if not shape.runs:
+            shape.finished_programs = tuple(facts.finished_programs)
+            shape.logs_errors = facts.has_logged_error
+        for key, rivals in find_rivals(self._run_visits).items():
+            shape.places[key].rivals |= rivals
 
 
 def _names_state(visit: PlaceVisit) -> bool:

@@ -1,4 +1,4 @@
-"""Replace `os`, `fcntl` and `atexit`, and patch a node's `random` and `logging`.
+"""Replace `os` and `fcntl`, and patch a node's `random` and `logging`.
 
 Most of `os` is harmless, so its replacement is a copy in which only entropy, pipes, process ids and
 exiting are simulated. The audit hook stops whatever else would reach the real machine. Files are
@@ -7,7 +7,6 @@ handled by `python/filesystem.py`.
 
 from __future__ import annotations
 
-import atexit as real_atexit
 import errno
 import fcntl as real_fcntl
 import io
@@ -291,12 +290,6 @@ def os_module(environ: Mapping[str, str]) -> types.ModuleType:
     return module
 
 
-def atexit_module() -> StubModule:
-    """Return a replacement for `atexit` that runs nothing, since nodes end by crashing."""
-    offers = {"register": lambda func, *args, **kwargs: func, "unregister": lambda func: None}
-    return StubModule("atexit", offers, real_atexit)
-
-
 def hold_random(module: types.ModuleType) -> None:
     """Patch a node's `random`, so that unseeded generators take their seed from the node."""
     kind = module.Random
@@ -337,6 +330,8 @@ def hold_logging(module: Any, lines: list[OutputLine]) -> None:
         """Append a log record to the node's output lines, unless the run is over."""
         if not CURRENT.dying:
             trace = module.Formatter().formatException(record.exc_info) if record.exc_info else ""
+            if record.exc_info and CURRENT.host is not None:
+                CURRENT.host.note_logged(record.exc_info[1])
             name = f"{record.module}.{record.funcName}:{record.lineno}"
             text = record.getMessage()
             lines.append(

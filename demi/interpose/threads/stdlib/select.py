@@ -10,6 +10,7 @@ from typing import Any
 
 from demi.interpose.network.host import NVAL, Waitable
 from demi.interpose.network.nodes import NodePorts
+from demi.interpose.python.call_sites import importing_modules
 from demi.interpose.python.patching import StubModule
 from demi.interpose.threads.descriptors import ClosedThing
 from demi.interpose.threads.host import CURRENT, ThreadHost, Threadlets, WaitSlot, here, monotonic
@@ -32,6 +33,8 @@ def fail(code: int) -> OSError:
 
 def keep(host: ThreadHost, target: Any) -> int:
     """Allocate a descriptor for a socket or pipe."""
+    if CURRENT.task is None:
+        host.opened_at_import.update(importing_modules()[:1])
     fd = host.next_fd
     host.next_fd += 1
     host.fds[fd] = target

@@ -11,8 +11,9 @@ import math
 import signal as real_signal
 import types
 from functools import partial
+from typing import Any
 
-from demi.interpose.threads.host import CURRENT, Task, ThreadHost, here
+from demi.interpose.threads.host import CURRENT, Task, here
 from demi.interpose.threads.kernel import kernel
 
 _SIGNAL = "a signal"
@@ -44,10 +45,14 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
         host.signal = int(number)
         kernel().wake(waits[0])
         return
-    handler = host.handlers.get(int(number), real_signal.SIG_DFL)
+    handler = _handler_of(number)
+    if handler is real_signal.default_int_handler and not _is_bare():
+        handler = _raise_keyboard_interrupt
     if callable(handler) and not isinstance(handler, real_signal.Handlers):
-        main = _main_thread(host)
-        if main is None or main is CURRENT.task or host.machine.lax:
+        main = host.main_thread()
+        if main is None and handler is _raise_keyboard_interrupt:
+            end_program(f"signal {int(number)}")
+        elif main is None or main is CURRENT.task or host.machine.lax:
             handler(number, None)
         else:
             wakes = to is None or to == main.ident
@@ -56,15 +61,35 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
         end_program(f"signal {int(number)}")
 
 
+def _is_bare() -> bool:
+    """Return whether the run has the rules under which SIGINT has no handler by default."""
+    network = kernel().network
+    return network is None or bool(network.rules.bare_interpreter)
+
+
+def _handler_of(number: int) -> Any:
+    """Implement `signal.getsignal`."""
+    has_default = number == real_signal.SIGINT and not _is_bare()
+    default = real_signal.default_int_handler if has_default else real_signal.SIG_DFL
+    return here().handlers.get(int(number), default)
+
+
+def _raise_keyboard_interrupt(number: int, frame: object) -> None:
+    """Handle SIGINT as Python does. If nothing catches the exception, the program ends by the signal."""
+    error = here().interruption = KeyboardInterrupt()
+    raise error
+
+
+def interrupt_main(number: int = real_signal.SIGINT) -> None:
+    """Implement `_thread.interrupt_main`, which does not end a wait of the main thread."""
+    if callable(_handler_of(number)):
+        _raise_signal(number)
+
+
 def _raise_signal(number: int) -> None:
     """Implement `signal.raise_signal`."""
     task = CURRENT.task
     signals_itself(number, to=None if task is None else task.ident)
-
-
-def _main_thread(host: ThreadHost) -> Task | None:
-    """Return the main thread, or None if it has ended."""
-    return next((task for task in host.tasks if task.ident == host.main_ident), None)
 
 
 class AlarmClock:
@@ -136,7 +161,7 @@ def _get_timer(which: int) -> tuple[float, float]:
 
 def _signal(number: int, handler: object) -> object:
     """Implement `signal.signal`."""
-    before = here().handlers.get(int(number), real_signal.SIG_DFL)
+    before = _handler_of(number)
     here().handlers[int(number)] = handler
     return before
 
@@ -147,7 +172,7 @@ def signal_module() -> types.ModuleType:
     vars(module).update(vars(real_signal))
     vars(module).update(
         signal=_signal,
-        getsignal=lambda number: here().handlers.get(int(number), real_signal.SIG_DFL),
+        getsignal=_handler_of,
         set_wakeup_fd=lambda fd, **kwargs: -1,
         siginterrupt=lambda number, flag: None,
         raise_signal=_raise_signal,

@@ -8,18 +8,29 @@ handle.
 from __future__ import annotations
 
 import _thread
+import ctypes
 import functools
 import sys
+import weakref
 from types import SimpleNamespace
 from typing import Any
 
 import greenlet
 
-from demi.interpose.python.locks import BaseLock, BaseRLock, Local, check_timeout, register_threads
-from demi.interpose.python.patching import StubModule
+from demi.interpose.python.locks import (
+    BaseLock,
+    BaseRLock,
+    Local,
+    LocalStorage,
+    check_timeout,
+    register_first_use,
+    register_threads,
+)
+from demi.interpose.python.patching import PatchTable, StubModule
 from demi.interpose.threads.host import CURRENT, Task, here
 from demi.interpose.threads.kernel import kernel
 from demi.interpose.threads.places import ACQUIRE, RELEASE
+from demi.interpose.threads.stdlib.signals import interrupt_main
 
 
 def start_new_thread(func: object, args: object, kwargs: object = None) -> int:
@@ -111,6 +122,7 @@ def thread_module() -> StubModule:
         "_ExceptHookArgs": lambda args: SimpleNamespace(
             exc_type=args[0], exc_value=args[1], exc_traceback=args[2], thread=args[3]
         ),
+        "interrupt_main": interrupt_main,
         "exit": _exit,
         "exit_thread": _exit,
         "stack_size": _stack_size,
@@ -239,6 +251,9 @@ class Lock(BaseLock):
 
     def release(self) -> None:
         """Release the lock, and offer a preemption at the releasing line."""
+        host = CURRENT.watching
+        if host is not None and host.collector is not None and self.owner is CURRENT.task:
+            host.collector()
         self.owner = None
         BaseLock.release(self)
         if CURRENT.watching is not None:
@@ -313,7 +328,49 @@ def _running_thread() -> int | None:
     return None if CURRENT.host is None else CURRENT.host.main_ident
 
 
+def _note_local(storage: LocalStorage) -> None:
+    """Remember that the running thread has data in a thread-local object."""
+    if CURRENT.task is not None:
+        CURRENT.task.locals.append(weakref.ref(storage))
+
+
 register_threads(_running_thread)
+register_first_use(_note_local)
+
+
+class _AsyncRaiser:
+    """Replaces `PyThreadState_SetAsyncExc`, by which libraries raise an exception in another thread."""
+
+    def __init__(self) -> None:
+        self._real = ctypes.pythonapi.PyThreadState_SetAsyncExc
+
+    def __call__(self, ident: Any, exception: Any) -> int:
+        """Have a thread raise an exception once it resumes, and return how many threads were found."""
+        running = CURRENT.task
+        if running is None:
+            self._real.argtypes = getattr(self, "argtypes", None)  # type: ignore[assignment]
+            return int(self._real(ident, exception))
+        number = getattr(ident, "value", ident)
+        task = next((task for task in running.host.tasks if task.ident == number), None)
+        if task is None or kernel().network.rules.bare_interpreter:
+            return 0
+        # A null pointer withdraws the exception, and is the only `py_object` that is false.
+        error = getattr(exception, "value", exception) if exception else None
+        if error is None:
+            task.between = [call for call in task.between if getattr(call, "func", 0) is not _raise]
+        elif task is running:
+            _raise(error)
+        else:
+            kernel().interrupt(task, functools.partial(_raise, error), wakes=False)
+        return 1
+
+
+def _raise(error: type[BaseException]) -> None:
+    """Raise an exception."""
+    raise error
+
+
+ASYNC_EXCEPTIONS = PatchTable([(ctypes.pythonapi, "PyThreadState_SetAsyncExc", _AsyncRaiser())])
 
 
 def get_ident() -> int:

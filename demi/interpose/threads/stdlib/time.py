@@ -7,7 +7,7 @@ from typing import Any
 
 from demi.interpose.python.clock import EPOCH_SECONDS, check_sleep, time_functions
 from demi.interpose.python.patching import StubModule, register_clock
-from demi.interpose.threads.host import CURRENT, monotonic
+from demi.interpose.threads.host import CURRENT, SLEEPING, monotonic
 from demi.interpose.threads.kernel import kernel
 
 
@@ -17,7 +17,7 @@ def sleep(seconds: float) -> None:
     if seconds == 0:
         kernel().pause()
     else:
-        kernel().block(seconds, "time to pass")
+        kernel().block(seconds, SLEEPING)
 
 
 def wall() -> float:

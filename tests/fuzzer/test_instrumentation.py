@@ -1,0 +1,231 @@
+"""Without any option, a search of threads finds races and hangs that the target has not prepared for."""
+
+from __future__ import annotations
+
+import pytest
+
+import demi
+from demi.core.invariant import Severity
+from demi.fuzzer.instrumentation import BLOCK_RUNS, modules_to_try
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.survey import shape_of
+from demi.scheduler.execute import Subject
+from tests.fuzzer.test_tactics import AUGMENTED, interrupts, program
+
+
+def possible(target, runs=BLOCK_RUNS):
+    """Return the minimized run of what the first runs of the variant find, which must be only possible."""
+    (found,) = demi.fuzz(target, seed=BLOCK_RUNS, runs=runs, strict=True).violations
+    assert found.best.violation.severity is Severity.POSSIBLE
+    return found.best
+
+
+def test_only_unprotected_uses_of_one_object_race(tmp_path):
+    source = """
+class Tally:
+    def __init__(self):
+        self.count, self.lock = 0, threading.Lock()
+    def add(self):
+        self.count = 1
+        pass
+shared, guarded = Tally(), Tally()
+class Private(Tally):
+    def add(self):
+        self.count = 1
+        pass
+class Guarded(Tally):
+    def add(self):
+        with self.lock:
+            pass
+            self.count = 1
+guarded = Guarded()
+def work():
+    Private().add()
+    guarded.add()
+    shared.add()
+def main():
+    together(work, work)
+"""
+    target = program(tmp_path, source, switches=("racing",)).target
+    with Subject(target, {}) as subject:
+        places = shape_of(subject, make_plan(target, {}, (), "", 3, 0)).places
+    assert "racing.Tally.add+1" in places[0, "racing.Tally.add+1"].rivals
+    assert not places[0, "racing.Private.add+1"].rivals
+    assert not places[0, "racing.Guarded.add+3"].rivals
+
+
+@pytest.mark.parametrize(
+    ("use", "place"),
+    [
+        ("return box.item and box.item.upper()", "racing.use+1 part 1"),
+        ("return box.item.upper() if box.item else ''", "racing.use+1 part 1"),
+        (
+            "del box.table[next(iter(box.table), 0) if box.table else box.table.setdefault(0, 0)]",
+            "part",
+        ),
+    ],
+)
+def test_a_thread_is_preempted_inside_a_statement(use, place, tmp_path):
+    source = f"""
+class box:
+    item, table = "a", {{1: 1}}
+def use():
+    {use}
+def clear():
+    box.item, box.table = None, {{}}
+def main():
+    together(use, clear)
+"""
+    assert place in interrupts(possible(program(tmp_path, source)))[-1]["at"]
+
+
+def test_a_divided_augmented_assignment_is_possible_and_says_so(tmp_path):
+    assert "without the GIL" in possible(program(tmp_path, AUGMENTED)).violation.detail.text
+
+
+def test_the_modules_that_run_are_instrumented_whoever_imports_them(tmp_path):
+    (tmp_path / "inner").mkdir()
+    (tmp_path / "inner/__init__.py").write_text(
+        "from inner import idle, used\ndef call(): used.f()"
+    )
+    (tmp_path / "inner/used.py").write_text("def f(): pass")
+    (tmp_path / "inner/idle.py").write_text("def f(): pass")
+    (tmp_path / "outer.py").write_text("import inner\njobs = [inner.call] * 2")
+    source = "from outer import jobs\ndef main():\n    together(*jobs)\n"
+    target = program(tmp_path, source, path=(str(tmp_path),)).target
+    with Subject(target, {}) as subject:
+        modules = modules_to_try(subject, make_plan(target, {}, (), "", 3, 0))
+    assert modules == ["inner.__init__", "inner.used", "outer", "racing"]
+
+
+DEADLOCK = """
+a, b = threading.Lock(), threading.Lock()
+def one():
+    with a, b: pass
+def other():
+    with b, a: pass
+def main():
+    for job in (one, other):
+        threading.Thread(target=job).start()
+"""
+LOST_WAKE_UP = """
+changed, state = threading.Condition(), []
+def wait():
+    if not state:
+        with changed:
+            changed.wait()
+def notify():
+    with changed:
+        state.append(1)
+        changed.notify()
+def main():
+    together(notify, wait)
+"""
+
+
+@pytest.mark.parametrize(
+    ("source", "words"), [(DEADLOCK, "wait for each other"), (LOST_WAKE_UP, "has not returned")]
+)
+def test_a_hang_is_possible_without_an_obligation(source, words, tmp_path):
+    violation = possible(program(tmp_path, source)).violation
+    assert violation.fingerprint == "threads_end/deadlock"
+    assert words in violation.detail.text
+
+
+def test_a_main_function_that_always_waits_is_no_hang(tmp_path):
+    source = "def main():\n    together(int, int)\n    threading.Event().wait()\n"
+    assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=8, strict=True)
+
+
+def test_a_finalizer_runs_in_a_thread_that_holds_its_lock(tmp_path):
+    source = """
+import queue
+returned = queue.{}()
+class Lease:
+    def __del__(self):
+        returned.put(1)
+def main():
+    together(int)
+    lease = Lease()
+    lease.me = lease
+    del lease
+    returned.put(0)
+"""
+    run = possible(program(tmp_path, source.format("Queue")))
+    assert "garbage collector" in run.violation.detail.condition
+    reentrant = program(tmp_path, source.format("SimpleQueue"))
+    assert not demi.fuzz(reentrant, seed=BLOCK_RUNS, runs=BLOCK_RUNS, strict=True)
+
+
+SPINNING = """
+import time
+table, is_over = {}, False
+def hammer():
+    while not is_over:
+        table[1] = 1
+        %s
+def main():
+    global is_over
+    for _ in range(2):
+        threading.Thread(target=hammer).start()
+    time.sleep(0.1)
+    is_over = True
+"""
+
+
+def spinning(folder, source):
+    (folder / "spinning.py").write_text("import threading\n" + source)
+    return demi.programs("spin", {"app": f"{folder}/spinning.py:main"}, wall=0.2)
+
+
+def test_threads_that_never_wait_get_time_slices(tmp_path):
+    assert not demi.fuzz(spinning(tmp_path, SPINNING % "table.pop(1, 0)"), runs=5, strict=True)
+    assert possible(spinning(tmp_path, SPINNING % "del table[1]")).violation.detail.key.startswith(
+        "KeyError"
+    )
+
+
+def test_a_thread_that_loops_for_ever_alone_still_fails(tmp_path):
+    source = (
+        "def loop():\n    while True: pass\ndef main():\n    t = threading.Thread(target=loop)\n"
+    )
+    target = spinning(tmp_path, source + "    t.start()\n    t.join()\n")
+    (found,) = demi.fuzz(target, runs=2, minimize=False).violations
+    assert found.violation.detail.key.startswith("StuckError")
+
+
+LOGGING = """
+import logging
+table = {%s}
+def take():
+    try:
+        if table:
+            table.popitem()
+        %s
+    except KeyError:
+        logging.exception("failed")
+def main():
+    together(take, take)
+"""
+
+
+def test_an_error_that_is_only_logged_is_possible_unless_ordinary_runs_log_one(tmp_path):
+    violation = possible(program(tmp_path, LOGGING % ("1: 1", ""))).violation
+    assert violation.fingerprint.startswith("logged_error/KeyError@take")
+    usual = program(tmp_path, LOGGING % ("", "table[1]"))
+    assert not demi.fuzz(usual, seed=BLOCK_RUNS, runs=8, strict=True)
+
+
+def test_a_weakref_finalizer_runs_in_a_thread_that_holds_its_lock(tmp_path):
+    source = """
+import queue, weakref
+returned = queue.Queue()
+def main():
+    together(int)
+    def lease(): pass
+    lease.me = lease
+    weakref.finalize(lease, returned.put, 1)
+    del lease
+    returned.put(0)
+"""
+    assert "garbage collector" in possible(program(tmp_path, source)).violation.detail.condition
