@@ -19,7 +19,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import demi
-from demi.core.target import configure
+from demi.core.target import configure, configure_recorded
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
 from demi.minimizer.driver import minimize
@@ -46,7 +46,7 @@ def originals(seeds: int, shipped: bool) -> Iterator[tuple[str, Subject, Trace]]
         trace = load(file)
         if ".min." not in file.name:
             target = target_named(trace.header.target)
-            subject = Subject(target, configure(target, None, dict(trace.header.config)))
+            subject = Subject(target, configure_recorded(target, trace.header.config))
             yield f"{file.parent.name}/{file.name.partition('.')[0]}", subject, trace
     for name in (*FRESH_TARGETS, *(str(ROOT / "examples" / f"{name}.py") for name in EXAMPLES)):
         target = target_named(name)

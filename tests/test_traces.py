@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.core.target import configure
+from demi.core.target import configure, configure_recorded
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.targets.raft import TARGET as RAFT
@@ -163,7 +163,7 @@ def test_a_network_replays(bug: str) -> None:
     original = load(TRACES / "sdn" / f"{bug}.jsonl.gz")
     minimal = load(TRACES / "sdn" / f"{bug}.min.jsonl")
     for trace in (original, minimal):  # the smaller one often has a smaller network
-        subject = Subject(TARGET, configure(TARGET, "", trace.header.config))
+        subject = Subject(TARGET, configure_recorded(TARGET, trace.header.config))
         try:
             assert replay(subject, trace).divergence is None
         finally:

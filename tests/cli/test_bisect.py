@@ -100,7 +100,9 @@ def test_releases(demi: Demi, releases: dict[str, str]) -> None:
     words = ("bisect", trace, "--target", "toy.py", "--releases", "rules")
     with ThreadPoolExecutor() as pool:  # two bisections install the same releases
         done, other = pool.map(lambda _: demi(*words, "--json", **releases), range(2))
-    assert other.text == done.text
+    # Which progress lines appear depends on the clock.
+    first, second = (re.sub(r"bisect: testing .*\n", "", result.text) for result in (done, other))
+    assert first == second
     summary = done.last("summary")
     assert done.code == 0, done.text
     assert (summary["verdict"], summary["version"]) == ("corrected", "1.4")

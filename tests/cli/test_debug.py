@@ -214,7 +214,11 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
                 typed("at 13", "node n3", "thread 3", "c"),  # none of them exists
                 0,
                 [
-                    *("*** the trace has steps 1 to 12", "*** no node 'n3'", "*** thread N"),
+                    *(
+                        "*** the trace has steps 1 to 12",
+                        "*** no node 'n3'",
+                        "*** usage: thread N, where N is a number",
+                    ),
                     "ended     as recorded: MoneyKept",
                 ],
             ),

@@ -75,7 +75,7 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "debug": [((), "D", at(22, f"no terminal for a debugger; run: demi debug {MCS} --at 22"))],
     "diff": [((), "d", shows(" A     B n1"))],
     "fold": [((), "z", at(22, "press d to compare two"))],
-    "calls": [((), "t", at(22, "no tree"))],
+    "calls": [((), "t", at(22, "the request tree needs one trace that has calls"))],
     "panels": [((), "v", lambda s: "both leader of term 2" not in s.text())],
     "copy": [
         ((), "y", lambda s: s.app.clipboard == f"demi replay {MCS}"),
@@ -163,7 +163,7 @@ def test_typing_a_goal_a_filter_and_a_search() -> None:
         assert len(session.model.rows) == 5, "four timers and the violation"
         await session.press("f", *["backspace"] * 20)
         await session.type("kin:timer")
-        assert "no filter 'kin'" in session.text()
+        assert "no filter called 'kin'" in session.text()
         assert len(session.model.rows) == 5, "a faulty filter leaves the old one"
         await session.press("escape")
         assert len(session.model.rows) == 22
