@@ -36,7 +36,9 @@ from demi.core.events import Wait
 from demi.core.invariant import Invariant
 from demi.core.target import (
     EPISODES,
+    LATENCY,
     TIME_SLICES,
+    TRIED,
     TRY_HANGS,
     TRY_LOGS,
     TRY_SWITCHES,
@@ -129,6 +131,7 @@ class _Programs:
         TRY_HANGS,
         TRY_LOGS,
         TIME_SLICES,
+        LATENCY,
     )
 
     def __init__(
@@ -210,6 +213,7 @@ class _Programs:
             switches=switches,
             free_threaded=is_free == "true",
             time_slices=given.get(TIME_SLICES, str(program.time_slices)).lower() == "true",
+            defers_loop=given.get(LATENCY, "").lower() in ("true", TRIED),
         )
 
     def _program(self, name: str, main: object) -> Program:

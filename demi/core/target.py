@@ -29,7 +29,8 @@ _EMPTY: Mapping[str, Any] = MappingProxyType({})
 TRY_SWITCHES = "try_switches"
 """The setting by which a search preempts between the statements of modules that the target has not named."""
 LATENCY = "latency"
-"""The setting that, if true, lets asyncio services wait for connections, name lookups and executors."""
+"""The setting that, if true, lets asyncio services wait for connections, name lookups and executors,
+and begins the event loop of a threaded program with an event."""
 TRIED = "tried"
 """The value of `latency` that a search gives by itself. What needs it is only a possible violation."""
 TRY_HANGS = "try_hangs"

@@ -228,6 +228,8 @@ class RunDiagnostics:
     """A threaded program has logged an exception that looks like a programming error."""
     needs_time_slices: bool = False
     """A thread never waited, and so kept another thread of its node from running."""
+    starts_event_loop: bool = False
+    """A threaded program has run an event loop before the first event."""
 
 
 # ---- optional protocols
@@ -256,9 +258,16 @@ AT_PLACE, VISIT, TURNS, SECONDS, FUNCTION = "at", "visit", "turns", "seconds", "
 """The arguments of the input `interrupt`.
 
 `at` and `visit` set a breakpoint. `seconds` lets the timers that are due within that time overtake
-messages and ready threads. With `turns` in addition, a process loses that time before that turn of
-its event loop. `turns` alone preempts the node's next step after a count. `function` and `seconds`
+messages and ready threads. With `turns` in addition, a process or a threaded program loses that time
+before that turn of its event loop.
+
+`turns` alone preempts the node's next step after a count. `function` and `seconds`
 stall one thread of a process at the entry of that function.
+"""
+
+READ = "read"
+"""Another argument of `interrupt`: an asyncio service reads only so many bytes of its next message at
+first, or all but so many if the number is negative. With 0, the message waits to be read with the next.
 """
 
 COLLECT, LOG, FAIL = "collect", "log", "fail"
@@ -329,7 +338,16 @@ class LoopTurn(NamedTuple):
 
 @runtime_checkable
 class SupportsLoopTurns(Protocol):
-    """A world of event loops that can report their turns, their start-up and their unhandled errors."""
+    """A world of event loops that can report their turns, reads, start-up and their unhandled errors."""
+
+    def is_read_by_library(self, event: Event) -> bool:
+        """Return whether an event delivers bytes of a stream that code outside the target's own reads."""
+
+    def next_on_stream(self, event: Event) -> Event | None:
+        """Return the delivery of the bytes that follow those of an event, if they are in flight."""
+
+    def packet(self, event: Event) -> Any:
+        """Return the message of a delivery, which has its bytes in `data`."""
 
     def has_state(self, node: int) -> bool:
         """Return whether a node is up and has set its state."""

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 
-from demi.core.target import TIME_SLICES, TRY_HANGS, TRY_LOGS, TRY_SWITCHES
+from demi.core.target import LATENCY, TIME_SLICES, TRIED, TRY_HANGS, TRY_LOGS, TRY_SWITCHES
 from demi.core.world import STATEMENTS, diagnostics_of
 from demi.fuzzer.hangs import is_hang_check
-from demi.fuzzer.latency import with_latency_for_seed
+from demi.fuzzer.latency import can_start, with_latency_for_seed
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, with_drawn_settings
 from demi.fuzzer.survey import shape_of
 from demi.scheduler.execute import Subject
@@ -81,6 +81,12 @@ def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
             settings[TRY_HANGS] = ",".join(shape.finished_programs if is_closed else ())
     if shape.needs_time_slices:
         settings[TIME_SLICES] = "true"
+    # Among several nodes, a server whose loop starts late would refuse its clients.
+    is_alone = len(subject.world.names) == 1 and LATENCY not in subject.config
+    if settings and is_alone and shape.starts_event_loop:
+        variant = subject.variant({**settings, LATENCY: TRIED})
+        if variant is not None and can_start(variant):
+            return variant
     return subject.variant(settings) if settings else None
 
 

@@ -26,7 +26,7 @@ def with_latency_for_seed(subject: Subject, seed: int) -> Subject:
     if not (is_possible and has_latency(seed)):
         return subject
     variant = subject.variant({LATENCY: TRIED})
-    return variant if variant is not None and _can_start(variant) else subject
+    return variant if variant is not None and can_start(variant) else subject
 
 
 def has_latency(seed: int) -> bool:
@@ -34,7 +34,7 @@ def has_latency(seed: int) -> bool:
     return seed // LATENCY_BLOCK_RUNS % 3 == 1
 
 
-def _can_start(subject: Subject) -> bool:
+def can_start(subject: Subject) -> bool:
     """Return whether a system starts without an error, such as that of an invariant which reads a state
     that is not there yet.
     """

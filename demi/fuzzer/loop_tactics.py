@@ -2,8 +2,8 @@
 
 Three runs of five arrange a meeting: one event arrives between two turns of another one's step. They
 rotate through the kinds of both events and the turns, and half of them go to the meetings in which a
-task is cancelled. The other runs rotate through delays, timers that expire together, blind
-interruptions and no disturbance. As in `tactics.py`, a run depends only on its seed and on the survey.
+task is cancelled. The other runs rotate through delays, timers that expire together, uneven reads,
+blind interruptions and no disturbance. A run depends only on its seed and on the survey.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from demi.scheduler.strategies.meetings import (
     StartAwaiter,
     TimerBatcher,
 )
+from demi.scheduler.strategies.reads import ReadJoiner, ReadSplitter
 from demi.scheduler.strategies.shape import RunShape, StepKind
 from demi.scheduler.strategies.wrappers import InputNumbers
 
@@ -60,6 +61,10 @@ class LoopTactic(Enum):
     """Delay a message until no other is left."""
     TIMEOUT = auto()
     """Delay a message until a timer has fired."""
+    SPLIT = auto()
+    """Let a library read a message in two parts."""
+    JOIN = auto()
+    """Let a library read two messages together."""
     SLOW_THREAD = auto()
     """Delay a ready thread until a timer has fired."""
 
@@ -67,6 +72,7 @@ class LoopTactic(Enum):
 _ROTATION = (
     *(LoopTactic.NONE, LoopTactic.BLIND, LoopTactic.TIMEOUT, LoopTactic.BATCH, LoopTactic.NONE),
     *(LoopTactic.SLOW_THREAD, LoopTactic.BLIND, LoopTactic.DELAY, LoopTactic.TIMEOUT),
+    *(LoopTactic.JOIN, LoopTactic.SPLIT),
 )
 
 
@@ -139,7 +145,9 @@ class LoopTactician:
         return tactic in (LoopTactic.NONE, LoopTactic.BLIND) or bool(self._messages_for(tactic))
 
     def _messages_for(self, tactic: LoopTactic) -> list[StepKind]:
-        """Return the kinds of messages that a tactic can delay."""
+        """Return the kinds of messages to which a tactic applies."""
+        if tactic in (LoopTactic.SPLIT, LoopTactic.JOIN):
+            return [kind for kind, stats in self._shape.kinds.items() if stats.is_read_by_library]
         return [
             kind
             for kind, stats in self._shape.kinds.items()
@@ -160,6 +168,10 @@ class LoopTactician:
             return ThreadDelayer(strategy, self._max_delay, draws, numbers)
         kind = pick_in_turn(self._messages_for(tactic), turn)
         anchor = draw_anchor(self._shape, kind, draws.below)
+        if tactic is LoopTactic.SPLIT:
+            return ReadSplitter(strategy, anchor, draws, numbers)
+        if tactic is LoopTactic.JOIN:
+            return ReadJoiner(strategy, anchor, draws, numbers)
         if tactic is LoopTactic.DELAY:
             return Delayer(strategy, anchor, 0.0, False, draws, numbers)
         overrides_policy = self._plan.profile.race_timers

@@ -56,9 +56,7 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
     events = last_discovery = 0
     for seed in range(max_runs):
         program = _without_faults(generate(plan.profile, world.names, seed))
-        if (
-            in_loops and seed % 2
-        ):  # What follows a fault, such as a reconnect, can be interrupted, too.
+        if in_loops and seed % 2:  # What follows a fault can be interrupted, too.
             program = generate(without_spacing(plan.profile), world.names, seed, follow=True)
         strategy: Strategy = Deviate(0, min(plan.steps, _INPUT_SPREAD_STEPS))
         if seed and not in_processes:  # Some code runs only after a preemption.
@@ -68,7 +66,7 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         known = len(shape.kinds) + len(shape.places) + len(shape.meetings)
         recorder = (MeetingRecorder if in_loops else ShapeRecorder)(world, shape)
         try:
-            events += execute_from_start(
+            outcome = execute_from_start(
                 subject,
                 start_of(subject, observer),
                 strategy,
@@ -77,13 +75,15 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
                 steps=plan.steps,
                 observer=observer,
                 late_observer=recorder,
-            ).steps
+            )
         except DemiError:
             break  # The search will meet the same error, and report it with its seed.
         recorder.finish()
+        events += outcome.steps
+        is_blocked = outcome.violation and outcome.violation.detail.key.startswith("Blocks@")
         if len(shape.kinds) + len(shape.places) + len(shape.meetings) > known:
             last_discovery = seed
-        if shape.needs_time_slices:
+        if shape.needs_time_slices or is_blocked:
             break  # Every further run would use up the wall-time limit of a step.
         if events >= MAX_EVENTS or seed - last_discovery >= (1 if in_processes else PATIENCE_RUNS):
             break

@@ -31,6 +31,7 @@ from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
 from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, LoopStaller
 from demi.scheduler.strategies.interruptions import Pauser, WorkerSpreader
+from demi.scheduler.strategies.meetings import MAX_AIMED_TURN
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
@@ -69,17 +70,19 @@ class Tactic(Enum):
     TIMEOUT = auto()
     """Delay a message or a ready thread until a timer has fired."""
     STALL = auto()
-    """Let a timer expire between two turns of the event loop of a process."""
+    """Let a timer expire between two turns of an event loop."""
 
 
 _THREAD_ROTATION = (
     *(Tactic.CONFLICT, Tactic.NONE, Tactic.RACE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.SHUFFLE),
     *(Tactic.PLACE, Tactic.CONFLICT, Tactic.RACE, Tactic.NONE, Tactic.CONFLICT, Tactic.RACE),
     *(Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE, Tactic.DELAY),
+    *(Tactic.STALL,) * 6,  # only for programs that run an event loop, such as trio's
 )
 _PREEMPTING_ROTATION = (
     *(Tactic.RACE, Tactic.SHUFFLE, Tactic.RACE, Tactic.CONFLICT, Tactic.RACE, Tactic.SHUFFLE),
     *(Tactic.RACE, Tactic.PLACE, Tactic.RACE, Tactic.COUNT, Tactic.RACE),
+    *(Tactic.STALL,) * 2,
 )
 _PROCESS_ROTATION = (
     *(Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.STALL, Tactic.DELAY, Tactic.PLACE),
@@ -184,6 +187,8 @@ class _Tactician:
         racing = [(kind, stats) for kind, stats in kinds if stats.races_timer and self._max_delay]
         if tactic is Tactic.TIMEOUT:
             return [kind for kind, stats in racing if stats.can_wait]
+        if not self._in_processes and self._max_delay:  # The step itself may set the timeout.
+            racing = [*kinds]
         return [kind for kind, stats in racing if stats.loop_turns and kind[0] <= Kind.TIMER]
 
     def _apply(self, tactic: Tactic, strategy: Strategy) -> Strategy:
@@ -199,11 +204,12 @@ class _Tactician:
         if tactic in (Tactic.RACE, Tactic.SHUFFLE):
             return self._race(strategy) if tactic is Tactic.RACE else self._shuffle(strategy)
         if tactic is Tactic.STALL:
+            most = MAX_STALLED_TURN if self._in_processes else MAX_AIMED_TURN
             kind, turn = self._next_of(
                 [
                     (kind, 1 + turn)
                     for kind in self._kinds_for(tactic)
-                    for turn in range(min(self._shape.kinds[kind].loop_turns, MAX_STALLED_TURN))
+                    for turn in range(min(self._shape.kinds[kind].loop_turns, most))
                 ]
             )
             return LoopStaller(strategy, self._anchor(kind), turn, self._max_delay, draws, numbers)

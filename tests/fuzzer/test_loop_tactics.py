@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import threading
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -222,3 +223,74 @@ def test_inputs_wait_for_the_state_that_they_use():
         return "eight" if view["app"] and view["app"].count == 8 else None
 
     assert all(demi.fuzz(target, seed=seed, runs=1, minimize=False) for seed in (1, 2, 3, 5, 6, 7))
+
+
+class OneLinePerRead(asyncio.Protocol):
+    def data_received(self, data):
+        if data.count(b"\n") != 1 or not data.endswith(b"\n"):
+            print("joined" if data.count(b"\n") > 1 else "split")
+
+
+class LibraryProtocol(OneLinePerRead):
+    __module__ = "some_library"
+
+
+@pytest.mark.parametrize("symptom", ["split", "joined"])
+@pytest.mark.parametrize(
+    ("protocol", "expected"), [(LibraryProtocol, [Severity.POSSIBLE]), (OneLinePerRead, [])]
+)
+def test_only_a_library_gets_split_and_joined_messages(protocol, expected, symptom):
+    async def app():
+        transport, _ = await asyncio.get_running_loop().create_connection(protocol, "echo", 700)
+        transport.write(b"one\n")
+        transport.write(b"two\n")
+
+    target = watching_log(demi.services("reads", {"echo": echo, "app": app}), symptom)
+    assert severities(target, runs=29) == expected
+
+
+def test_a_thread_can_be_overtaken_before_it_calls_the_loop():
+    async def app():
+        loop = asyncio.get_running_loop()
+        result = loop.create_future()
+
+        def work():
+            if not result.done():
+                loop.call_soon_threadsafe(result.set_result, None)
+
+        threading.Thread(target=work).start()
+        await asyncio.sleep(0)
+        result.cancel()
+
+    target = watching_log(demi.services("bridge", {"app": app}, threads=True), "InvalidStateError")
+    assert severities(target, runs=31) == [Severity.POSSIBLE]
+
+
+LOOP_IN_THREAD = """
+import asyncio
+
+async def work():
+    {first}
+    async with asyncio.timeout(0.05):
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+
+def main():
+    asyncio.run(work())
+"""
+
+
+@pytest.mark.parametrize(
+    ("first", "options", "expected"),
+    [
+        ("await asyncio.sleep(1)", {}, [Severity.POSSIBLE]),
+        ("pass", {}, [Severity.POSSIBLE]),
+        ("await asyncio.sleep(1)", {"timers": "ordered"}, []),
+    ],
+)
+def test_a_timeout_expires_between_two_turns_of_a_threaded_program(
+    tmp_path, first, options, expected
+):
+    (tmp_path / "looping.py").write_text(LOOP_IN_THREAD.format(first=first))
+    target = demi.programs("looping", {"app": f"{tmp_path}/looping.py:main"}, **options)
+    assert severities(target, runs=128, minimize=False) == expected

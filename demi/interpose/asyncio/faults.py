@@ -3,7 +3,8 @@
 Besides the faults of `network/service_faults.py` and `network/faults.py`, these labels are reserved.
 `power_loss` and `torn_write` are crashes that lose unsynced writes. `skew` shifts a clock by
 `seconds`. `interrupt` preempts the host's next step after some `turns` of its loop, or lets
-timers overtake messages and ready threads for some `seconds`. With `collect`, it collects garbage.
+timers overtake messages and ready threads for some `seconds`. With `collect`, it collects garbage, and with
+`read` it splits or joins messages.
 `time_passes` fires all timers that are due
 within `seconds`, in one event.
 """
@@ -13,8 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import ClassVar
 
+from demi.core.errors import TargetError
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
-from demi.core.world import COLLECT, FAIL, SECONDS
+from demi.core.world import COLLECT, FAIL, READ, SECONDS
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.lifecycle import ServiceLifecycle
 from demi.interpose.asyncio.lost_errors import failed_futures, report_lost_errors
@@ -85,6 +87,8 @@ class FaultyHosts(ServiceLifecycle):
             self.pass_time(node, seconds_of(external, 1.0))
         elif label == INTERRUPT and has_argument(external, COLLECT):
             self._collect_garbage(host, fails=external.args[COLLECT] == FAIL)
+        elif label == INTERRUPT and has_argument(external, READ):
+            self._limit_next_read(host, external)
         elif label == INTERRUPT and has_argument(external, SECONDS):
             seconds = seconds_of(external, 1.0)
             host.mix(b"slow threads until %r" % (host.clock.now + seconds))
@@ -95,15 +99,25 @@ class FaultyHosts(ServiceLifecycle):
         else:
             self.input_now(node, external)
 
+    def _limit_next_read(self, host: Host, interrupt: External) -> None:
+        """Split a host's next message, or leave it unread. Raise TargetError for a bad number of bytes."""
+        size = interrupt.args[READ]
+        if type(size) is not int:
+            raise TargetError(
+                f"the argument {READ!r} of an interrupt must be a whole number", where=interrupt.id
+            )
+        host.first_read = size
+        host.mix(b"reads %d bytes" % size)
+        if not size:
+            host.turns = host.turns or Turns(host)
+            host.turns.stops.append(1)
+
     def _collect_garbage(self, host: Host, fails: bool) -> None:
         """Report a host's lost errors. If `fails` is set, its first unhandled one ends its program."""
         self.run(host.index, host.context.run, report_lost_errors, self.loop, host, self.hosts)
         if fails and host.unhandled is not None and self.current.failure is None:
             self.current.failure = host.unhandled
-            known = filter(
-                None, (self.timers.condition, "an error that is only logged is a failure")
-            )
-            self.timers.condition = ", and ".join(known)
+            self.timers.assume("an error that is only logged is a failure")
             self.stop(host.index, "process")
 
     def nodes_with_errors(self, also_logged: bool) -> list[int]:

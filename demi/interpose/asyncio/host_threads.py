@@ -298,6 +298,7 @@ class HostThreads:
                 return
             try:
                 result = function(*args)
+                wait_for_latency(host, "return")
             except Exception as error:
                 # A variable that outlived this block would keep the program's frames alive.
                 if not future.done():
@@ -465,6 +466,14 @@ def pause(next_action: str) -> None:
         return
     thread.make_runnable(next_action)
     thread.parent.switch()
+
+
+def wait_for_latency(host: Host, next_action: str) -> None:
+    """If the world has latency, let the scheduler preempt the running thread before it tells a loop."""
+    thread = running() if host.loop.has_latency else None
+    if thread is not None:
+        host.loop.has_waited, thread.just_resumed = True, False
+        pause(next_action)
 
 
 def wait(waiting: list[HostThread], seconds: float | None, reason: str) -> bool:

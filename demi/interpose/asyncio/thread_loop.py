@@ -63,8 +63,6 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
         host_threads.wake(self._waiting, "loop")
         return handle
 
-    call_soon_threadsafe = call_soon
-
     def call_later(
         self, delay: float, callback: object, *args: object, context: object = None
     ) -> object:

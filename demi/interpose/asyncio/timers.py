@@ -192,6 +192,11 @@ class Timers:
         if self._policy.word == "bounded" and seconds > self._policy.horizon:
             self.overtakes_until = now + seconds
 
+    def assume(self, condition: str) -> None:
+        """Add to what this run has assumed beyond its target."""
+        if condition not in self.condition:
+            self.condition = ", and ".join(filter(None, (self.condition, condition)))
+
     def note_lateness(self, timer: LoopTimer, since: float | None) -> None:
         """Set `condition` if a timer that is about to fire needs a stalled loop, or a message that is
         later than the policy allows. The oldest deliverable message has waited `since` then.
@@ -204,13 +209,11 @@ class Timers:
             # What began the step may have come just before the timeout, unless it is a timer itself.
             needs_stall = host.turns.has_fired_timer or timer.step == host.loop.steps
             if needs_stall and lost > MAX_TURN_SECONDS:
-                self.condition = f"the event loop of {host.name} stalls between two turns"
+                self.assume(f"the event loop of {host.name} stalls between two turns")
             elif lost > horizon:
                 since = host.clock.now
         if since is not None and since + horizon < timer.due <= self.overtakes_until:
-            self.condition = (
-                f"a timer of {host.name} overtakes a message by more than {horizon:g} s"
-            )
+            self.assume(f"a timer of {host.name} overtakes a message by more than {horizon:g} s")
 
     def is_about_to_expire(self, host: Host) -> bool:
         """Return whether the program of a host has a timer that could expire during a turn of its loop."""

@@ -131,6 +131,7 @@ class ThreadHost(NodeHost):
         self.opened_at_import: set[str] = (
             set()
         )  # the modules whose import has opened a socket or pipe
+        self.defers_loop = False  # see `Program.defers_loop`
         self.time_slices = False  # is a thread that never waits preempted regularly?
         self.recorder: VisitRecorder | None = None  # while `visits` are being recorded
         super().__init__(index, name, clock)
@@ -162,6 +163,7 @@ class ThreadHost(NodeHost):
         self.clock_spins = 0  # how often a thread was made to wait for reading the clock
         self.slices = 0  # that its threads have used up
         self.was_starved = False  # a thread has never waited, although it was not the only one
+        self.turns_until_stall, self.stall_seconds = 0, 0.0  # of an event loop; 0 turns for none
         self.longest = 0  # the most statements of a step
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 

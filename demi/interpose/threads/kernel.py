@@ -142,6 +142,8 @@ class Kernel:
         self.sleepers: dict[tuple[int, int], Task] = {}
         self.failures.clear()
         self.looked = False
+        self.is_starting, self.starts_loop = True, False  # has an event loop run before any event?
+        self.lost_time = ""  # describes the last stall of an event loop
         self.spun.clear()
         for host in self.hosts:
             host.begin(seed)
@@ -169,6 +171,26 @@ class Kernel:
                 stop_running("never waits")
             self.spun.append(SPINS + call_site(2))
             self.block(SPIN_SECONDS, "the clock it spins on")
+
+    def begin_turn(self) -> None:
+        """Count a turn of the running thread's event loop, and let it lose time if a stall is due."""
+        host, task = here(), CURRENT.task
+        if task is None or CURRENT.dying or collecting:
+            return
+        if host.recorder is not None:
+            host.recorder.add_turn(task.ident)
+        if self.is_starting and not self.starts_loop:
+            self.starts_loop = True
+            if host.defers_loop:
+                self.block(0.0, "time to pass")
+        if host.turns_until_stall:
+            host.turns_until_stall -= 1
+            if not host.turns_until_stall:
+                seconds = host.stall_seconds
+                self.lost_time = (
+                    f"{host.name} loses {seconds:.3g} s between two turns of its event loop"
+                )
+                self.block(seconds, "time to pass")
 
     # ---- threads
 

@@ -20,7 +20,7 @@ from demi.core.events import (
     remove_sorted,
 )
 from demi.core.invariant import Failure, View, is_quiescent
-from demi.core.world import AT_PLACE, SECONDS
+from demi.core.world import AT_PLACE, SECONDS, TURNS
 from demi.interpose.breakpoints import check_interrupt, has_argument
 from demi.interpose.canonical import canonical
 from demi.interpose.network.faults import PAUSES, turns_of
@@ -299,10 +299,14 @@ class ThreadLifecycle(ConnectedWorld):
 
     def _interrupt(self, host: ThreadHost, interrupt: External) -> None:
         """Apply an `interrupt` input. Depending on its arguments, it sets a breakpoint, lets timers race
-        with other events, or preempts a coming step after a number of preemption points.
+        with other events, stalls an event loop, or preempts a coming step after a number of
+        preemption points.
         """
         if has_argument(interrupt, AT_PLACE):
             host.breakpoints.add(interrupt)
+        elif has_argument(interrupt, SECONDS) and has_argument(interrupt, TURNS):
+            host.turns_until_stall = turns_of(interrupt)
+            host.stall_seconds = interrupt.args[SECONDS]
         elif has_argument(interrupt, SECONDS):
             self._let_timers_race(interrupt.args[SECONDS])
         else:

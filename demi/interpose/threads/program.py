@@ -122,6 +122,8 @@ class Program:
     """demi has chosen `switches`, so a violation that follows a preemption is only a possible one."""
     time_slices: bool = False
     """A thread that never waits is preempted regularly in the `switches` modules."""
+    defers_loop: bool = False
+    """The start of the run ends at the first turn of an event loop, so that later turns can be stalled."""
 
     def __post_init__(self) -> None:
         """Validate and normalize the options. Raises TargetError."""
@@ -176,7 +178,7 @@ class Image:
         self._imports: list[str] = []  # the names that the main module's source imports
         if program.switches:
             host.switches, host.free_threaded = program.switches, program.free_threaded
-            host.time_slices = program.time_slices
+            host.time_slices, host.defers_loop = program.time_slices, program.defers_loop
             install_finder()
         self.modules: Modules = {
             "_thread": thread_module(),

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from demi.core.world import UNKNOWN_OWNER, PlaceVisit
+from demi.core.world import POLL_PLACE, UNKNOWN_OWNER, PlaceVisit
 from demi.interpose.threads.places import Place
 
 MAX_VISITS = 64
@@ -48,6 +48,10 @@ class VisitRecorder:
                 accesses=place.accesses, owner=self._number_of(owner), locks=locks
             )
         self._visits.append(visit)
+
+    def add_turn(self, thread: int) -> None:
+        """Record that the event loop of a thread begins another turn."""
+        self._visits.append(PlaceVisit(self._node, POLL_PLACE, thread))
 
     def add_lock(self, task: Any, lock: object) -> None:
         """Record that a thread is about to acquire a lock."""

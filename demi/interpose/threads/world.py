@@ -185,6 +185,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             host.up, host.disk = True, None if image.program.files else Disk(date)
         step = self.current
         step.boot_logs = self._boot_all()
+        self.kernel.is_starting = False
         self._view = None
         step.log = tuple(self._log)
         return step
@@ -355,6 +356,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         facts = replace(
             super().diagnostics(),
             finished_programs=[host.name for host in hosts if host.up and not host.main_thread()],
+            starts_event_loop=self.kernel.starts_loop,
             has_logged_error=any(host.logged_error for host in hosts),
             needs_time_slices=any(host.was_starved and not host.time_slices for host in hosts),
         )
@@ -387,6 +389,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
         violation = super().qualify(violation)
+        if self.kernel.lost_time and self._policy.word == "ordered":
+            known = filter(None, (violation.detail.condition, self.kernel.lost_time))
+            violation = violation.with_condition(", and ".join(known))
         if any(host.collector and host.collector.has_finalized for host in self.kernel.hosts):
             violation = violation.with_condition(_COLLECTED)
         is_sliced = any(host.slices for host in self.kernel.hosts)

@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Protocol, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
-from demi.core.world import SECONDS, TURNS, Step, World, due_of, node_time_of
+from demi.core.world import SECONDS, STATEMENTS, TURNS, Step, World, due_of, node_time_of
 from demi.scheduler.strategies.base import Draws, Strategy
-from demi.scheduler.strategies.interruptions import MARGIN_SECONDS
+from demi.scheduler.strategies.interruptions import MARGIN_SECONDS, HasDurations
 from demi.scheduler.strategies.shape import track_timers
 from demi.scheduler.strategies.wrappers import Anchor, InputNumbers, Inserter, Wrapper
 
@@ -21,6 +21,8 @@ MAX_DELAY_SECONDS = 300.0
 """A timeout that is longer than this is not raced against."""
 LONGER_DELAYS_SECONDS = (0.1, 1.0, 2.0, 5.0, 10.0)
 """Added to some delays, for a timeout that is hidden behind an earlier timer or follows one."""
+STALLS_SECONDS = (0.002, 0.02, 0.1, 1.0, 5.0)
+"""The lengths of stalls, for a timeout of an event loop that no wait has shown yet."""
 
 _FIRST_EXTERNAL: Event = (FIRST_EXTERNAL, -1, -1, -1)
 
@@ -158,7 +160,7 @@ class ThreadDelayer(Delayer):
 
 
 class LoopStaller(_TimerRacer):
-    """A strategy that stalls a process before one iteration of its event loop, so that a timer
+    """A strategy that stalls a node before one iteration of its event loop, so that a timer
     fires there.
     """
 
@@ -182,11 +184,28 @@ class LoopStaller(_TimerRacer):
         if not self._anchor.is_reached(self._world, event):
             return event
         seconds = self._draw_delay(event, event[1:2])
-        if event[0] == Kind.TIMER:  # The world shows only a node's first timer, which is this one.
+        if self._world.capabilities.turns == STATEMENTS:
+            seconds = self._draw_stall(seconds)
+        elif (
+            event[0] == Kind.TIMER
+        ):  # The world shows only a node's first timer, which is this one.
             seconds = min(self._draws.choice(LONGER_DELAYS_SECONDS), self._max_seconds)
         if not seconds:
             return event
         return self._insert(INTERRUPT, {TURNS: self._turn, SECONDS: seconds}, event)
+
+    def _draw_stall(self, until_timer: float) -> float:
+        """Return for how many seconds a threaded program's loop stalls.
+
+        The world sees only the loop's earliest timer, which expires after `until_timer` seconds if that
+        is not 0. The others probably last as long as some wait that the run has had.
+        """
+        draws = self._draws
+        if until_timer and draws.below(2):
+            return until_timer
+        waits = cast(HasDurations, self._world).durations()
+        seconds = draws.choice(waits if waits and draws.below(2) else STALLS_SECONDS)
+        return min(round(seconds + MARGIN_SECONDS, 4), self._max_seconds)
 
 
 class FaultPlacer(Wrapper):

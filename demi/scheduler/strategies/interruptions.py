@@ -28,7 +28,7 @@ ROUND_SECONDS = (1.0, 60.0, 3600.0)
 """Lengths of pauses, for durations that a program only compares with its clock."""
 
 
-class _HasDurations(Protocol):
+class HasDurations(Protocol):
     """A world that knows the durations that its nodes use, such as timeouts."""
 
     def durations(self) -> Sequence[float]:
@@ -101,7 +101,7 @@ class Pauser(Inserter):
         """With some probability, insert a pause of the receiving node before the chosen event."""
         if event[0] not in (Kind.DELIVER, Kind.INJECT) or self._draws.unit() >= PAUSE_PROBABILITY:
             return event
-        durations = *cast(_HasDurations, self._world).durations(), *ROUND_SECONDS
+        durations = *cast(HasDurations, self._world).durations(), *ROUND_SECONDS
         lengths = sorted({round(seconds + MARGIN_SECONDS, 3) for seconds in durations})
         return self._insert(PAUSE, {SECONDS: self._draws.choice(lengths)}, event)
 

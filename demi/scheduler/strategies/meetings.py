@@ -44,6 +44,8 @@ MAX_AIMED_TURN = 40
 """No step is interrupted after more turns."""
 MAX_MEETINGS = 8
 """A run arranges its meeting at most so often."""
+MIN_HOLDING_STEPS = 64
+"""Events wait for a meeting for at least so many steps, or for as long as an ordinary run takes."""
 MAX_BATCHED_TIMERS = 8
 """At most so many timers expire in one turn."""
 
@@ -87,6 +89,8 @@ class MeetingRecorder(ShapeRecorder):
         # The step of an interrupted node also does what was left of the one before.
         is_whole = event[1] not in self._interrupted and not is_continuation(event)
         self._is_program_step = is_whole and _runs_program(world, event)
+        if self._kind is not None and cast(SupportsLoopTurns, world).is_read_by_library(event):
+            self._shape.kinds[self._kind].is_read_by_library = True
         pending = _pending_at(world, event[1], enabled) if self._is_program_step else ()
         if self._is_program_step:
             pending = [*pending, *sorted(timer for timer in self._timers if timer[1] == event[1])]
@@ -198,7 +202,7 @@ class MeetingArranger(_TimerFirer):
         """The kind of event that is to arrive in the step which is being interrupted."""
         self._horizon, self._max_seconds = horizon, max_seconds
         self._meetings_left = MAX_MEETINGS
-        self._patience = self._max_patience = shape.length + 8
+        self._patience = self._max_patience = max(shape.length, MIN_HOLDING_STEPS)
         """For how many more steps events are held back without a meeting."""
         self._piles_up = bool(draws.below(2))
         self._takes_any = not draws.below(3)

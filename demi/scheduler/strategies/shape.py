@@ -78,6 +78,8 @@ class KindStats:
     """The most turns of an event loop that it ran, in a process or an asyncio service."""
     cancels: bool = False
     """It has cancelled a task of an asyncio service."""
+    is_read_by_library: bool = False
+    """It is a message on a stream of an asyncio service, which code outside the target's own reads."""
 
 
 @dataclass(slots=True)
@@ -121,6 +123,8 @@ class RunShape:
     """A program has logged a programming error in the first run."""
     needs_time_slices: bool = False
     """A thread that never waits has kept another one from running."""
+    starts_event_loop: bool = False
+    """A threaded program runs an event loop before the first event."""
     late_starters: set[int] = field(default_factory=set)
     """The asyncio services that set their state only after some events."""
 
@@ -233,6 +237,7 @@ class ShapeRecorder:
         """Add what a run of Python threads has executed, how it has ended, and where it has raced."""
         shape, facts = self._shape, diagnostics_of(self._world)
         shape.executed_modules.update(facts.executed_modules)
+        shape.starts_event_loop |= facts.starts_event_loop
         shape.needs_time_slices |= facts.needs_time_slices
         if not shape.runs:
             shape.finished_programs = tuple(facts.finished_programs)

@@ -251,6 +251,12 @@ class Epoll(Poll):
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> list[tuple[int, int]]:
         """Return up to `maxevents` ready descriptors with their events, blocking up to `timeout` seconds."""
+        if timeout == 0:  # An event loop has callbacks ready, and only looks for more.
+            kernel().begin_turn()
+        return self.wait(timeout, maxevents)
+
+    def wait(self, timeout: float | None, maxevents: int = -1) -> list[tuple[int, int]]:
+        """Do what `poll` does, without counting it as a turn of an event loop."""
         fds = here().fds
         for fd in [fd for fd in self._masks if fd not in fds]:  # closed: forgotten, as in Linux
             del self._masks[fd]
@@ -299,7 +305,7 @@ def select(
         return [], [], []
     once = Epoll()
     once._masks = masks
-    found = dict(once.poll(timeout))
+    found = dict(once.wait(timeout))
     return (
         [target for target in rlist if found.get(_fd(target), 0) & (IN | ERR | HUP)],
         [target for target in wlist if found.get(_fd(target), 0) & (OUT | ERR)],
