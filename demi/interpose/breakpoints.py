@@ -19,28 +19,29 @@ from demi.interpose.network.faults import turns_of
 class Breakpoints:
     """The breakpoints of one node that have not been hit yet."""
 
-    __slots__ = ("_visits_left",)
+    __slots__ = ("visits_left",)
 
     def __init__(self) -> None:
-        self._visits_left: dict[str, int] = {}
+        self.visits_left: dict[str, int] = {}
+        """For each place with a breakpoint, at which of the coming visits it is hit."""
 
     def __bool__(self) -> bool:
         """Return whether any breakpoint is set."""
-        return bool(self._visits_left)
+        return bool(self.visits_left)
 
     def add(self, interrupt: External) -> None:
         """Set the breakpoint that an `interrupt` input describes."""
-        self._visits_left[interrupt.args[AT_PLACE]] = turns_of(interrupt, VISIT)
+        self.visits_left[interrupt.args[AT_PLACE]] = turns_of(interrupt, VISIT)
 
     def is_hit(self, place: str) -> bool:
         """Count a visit to a place, and return whether the visiting thread must stop."""
-        left = self._visits_left.get(place)
+        left = self.visits_left.get(place)
         if left is None:
             return False
         if left > 1:
-            self._visits_left[place] = left - 1
+            self.visits_left[place] = left - 1
             return False
-        del self._visits_left[place]
+        del self.visits_left[place]
         return True
 
 

@@ -89,6 +89,20 @@ def _install() -> None:
     """Install the import hooks, which behave like the originals when no node is running."""
     vars(builtins)["__import__"], vars(builtins)["__build_class__"] = _import, _build_class
     vars(importlib)["import_module"] = _import_module
+    if _WATCHER not in sys.meta_path:
+        sys.meta_path.insert(0, _WATCHER)
+
+
+class _ImportWatcher:
+    """An import finder that finds nothing, but tells the running node that it is about to load a module."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> None:
+        """Pass on the name of a module that is not in `sys.modules`."""
+        if CURRENT.inside is not None:
+            CURRENT.inside.modules.before_import(name)
+
+
+_WATCHER: Any = _ImportWatcher()
 
 
 class ModuleSwitch:
@@ -100,7 +114,8 @@ class ModuleSwitch:
         output: Captures what the node writes to its standard streams.
         always: Whether the modules are in `sys.modules` whenever the node runs, or only during imports.
         is_loading: Whether a thread is importing a module.
-        loaded: Called with the modules that a run has imported.
+        loaded: Called after each import in a run, with the modules that are new.
+        will_load: Called before a run tries for the first time to import some module.
     """
 
     def __init__(
@@ -130,6 +145,8 @@ class ModuleSwitch:
         self._known = 0
         self.is_loading = False
         self.loaded: Callable[[Modules], object] = len
+        self.will_load: Callable[[], object] = tuple
+        self._attempted: set[str] = set()
         host.streams, host.modules = self.output.own, self
         _install()
         route_streams()
@@ -221,6 +238,12 @@ class ModuleSwitch:
         with self.placed(), self.loading():
             return _REAL[0](name, globals, locals, fromlist, level)
 
+    def before_import(self, name: str) -> None:
+        """Call `will_load` if a thread looks for a module that none has looked for before."""
+        if self.is_loading and name not in self._attempted:
+            self._attempted.add(name)
+            self.will_load()
+
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
         """Suspend preemption during an import inside this context, and do not count the import's
@@ -243,8 +266,7 @@ class ModuleSwitch:
             self.is_loading = False
             self._adopt()
             new = {name: module for name, module in self.modules.items() if name not in known}
-            if new:
-                self.loaded(new)
+            self.loaded(new)
             if len(host.past) == step:  # else the thread has waited, and others had their turn
                 current.locks, current.stopping, host.statements, host.stop = before
                 current.watching = watching
@@ -344,6 +366,13 @@ class ModuleSwitch:
 def stand_ins(modules: Mapping[str, types.ModuleType]) -> list[StubModule]:
     """Return the `StubModule` replacements among the modules."""
     return [module for module in modules.values() if isinstance(module, StubModule)]
+
+
+def pure_packages(names: set[str]) -> set[str]:
+    """Return those of some packages that this process has imported, and that have no compiled parts."""
+    loaded = [(name.partition(".")[0], module) for name, module in sys.modules.copy().items()]
+    compiled = {top for top, module in loaded if top in names and _compiled(module)}
+    return (names & sys.modules.keys()) - compiled - _SHARED
 
 
 def _loads_only_once(module: types.ModuleType) -> bool:

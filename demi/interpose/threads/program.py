@@ -33,7 +33,13 @@ from demi.interpose.python.process_setup import ImportLimit, import_late, import
 from demi.interpose.python.sandbox import EscapeGuard, watch
 from demi.interpose.threads.host import CURRENT, ThreadHost
 from demi.interpose.threads.kernel import Kernel
-from demi.interpose.threads.module_switch import ABSENT, Modules, ModuleSwitch, stand_ins
+from demi.interpose.threads.module_switch import (
+    ABSENT,
+    Modules,
+    ModuleSwitch,
+    pure_packages,
+    stand_ins,
+)
 from demi.interpose.threads.program_state import Snapshot
 from demi.interpose.threads.statements import install_finder, instrument, run_script
 from demi.interpose.threads.stdlib.exit import ExitHandlers, finish_script
@@ -213,7 +219,21 @@ class Image:
         ):  # looking at some objects (models of pydantic) imports more
             self._snapshot = self._as_now(own)
         self._late: list[Snapshot] = []
-        self.place.loaded = lambda modules: self._late.append(self._as_now(modules))
+        self._after_import: list[Callable[[], None]] = []
+        self.place.will_load, self.place.loaded = self._watch_import, self._keep_import
+
+    def _watch_import(self) -> None:
+        """Note the program's state before a thread imports a module that later runs will not execute."""
+        if not self._after_import and not self.is_importing:
+            self._after_import = [snapshot.watch() for snapshot in (self._snapshot, *self._late)]
+
+    def _keep_import(self, modules: Modules) -> None:
+        """Make the modules that a thread has imported, and their effects, a part of every run's start."""
+        calls, self._after_import = self._after_import, []
+        if modules:
+            for keep_additions in calls:
+                keep_additions()
+            self._late.append(self._as_now(modules))
 
     def _as_now(self, modules: Modules) -> Snapshot:
         """Take a snapshot of the state of those modules that must be restored between runs."""
@@ -239,7 +259,7 @@ class Image:
         with self.inside():
             CURRENT.dying = True
             try:
-                for late in self._late:
+                for late in reversed(self._late):  # The earliest state of a shared object wins.
                     late.restore()
                 self._snapshot.restore()
             finally:
@@ -283,7 +303,7 @@ class Image:
     def own_packages(self) -> set[str]:
         """Return the program's own packages, and the third-party ones that its main module imports."""
         imported = {name.partition(".")[0] for name in self._imports}
-        known = {*self.modules, *self._imported_in_runs}
+        known = {*self.modules, *self._imported_in_runs, *pure_packages(imported)}
         return {*self.roots} | (imported & known) - _NEVER_INSTRUMENTED
 
     def source_bytes(self, package: str) -> int:
@@ -333,7 +353,7 @@ class Image:
 
     def _load(self, before: Mapping[str, object]) -> None:
         """Import the program, with fresh patched copies of the standard modules that it needs."""
-        self.place.clear(before, (*self.roots, *AGAIN))
+        self.place.clear(before, (*self.roots, *AGAIN, *self._imported_too_early(before)))
         try:
             hold_threading(importlib.import_module("threading"))
             hold_futures(importlib.import_module("concurrent.futures._base"))
@@ -369,6 +389,16 @@ class Image:
         if self.program.prepare is not None:
             self.program.prepare(self.modules)
         self.missed()
+
+    def _imported_too_early(self, before: Mapping[str, object]) -> set[str]:
+        """Return the packages that the program's file has imported already, if it is also the target's."""
+        file = None if self._file is None else str(self._file.absolute())
+        files = (getattr(module, "__dict__", {}).get("__file__") for module in before.values())
+        if file is None or file not in files:
+            return set()
+        spec = importlib.util.spec_from_file_location(self._module, file)
+        names = {name.partition(".")[0] for name in imported_names(spec, top_level=True)}
+        return pure_packages(names - _NEVER_INSTRUMENTED)
 
     def _import_dependencies(self) -> None:
         """Import what the main module needs, except the packages that each run imports again."""

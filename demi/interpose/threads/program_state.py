@@ -87,6 +87,7 @@ class Snapshot:
         self._seen: dict[int, Any] = {}
         self._kept: list[_Dict | _Class] = []
         self._busy: list[_Dict | _Class] = []
+        self._extended: list[_Dict | _Class] = []  # whose saved contents have grown in this run
         self._lists: list[Any] = []  # sets and deques too
         self._contents: list[Any] = []
         self._locks: list[tuple[Any, Any]] = []
@@ -148,7 +149,7 @@ class Snapshot:
         if getattr(kind, "__module__", "") not in self._names:
             return ()
         state = {key: value for key, value in vars(kind).items() if key not in _HIDDEN}
-        self._kept.append(_Class(kind, state, frozenset(state)))
+        self._kept.append(_Class(kind, state))
         return [*state.values(), *kind.__bases__]
 
     def _instance_parts(self, thing: Any) -> Iterable[object]:
@@ -186,6 +187,31 @@ class Snapshot:
         self._kept.append(_Dict(found, saved, keys))
         return [value for key, value in saved.items() if key not in _HIDDEN]
 
+    def watch(self) -> Callable[[], None]:
+        """Return a function that makes what has been added since this call a part of the snapshot.
+
+        A module that is imported during a run is not executed again in later runs. So what it has added
+        to other modules, such as its name in its package or an entry in a registry, has to stay.
+        """
+        tables = [dict(kept.found) for kept in self._kept]
+        lists = [[*thing] for thing in self._lists]
+
+        def keep_additions() -> None:
+            """Add the new entries and elements to the saved contents."""
+            for kept, before in zip(self._kept, tables, strict=True):
+                found = kept.found.items()
+                new = {key: value for key, value in found if before.get(key, _EMPTY) is not value}
+                if new:
+                    kept.add(new)
+                    self._extended.append(kept)
+            for thing, contents, old in zip(self._lists, self._contents, lists, strict=True):
+                if len(thing) > len(old):
+                    known = {*map(id, old)}
+                    added = [element for element in thing if id(element) not in known]
+                    (contents.update if isinstance(contents, set) else contents.extend)(added)
+
+        return keep_additions
+
     def _restore_objects(self) -> None:
         """Restore the locks, cells, slots and compiled objects."""
         for lock, saved in self._locks:
@@ -203,11 +229,15 @@ class Snapshot:
     def restore(self) -> None:
         """Restore, in place, everything that has changed since the snapshot."""
         self._restore_objects()
+        extended, self._extended = self._extended, []
+        for kept in extended:
+            kept.restore()
+            kept.shown = _Shown(kept.live)
         for kept in self._busy:
             if not kept.shown.same():
                 kept.restore()
         changed = [kept for kept in self._quiet.suspects() if not kept.shown.same()]
-        if changed:
+        if changed or extended:
             for kept in changed:
                 kept.restore()
             self._busy += changed
@@ -368,6 +398,10 @@ class _Dict:
         self.live: tuple[Any, ...] = (found.values(), found.keys()) if keys else (found.values(),)
         self.shown = _Shown(self.live)
 
+    def add(self, entries: Mapping[Any, object]) -> None:
+        """Add entries to the saved contents."""
+        self._saved.update(entries)
+
     def restore(self) -> None:
         """Restore the dict's saved contents."""
         self.found.clear()
@@ -375,19 +409,19 @@ class _Dict:
 
 
 class _Class:
-    """A class and its saved attributes.
+    """A class and its saved attributes."""
 
-    `state` holds its attributes, and `names` their names.
-    """
+    __slots__ = ("_owner", "_state", "found", "live", "shown")
 
-    __slots__ = ("_names", "_owner", "_size", "_state", "found", "live", "shown")
-
-    def __init__(self, owner: type, state: dict[str, object], names: frozenset[str]) -> None:
-        self._owner, self._state, self._names = owner, state, names
-        self._size = len(vars(owner))
+    def __init__(self, owner: type, state: dict[str, object]) -> None:
+        self._owner, self._state = owner, state
         self.live = (vars(owner).values(),)
         self.found: dict[Any, Any] = gc.get_referents(vars(owner))[0]  # behind the proxy
         self.shown = _Shown(self.live)
+
+    def add(self, entries: Mapping[str, object]) -> None:
+        """Add attributes to the saved ones."""
+        self._state.update((key, value) for key, value in entries.items() if key not in _HIDDEN)
 
     def restore(self) -> None:
         """Restore the class's saved attributes and delete those added since."""
@@ -395,9 +429,8 @@ class _Class:
         for key, value in self._state.items():
             if fields.get(key) is not value:
                 type.__setattr__(self._owner, key, value)
-        if len(fields) != self._size:
-            for key in [key for key in fields if key not in self._names and key not in _HIDDEN]:
-                type.__delattr__(self._owner, key)
+        for key in [key for key in fields if key not in self._state and key not in _HIDDEN]:
+            type.__delattr__(self._owner, key)
 
 
 class Finalizers:

@@ -41,9 +41,15 @@ def _before_statement(index: int, owner: object = None) -> None:
     """
     task = CURRENT.task
     if task is not None:
-        task.host.may_stop()
+        # This runs so often that it spells out `may_stop`, and calls `reach` only if that has work.
+        host = task.host
+        host.statements += 1
+        if host.statements == host.stop:
+            host.stop_now()
         if CURRENT.watching is not None:
-            CURRENT.watching.reach(_places[index], owner)
+            place = _places[index]
+            if host.recorder is not None or place.name in host.breakpoints.visits_left:
+                host.reach(place, owner)
 
 
 def _before_sliced_statement(index: int, owner: object = None) -> None:
@@ -320,4 +326,4 @@ _FINDER = _Finder()
 def install_finder() -> None:
     """Instrument the modules that nodes import from now on."""
     if _FINDER not in sys.meta_path:
-        sys.meta_path.insert(0, _FINDER)
+        sys.meta_path.insert(1, _FINDER)  # The first one has to see every import.

@@ -62,11 +62,15 @@ DOUBLINGS = 6  # a step is taken to have 2, 4, 8 ... 64 statements
 
 MAX_FOLDED_EVENTS = 100_000  # in one `time_passes`; threads can wake each other for ever
 
+INSTRUMENTED_SLOWDOWN = 5
+"""A step may take so many times longer if demi has added preemption points that nobody asked for."""
+
 _TURN = "its turn to resume"
 _UNREQUESTED_PREEMPTION = (
     "a thread is preempted between statements of a module that is not in switches"
 )
 _COLLECTED = "the garbage collector runs in a thread that holds a lock"
+_SLOWED = "the preemption points between statements do not just slow the thread down"
 _SLICED = "a thread that never waits is preempted, and time passes meanwhile"
 
 
@@ -132,7 +136,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._observe = observe or (lambda threads, modules: dict(threads))
         self._inputs = dict(inputs or {})
         self._show = show or decode_for_display
-        self._budget = WallBudget(wall)
+        self._is_slowed = any(p.tentative_switches and not p.time_slices for p in programs.values())
+        self._budget = WallBudget(wall * INSTRUMENTED_SLOWDOWN if self._is_slowed else wall)
         self.kernel = Kernel(self.names, shared=not self._free)
         self.kernel.on_arm, self.kernel.on_disarm = self._armed, self._disarmed
         self._decoder, self._log = decoder, []
@@ -394,11 +399,12 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             violation = violation.with_condition(", and ".join(known))
         if any(host.collector and host.collector.has_finalized for host in self.kernel.hosts):
             violation = violation.with_condition(_COLLECTED)
-        is_sliced = any(host.slices for host in self.kernel.hosts)
         # A thread that loops for ever does so whether or not it is given time slices.
-        if is_sliced and not violation.detail.key.startswith(StuckError.__name__):
-            return violation.with_condition(violation.detail.condition or _SLICED)
-        return violation
+        if violation.detail.key.startswith(StuckError.__name__):
+            condition = _SLOWED if self._is_slowed else ""
+        else:
+            condition = _SLICED if any(host.slices for host in self.kernel.hosts) else ""
+        return violation.with_condition(violation.detail.condition or condition)
 
     def observe(self) -> ThreadsView:
         """Return the view of the nodes that invariants read."""

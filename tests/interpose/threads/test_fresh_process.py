@@ -214,3 +214,39 @@ def main():
 def test_a_default_that_the_node_name_replaces_is_pointed_out(parameter, count, tmp_path):
     with Subject(target_of(tmp_path, f"def main({parameter}): pass").target, {}) as subject:
         assert len([text for text in take_notices(subject.world) if "'server'" in text]) == count
+
+
+def test_what_a_late_import_adds_to_other_modules_stays(tmp_path):
+    (tmp_path / "plugins").mkdir()
+    (tmp_path / "plugins/__init__.py").write_text(
+        "names, kinds, calls = [], {}, []\nclass Base: pass"
+    )
+    (tmp_path / "plugins/late.py").write_text(
+        "from plugins import *\nnames.append('a')\nkinds['b'] = Base.c = 1"
+    )
+    source = """
+import plugins
+def main():
+    plugins.calls.append(1)
+    __import__("plugins.late")
+    print(plugins.late.names, plugins.kinds, plugins.Base.c, plugins.calls)
+    plugins.kinds.clear()
+    time.sleep(1)
+"""
+    assert {lines[0] for lines in outputs(target_of(tmp_path, source))} == {"['a'] {'b': 1} 1 [1]"}
+
+
+def test_a_target_can_be_its_own_program_and_import_a_library(tmp_path, monkeypatch):
+    (tmp_path / "early_library.py").write_text(
+        "import threading\ncalls = []\n"
+        "def start(): calls.append(1); threading.Timer(1, print, calls).start()"
+    )
+    (tmp_path / "both.py").write_text(
+        "import demi, early_library\ndef main(): early_library.start()\n"
+        "target = demi.programs('both', {'app': 'both.py:main'})"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    try:
+        assert outputs(__import__("both").target) == [["1"]] * 3
+    finally:
+        del sys.modules["both"], sys.modules["early_library"]
