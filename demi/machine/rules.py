@@ -62,9 +62,14 @@ class Rules:
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
+    busy_loops_crash: bool = False
+    """No time passes while an asyncio host has callbacks ready, so a loop of `sleep(0)` never ends."""
+    unclosed_generators: bool = False
+    """An asynchronous generator that an asyncio host abandons cannot await in its `finally`."""
     terse_errors: bool = False
     """asyncio hosts share one exception handler, log errors without `logging` and records without their
-    exceptions, and lose what they print after 50 lines in a step."""
+    exceptions, never free a failed task, and lose what they print after 50 lines in a step. A timer that
+    has fired calls itself cancelled."""
 
     bare_interpreter: bool = False
     """In threaded programs, SIGINT ends the process, `atexit` keeps no function, thread-local data
@@ -112,6 +117,8 @@ _VERSION_2 = Rules(
     bare_interpreter=True,
     late_safepoints=True,
     terse_errors=True,
+    unclosed_generators=True,
+    busy_loops_crash=True,
     skips_overdue_naps=True,
     default_server_paths=True,
     host_shows_through=True,

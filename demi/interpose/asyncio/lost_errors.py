@@ -1,7 +1,9 @@
 """Report the errors of tasks and futures that nobody can await any more.
 
-asyncio logs "Task exception was never retrieved" when such an object is freed, which often takes a
-garbage collection. No collection happens by itself during a run, since its moment would not be
+asyncio logs "Task exception was never retrieved" when such an object is freed, which in a reference
+cycle takes a garbage collection.
+
+No collection happens by itself during a run, since its moment would not be
 repeatable. Instead, the input `interrupt` with `collect` makes one for a host.
 """
 
@@ -18,11 +20,26 @@ from demi.interpose.python.process_setup import SilentFinalizers, collect_during
 if TYPE_CHECKING:
     from demi.interpose.asyncio.loop import SimulatedLoop
 
+MAX_CHECKED_TASKS = 200
+"""More tasks than this are not looked at after every step."""
+
 
 def failed_futures(host: Host) -> list[asyncio.Future[Any]]:
     """Return a host's tasks and futures whose exception nobody has retrieved so far."""
     futures: list[Any] = [*host.tasks, *(reference() for reference in host.futures)]
     return [future for future in futures if future is not None and future._log_traceback]
+
+
+def release_failed_tasks(host: Host) -> None:
+    """Stop holding the tasks that have just failed, so that asyncio reports those which nobody else holds."""
+    tasks = host.unchecked
+    if len(tasks) > MAX_CHECKED_TASKS or host.loop.has_terse_errors:
+        tasks.clear()  # They are reported by `report_lost_errors`.
+        return
+    host.unchecked = [task for task in tasks if not task.done()]
+    if len(host.unchecked) < len(tasks) and (failed := [t for t in tasks if t._log_traceback]):
+        host.futures.extend(map(ref, failed))
+        host.tasks[:] = [task for task in host.tasks if task not in failed]
 
 
 def report_lost_errors(loop: SimulatedLoop, host: Host, hosts: list[Host | None]) -> None:
@@ -45,6 +62,4 @@ def report_lost_errors(loop: SimulatedLoop, host: Host, hosts: list[Host | None]
     del others  # Until now they were kept for their own hosts.
     by_identity = {id(report.get("future")): report for report in reports}
     for report in [by_identity[identity] for identity in failed if identity in by_identity]:
-        # The subclass of tasks is demi's own, and its name would hide what the program looks for.
-        report["message"] = report["message"].replace("HeldTask", "Task")
         loop.call_exception_handler(report)

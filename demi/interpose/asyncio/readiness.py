@@ -7,6 +7,7 @@ again in the next turn. The methods with an underscore are those that asyncio's 
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 from collections import deque
 from collections.abc import Callable
@@ -41,6 +42,11 @@ class Ready(msgspec.Struct, eq=False):
     def cancelled(self) -> bool:
         """Return whether the callback has been cancelled."""
         return self.call is _CANCELLED
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """asyncio's own class, which programs test for with `isinstance`."""
+        return asyncio.Handle
 
 
 class SocketReadiness:

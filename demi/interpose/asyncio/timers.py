@@ -31,6 +31,7 @@ from typing import Any
 
 from demi.core.events import NEXT_TURN, Event, Kind
 from demi.core.world import LoopTurn, Step
+from demi.interpose.asyncio.busy_loops import run_until_idle
 from demi.interpose.asyncio.host import Host, HostClock
 from demi.interpose.network.faults import DURATIONS_MAX
 from demi.interpose.network.model import TURN, TimerPolicy, timer_slot
@@ -60,7 +61,18 @@ _library_timer_names: set[str] = set()  # names of timers
 class LoopTimer:
     """An armed timer, like `asyncio.TimerHandle`. `due` and `delay` are in virtual seconds."""
 
-    __slots__ = ("_timers", "args", "callback", "context", "delay", "due", "event", "host", "step")
+    __slots__ = (
+        "_timers",
+        "args",
+        "callback",
+        "context",
+        "delay",
+        "due",
+        "event",
+        "host",
+        "is_cancelled",
+        "step",
+    )
 
     _timers: Timers
     due: float
@@ -70,6 +82,7 @@ class LoopTimer:
     context: contextvars.Context
     host: Host
     event: Event
+    is_cancelled: bool
     step: int
     """The loop's count of steps when it was armed."""
 
@@ -79,14 +92,20 @@ class LoopTimer:
 
     def cancel(self) -> None:
         """Disarm the timer and drop its callback, unless that has happened already."""
+        self.is_cancelled = True
         if self.callback is not None:
             self.callback = None
             self.args = ()
             self._timers.disarm(self)
 
     def cancelled(self) -> bool:
-        """Return whether the timer no longer has a callback to run."""
-        return self.callback is None
+        """Return whether `cancel` has been called."""
+        return self.callback is None if self.host.loop.has_terse_errors else self.is_cancelled
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """asyncio's own class, which programs test for with `isinstance`."""
+        return asyncio.TimerHandle
 
 
 Due = tuple[float, int, Event]
@@ -163,7 +182,7 @@ class Timers:
         timer._timers, timer.host, timer.event = self, host, (TIMER, host.index, slot, n)
         timer.due, timer.delay = when, when - host.clock.now
         timer.callback, timer.args, timer.context = callback, args, context
-        timer.step = host.loop.steps
+        timer.step, timer.is_cancelled = host.loop.steps, False
         return timer
 
     def arm(
@@ -191,6 +210,7 @@ class Timers:
         """Let the timers that are due within some seconds overtake messages, if a bound forbids that."""
         if self._policy.word == "bounded" and seconds > self._policy.horizon:
             self.overtakes_until = now + seconds
+            self.extend_horizon(inf, seconds)  # What follows the delay needs its time, too.
 
     def assume(self, condition: str) -> None:
         """Add to what this run has assumed beyond its target."""
@@ -527,7 +547,7 @@ class Turns:
                 loop.timers.step.hurried = True
             if self.records is not None:
                 self._record_turns(self.records)
-            loop.drain()
+            run_until_idle(host)
         resumes = event[0] == TIMER and event[2] == TURN
         self._timed = event[0] == TIMER and not resumes and self._stop == 1
         self.ran += not resumes

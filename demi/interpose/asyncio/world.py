@@ -326,6 +326,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         conditions = [self.timers.condition]
         if self._latency == TRIED and self.loop.has_waited:
             conditions.append("connecting, name lookups, executor jobs and start-up take time")
+        if self.loop.was_busy and not violation.detail.key.startswith("NeverRests"):
+            conditions.append("time passes while an event loop is busy")
         if not any(conditions):
             return violation
         known = filter(None, (violation.detail.condition, *conditions))

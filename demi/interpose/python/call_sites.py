@@ -29,8 +29,8 @@ REMEDIES = {
     ),
     "subprocess": "child processes are not supported here; run without them, or use demi.processes",
     "thread": (
-        "in a service, use asyncio.to_thread; run programs with threads under demi.programs, "
-        "which imports them by name"
+        "pass threads=True to demi.services, or run the program under demi.programs, "
+        "which imports it by name"
     ),
     "file": (
         "reading a real file would make the run depend on this machine; pass its content to"

@@ -394,8 +394,10 @@ def test_never_resting_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     world = AsyncioWorld({"a": Service(never_rests)})
     try:
         failure = world.reset(1).failure
-        assert failure is not None
+        while failure is None:  # Time passes, in case it waits for something.
+            failure = world.take(world.enabled()[0]).failure
         assert failure.error == "NeverRests"
+        assert 10 <= world.node_time(0) < 12
         assert run(world) == []
     finally:
         world.close()
