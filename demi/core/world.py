@@ -224,6 +224,8 @@ class RunDiagnostics:
     program has `switches`, with the bytes of their source."""
     finished_programs: Sequence[str] = ()
     """The running nodes whose main function has returned."""
+    interrupted_threads: Collection[tuple[int, int]] = ()
+    """The node and identity of each thread that has got a signal, or an exception from another thread."""
     has_logged_error: bool = False
     """A threaded program has logged an exception that looks like a programming error."""
     needs_time_slices: bool = False

@@ -73,8 +73,10 @@ class Rules:
 
     bare_interpreter: bool = False
     """In threaded programs, SIGINT ends the process, `atexit` keeps no function, thread-local data
-    outlives its thread, no thread can raise an exception in another, and `cached_property` and the
-    buffered files of sockets exclude no thread."""
+    outlives its thread, no thread can raise an exception in another, SQLite does not know the threads,
+    and `cached_property` and the buffered files of sockets exclude none."""
+    repeats_start_log: bool = False
+    """What threaded programs print at their start is logged again in the first step."""
     late_safepoints: bool = False
     """A JVM that stops its threads for a garbage collection may stand still until its next timeout."""
 
@@ -115,6 +117,7 @@ NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
     bare_interpreter=True,
+    repeats_start_log=True,
     late_safepoints=True,
     terse_errors=True,
     unclosed_generators=True,

@@ -229,3 +229,16 @@ def main():
     returned.put(0)
 """
     assert "garbage collector" in possible(program(tmp_path, source)).violation.detail.condition
+
+
+def test_a_timeout_that_the_search_forces_is_only_a_note(tmp_path):
+    source = """
+import queue
+def main():
+    answers = queue.Queue()
+    threading.Timer(1, answers.put, [1]).start()
+    threading.Thread(target=answers.put, args=[1]).start()
+    answers.get(timeout=0.5)
+"""
+    hunt = demi.fuzz(program(tmp_path, source), runs=BLOCK_RUNS, strict=True, minimize=False)
+    assert [found.violation.severity for found in hunt.violations] == [Severity.NOTE]

@@ -126,6 +126,11 @@ def first_in_program(frame: types.FrameType) -> types.FrameType:
     return first
 
 
+def is_in_program(frame: types.FrameType | None) -> bool:
+    """Return whether a frame or one of its callers belongs to the program."""
+    return frame is not None and _in_program(first_in_program(frame).f_code.co_filename)
+
+
 def _in_program(file: str) -> bool:
     """Return whether a file belongs to neither demi's runtimes nor the standard library."""
     library = file.startswith(("<frozen", _LIBRARY)) and not file.startswith(_PACKAGES)

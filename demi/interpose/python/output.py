@@ -79,7 +79,7 @@ class NodeBytes(io.RawIOBase):
 class _RoutedStream:
     """A stream of `sys` that is the running node's, and otherwise the original."""
 
-    __slots__ = ("_index", "_original")
+    __slots__ = ("__weakref__", "_index", "_original")
 
     def __init__(self, original: object, index: int) -> None:
         self._original, self._index = original, index

@@ -50,9 +50,9 @@ class LockedCollector:
         modules = self._host.modules
         if collecting or CURRENT.dying or modules.is_loading or self._collections_left <= 0:
             return
-        if not modules.finalizers.exist and _callbacks_made() == self._callbacks_before:
-            return
         if self._random.random() >= self._probability or _is_in_simple_queue(sys._getframe(1)):
+            return
+        if not modules.finalizers.exist and _callbacks_made() == self._callbacks_before:
             return
         self._collections_left -= 1
         with _deferring_callbacks(modules.finalizers):

@@ -132,6 +132,7 @@ class ThreadHost(NodeHost):
             set()
         )  # the modules whose import has opened a socket or pipe
         self.defers_loop = False  # see `Program.defers_loop`
+        self.databases: Any = None  # the `WorldDatabases`, unless SQLite is left alone
         self.time_slices = False  # is a thread that never waits preempted regularly?
         self.recorder: VisitRecorder | None = None  # while `visits` are being recorded
         super().__init__(index, name, clock)
@@ -150,6 +151,9 @@ class ThreadHost(NodeHost):
         self.alarm: Any = None  # `ITIMER_REAL`, once it was set
         self.socket_timeout: float | None = None  # of new sockets
         self.interruption: BaseException | None = None  # that SIGINT has raised last
+        self.interrupted: set[int] = (
+            set()
+        )  # the threads that were made to call a handler or to raise
         self.signal = 0  # that a thread has waited for
         self.preempted: list[Task] = []  # in this step
         self.stopped_at: list[Place] = []  # the breakpoints that were hit in this step

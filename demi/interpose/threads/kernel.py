@@ -435,6 +435,7 @@ class Kernel:
             self.wake(task)
             task.woken = False
         task.between.append(call)
+        task.host.interrupted.add(task.ident)
 
     def kill(self, task: Task) -> None:
         """End a waiting thread where it waits, and run its clean-up code."""

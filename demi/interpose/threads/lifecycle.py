@@ -267,6 +267,8 @@ class ThreadLifecycle(ConnectedWorld):
                 remove_sorted(self.events, event)
                 self.current.cancelled = sorted([*self.current.cancelled, event])
         self.kernel.crash(host)
+        if host.databases is not None:
+            host.databases.disconnect(node)
         self._isolate(node, off=disk != "process")
 
     def inject(self, node: int, external: External) -> None:

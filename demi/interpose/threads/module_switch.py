@@ -264,8 +264,10 @@ class ModuleSwitch:
             yield
         finally:
             self.is_loading = False
-            self._adopt()
-            new = {name: module for name, module in self.modules.items() if name not in known}
+            new = {}
+            if len(sys.modules) != len(known):  # Most import statements load nothing.
+                self._adopt()
+                new = {name: module for name, module in self.modules.items() if name not in known}
             self.loaded(new)
             if len(host.past) == step:  # else the thread has waited, and others had their turn
                 current.locks, current.stopping, host.statements, host.stop = before

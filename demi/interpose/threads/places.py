@@ -16,6 +16,7 @@ from types import FrameType
 from typing import NamedTuple
 
 from demi.core.world import Access
+from demi.interpose.python.shared_names import FILES
 
 ACQUIRE, RELEASE = "acquire", "release"
 STATEMENT_HOOK = "__demi_statement__"
@@ -70,6 +71,22 @@ def lock_place(lock: object, operation: str) -> Place | None:
     name = f"{place_name(function, line - code.co_firstlineno)} {'wake' if wakes_up else operation}"
     description = f"{_PHRASES[operation]} at {os.path.basename(code.co_filename)}:{line}"
     return Place(name, description, (), () if called.startswith("Thread.") else (lock,))
+
+
+def sql_place(keyword: str) -> Place:
+    """Return the place of the program's line that is about to execute a statement of SQLite."""
+    frame: FrameType = sys._getframe(1)
+    while frame.f_back is not None and frame.f_code.co_filename.startswith(_RUNTIMES):
+        frame = frame.f_back
+    code, line = frame.f_code, frame.f_lineno
+    function = f"{frame.f_globals.get('__name__', '')}.{code.co_qualname}"
+    return Place(
+        f"{place_name(function, line - code.co_firstlineno)} {keyword}",
+        f"it executes {keyword} at {os.path.basename(code.co_filename)}:{line}",
+        (),
+        (FILES,),
+        accesses=(Access(FILES, keyword != "SELECT"),),
+    )
 
 
 def place_name(function: str, line_offset: int) -> str:

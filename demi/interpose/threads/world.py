@@ -13,7 +13,7 @@ from typing import Any
 from demi.confinement.scope import confine_connections
 from demi.core.errors import TargetError
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
-from demi.core.invariant import Violation
+from demi.core.invariant import Failure, Severity, Violation
 from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, RunDiagnostics, Step, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import decode_for_display
@@ -28,7 +28,7 @@ from demi.interpose.network.model import (
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.payload import Freezer
-from demi.interpose.python import process_setup
+from demi.interpose.python import process_setup, sqlite
 from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.python.patching import install, remove
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
@@ -40,6 +40,7 @@ from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.lifecycle import RESERVED, Observe, ThreadLifecycle, ThreadsView
 from demi.interpose.threads.program import Program, load_image
 from demi.interpose.threads.stdlib.os import entropy
+from demi.interpose.threads.stdlib.sqlite import WorldDatabases
 from demi.interpose.threads.stdlib.threading import ASYNC_EXCEPTIONS
 from demi.interpose.threads.stdlib.time import date
 from demi.interpose.threads.visits import VisitRecorder
@@ -74,9 +75,15 @@ _SLOWED = "the preemption points between statements do not just slow the thread 
 _SLICED = "a thread that never waits is preempted, and time passes meanwhile"
 
 
+def _is_timeout(failure: Failure) -> bool:
+    """Return whether an exception reports a timeout, judging by its name and text."""
+    words = f"{failure.error} {failure.message}".lower()
+    return "timeout" in words or "timed out" in words or failure.error in ("Empty", "Full")
+
+
 def _close_for_runs() -> None:
     """Undo what a world has changed in this process."""
-    remove(ASYNC_EXCEPTIONS)
+    remove(ASYNC_EXCEPTIONS, sqlite.PATCHES)
     process_setup.close_for_runs()
 
 
@@ -118,7 +125,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             )
         confine_connections()
         process_setup.open_for_runs()
-        install(ASYNC_EXCEPTIONS)
+        install(ASYNC_EXCEPTIONS, sqlite.PATCHES)
         self._process = weakref.finalize(self, _close_for_runs)
         self.names: Sequence[str] = node_names(programs)
         self.index = {name: i for i, name in enumerate(self.names)}
@@ -142,6 +149,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self.kernel.on_arm, self.kernel.on_disarm = self._armed, self._disarmed
         self._decoder, self._log = decoder, []
         self.notices = Notices()
+        self._databases = WorldDatabases()
         self.freezer = Freezer()
         self._view: ThreadsView | None = None
         self._no_messages()
@@ -183,16 +191,20 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._last: tuple[Event, WirePacket] | None = None
         self._log.clear()
         self._last_observed = {}
+        self._overtaking_step: Step | None = None  # the last one whose timer has fired early
         self._begin(BOOT)
         self._outside = ConnectionFaults(self, "a threaded program", self.net)
         forget_descriptors()
         for host, image in zip(self.kernel.hosts, self._images, strict=True):
             host.up, host.disk = True, None if image.program.files else Disk(date)
+            host.databases = None if self.rules.bare_interpreter else self._databases
         step = self.current
         step.boot_logs = self._boot_all()
         self.kernel.is_starting = False
         self._view = None
         step.log = tuple(self._log)
+        if not self.rules.repeats_start_log:
+            self._log.clear()
         return step
 
     def _begin(self, event: Event) -> Step:
@@ -318,6 +330,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             del events[bisect_left(events, event)]
         elif self._timers_race_until >= 0:
             self._note_overtaking(event)
+            self._overtaking_step = (
+                self.current if any(e[0] <= TIMER for e in self.events) else None
+            )
         task = task or self.kernel.fire(node, slot)
         host = task.host
         host.past.append(slot)
@@ -362,6 +377,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             super().diagnostics(),
             finished_programs=[host.name for host in hosts if host.up and not host.main_thread()],
             starts_event_loop=self.kernel.starts_loop,
+            interrupted_threads={(host.index, i) for host in hosts for i in host.interrupted},
             has_logged_error=any(host.logged_error for host in hosts),
             needs_time_slices=any(host.was_starved and not host.time_slices for host in hosts),
         )
@@ -394,6 +410,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
         violation = super().qualify(violation)
+        failure = self.current.failure
+        if failure is not None and self._overtaking_step is self.current and _is_timeout(failure):
+            # It says only that the program does not catch a timeout which the search has forced.
+            return replace(violation, detail=replace(violation.detail, severity=Severity.NOTE))
         if self.kernel.lost_time and self._policy.word == "ordered":
             known = filter(None, (violation.detail.condition, self.kernel.lost_time))
             violation = violation.with_condition(", and ".join(known))
@@ -415,6 +435,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def close(self) -> None:
         """End all threads."""
         self._end_run(0)
+        self._databases.close()
         release_signals()
         release_streams()
         self._process()
@@ -425,6 +446,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             outer = read_globals()  # Threads that end put back what they have found.
             self.kernel.reset(seed)
             write_globals(outer)
+            self._databases.end_run()
             self.events, self._last, self._view, self._resumes = [], None, None, {}
             if should_collect_garbage() or any(
                 image.finalizers.exist or collects_in_locks(image.program, seed)

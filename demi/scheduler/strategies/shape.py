@@ -244,6 +244,10 @@ class ShapeRecorder:
             shape.logs_errors = facts.has_logged_error
         for key, rivals in find_rivals(self._run_visits).items():
             shape.places[key].rivals |= rivals
+        for visit in self._run_visits:
+            # An exception or a signal handler can meet any state that the thread has half changed.
+            if (visit.node, visit.thread) in facts.interrupted_threads and visit.writes:
+                shape.places[visit[:2]].rivals.add(visit.place)
 
 
 def _names_state(visit: PlaceVisit) -> bool:

@@ -253,7 +253,7 @@ def _can_be_imported_once(info: AppInfo) -> bool:
         if not engine.dialect.is_async:
             engine.dispose()
     gc.collect()
-    return not any(map(_is_open, objects_of("demi.interpose.asyncio.sqlite", "SqliteConnection")))
+    return not any(map(_is_open, objects_of("demi.interpose.python.sqlite", "SqliteConnection")))
 
 
 def _compile_templates(outer: Any) -> None:

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from demi.core.errors import EnvironmentFailure
-from demi.interpose.asyncio import sqlite_files
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.request_scope import enter_request
-from demi.interpose.asyncio.sqlite_rows import REMOVED_SUFFIX
 from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python import sqlite_files
+from demi.interpose.python.sqlite_rows import REMOVED_SUFFIX
 from demi.machine.rules import use_machine
 
 

@@ -138,6 +138,7 @@ def hide():
         time.sleep(1)
 def main():
     time.sleep(1)
+    weakref.ref(sys.stdout)
     print(warnings.filters[0] == ("error", None, Warning, None, 0))
     together(hide, hide)
 """

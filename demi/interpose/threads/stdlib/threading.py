@@ -17,6 +17,7 @@ from typing import Any
 
 import greenlet
 
+from demi.interpose.python.call_sites import is_in_program
 from demi.interpose.python.locks import (
     BaseLock,
     BaseRLock,
@@ -338,6 +339,9 @@ register_threads(_running_thread)
 register_first_use(_note_local)
 
 
+_HANDOVER_SECONDS = 1e-6
+
+
 class _AsyncRaiser:
     """Replaces `PyThreadState_SetAsyncExc`, by which libraries raise an exception in another thread."""
 
@@ -361,6 +365,9 @@ class _AsyncRaiser:
         elif task is running:
             _raise(error)
         else:
+            # Inside the code of `threading` that starts or ends it, it would only break that module.
+            while task.ready and not task.done and not is_in_program(task.green.gr_frame):
+                kernel().block(_HANDOVER_SECONDS, "its turn")
             kernel().interrupt(task, functools.partial(_raise, error), wakes=False)
         return 1
 

@@ -17,21 +17,20 @@ import tempfile
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import parse_qsl, quote, unquote
 
 from demi.core.errors import DemiError, EnvironmentFailure, TargetError
-from demi.interpose.asyncio.host import Host
-from demi.interpose.asyncio.host_threads import HostThread
-from demi.interpose.asyncio.sqlite_rows import (
+from demi.interpose.python import filesystem
+from demi.interpose.python.sandbox import unguarded
+from demi.interpose.python.sqlite_rows import (
     InitialDatabase,
     Row,
     open_for_reading,
     read_foreign_keys,
     read_tables,
 )
-from demi.interpose.python import filesystem
-from demi.interpose.python.sandbox import unguarded
+from demi.machine.disk import Disk
 from demi.machine.rules import NEWEST, Rules
 
 MAX_DATABASE_BYTES = 64 << 20
@@ -52,6 +51,47 @@ class Statement(NamedTuple):
     """The innermost line of the application's own code, as `relative/file.py:12`, or ""."""
     changed: bool = False
     """It inserted, updated or deleted at least one row."""
+
+
+class DatabaseHost(Protocol):
+    """The running node, as SQLite needs it from a runtime."""
+
+    index: int
+    disk: Disk
+    databases: RunDatabases
+
+    def wall(self) -> float:
+        """Return the node's seconds since 1970."""
+
+    def entropy(self, count: int) -> bytes:
+        """Return bytes from the node's random stream."""
+
+    def refuse(self, error: DemiError) -> None:
+        """End the run with an error of demi's own, even if the program catches it."""
+
+    def log(self, sql: str, changed: bool) -> None:
+        """Record an executed statement; `changed` says whether it has changed a row."""
+
+    def add_connection(self, connection: sqlite3.Connection) -> None:
+        """Take note of a connection that the node has opened."""
+
+    def running_thread(self) -> int:
+        """Return the identity of the running thread."""
+
+    def offer_preemption(self, keyword: str) -> None:
+        """Let other threads run before a statement that begins with a keyword."""
+
+    def can_wait(self) -> bool:
+        """Return whether the running code can be suspended."""
+
+    def wait_for_database(self, seconds: float) -> bool:
+        """Suspend the running thread until `wake_waiting_threads`; return False on a timeout."""
+
+    def wake_waiting_threads(self) -> None:
+        """Wake the threads that wait for a locked database."""
+
+    def collect_leaked_connections(self) -> None:
+        """Free the locks of connections that the program has left in a reference cycle."""
 
 
 @contextlib.contextmanager
@@ -224,7 +264,7 @@ class RunDatabases:
         self, folder: str, initial: Callable[[str], InitialDatabase | None], rules: Rules = NEWEST
     ) -> None:
         self.rules = rules
-        self.waiting: list[HostThread] = []
+        self.waiting: list[Any] = []
         """The threads that wait for a locked database."""
         self.statements: list[Statement] = []
         """All statements of the run so far, in the order in which they were executed."""
@@ -240,7 +280,7 @@ class RunDatabases:
         """The folder on the real disk that holds the run's copies."""
         return self._folder
 
-    def redirect(self, host: Host, name: str, *, opened: bool = True) -> str:
+    def redirect(self, host: DatabaseHost, name: str, *, opened: bool = True) -> str:
         """Return the URI to open in place of a file name or `file:` URI that a host has given.
 
         A failure of demi's own ends the run, even if the application catches the exception.
@@ -257,12 +297,12 @@ class RunDatabases:
                 copy = self._copy_of(host, os.path.abspath(path), opened)
         except (OSError, sqlite3.Error, DemiError) as error:
             failure = error if isinstance(error, DemiError) else storage_error(error)
-            host.loop.refusals.append(failure)
+            host.refuse(failure)
             raise failure from error.__cause__
         self.announce(host, path)
         return f"file:{quote(copy, errors='surrogateescape')}?{options}"
 
-    def _copy_of(self, host: Host, path: str, opened: bool) -> str:
+    def _copy_of(self, host: DatabaseHost, path: str, opened: bool) -> str:
         """Return the path of the run's copy of a file, making the copy on first use."""
         real_path = os.path.realpath(path)
         key = host.index, real_path
@@ -288,7 +328,7 @@ class RunDatabases:
         self._copies[key] = _Copy(copy, initial, opened)
         return copy
 
-    def announce(self, host: Host, path: str) -> None:
+    def announce(self, host: DatabaseHost, path: str) -> None:
         """Let a host see that a database file exists, although its content is elsewhere."""
         path = os.path.abspath(path)
         self._announced.add((host.index, path))
@@ -297,7 +337,7 @@ class RunDatabases:
             with contextlib.suppress(OSError):
                 filesystem.held_open(path, "ab").close()
 
-    def add_in_memory(self, host: Host, connection: sqlite3.Connection) -> None:
+    def add_in_memory(self, host: DatabaseHost, connection: sqlite3.Connection) -> None:
         """Remember a database that can be read only through its own connection."""
         self._in_memory.append((host.index, weakref.ref(connection)))
 
