@@ -298,6 +298,8 @@ class Access(NamedTuple):
     writes: bool
     is_own: bool = False
     """It is an attribute of the function's first argument, such as `self`."""
+    assigns: bool = False
+    """It assigns or deletes the attribute or variable, or one of the elements of its value."""
 
 
 class PlaceVisit(NamedTuple):
@@ -317,6 +319,8 @@ class PlaceVisit(NamedTuple):
     """The number of the object that is the function's first argument."""
     locks: frozenset[int] = frozenset()
     """The numbers of the locks that the thread holds."""
+    is_alone: bool = False
+    """It is the main thread, and its node has no other."""
 
 
 @runtime_checkable

@@ -29,12 +29,18 @@ from demi.fuzzer.loop_tactics import LoopTactician
 from demi.fuzzer.plan import FuzzPlan
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
-from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, LoopStaller
+from demi.scheduler.strategies.delays import (
+    MAX_DELAY_SECONDS,
+    Delayer,
+    LoopStaller,
+    PreemptionDelayer,
+)
 from demi.scheduler.strategies.interruptions import Pauser, WorkerSpreader
 from demi.scheduler.strategies.meetings import MAX_AIMED_TURN
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
+    EagerPreempter,
     PlacePreempter,
     Shuffler,
     SystemCallPreempter,
@@ -46,7 +52,9 @@ _Item = TypeVar("_Item")
 
 LENGTH_MARGIN = 1.25
 """Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
-SHUFFLE_FACTOR = 4
+DELAY_COUNTS = (1, 1, 4, 12)
+"""How often a run lets timers overtake preempted threads, if it does so at all."""
+SHUFFLE_FACTOR = 6
 """A run that shuffles threads preempts them at so many times more places than other runs."""
 MAX_STALLED_TURN = 8
 
@@ -59,6 +67,8 @@ class Tactic(Enum):
     """Preempt threads at a place where they conflict."""
     RACE = auto()
     """Preempt a thread at a statement that races, and sometimes another one at its rival."""
+    WINDOW = auto()
+    """The same, at a statement that relies on a check just before it."""
     SHUFFLE = auto()
     """Preempt threads at many statements that race with each other."""
     PLACE = auto()
@@ -74,14 +84,15 @@ class Tactic(Enum):
 
 
 _THREAD_ROTATION = (
-    *(Tactic.CONFLICT, Tactic.NONE, Tactic.RACE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.SHUFFLE),
+    *(Tactic.CONFLICT, Tactic.NONE, Tactic.WINDOW, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.SHUFFLE),
     *(Tactic.PLACE, Tactic.CONFLICT, Tactic.RACE, Tactic.NONE, Tactic.CONFLICT, Tactic.RACE),
     *(Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE, Tactic.DELAY),
     *(Tactic.STALL,) * 6,  # only for programs that run an event loop, such as trio's
 )
 _PREEMPTING_ROTATION = (
-    *(Tactic.RACE, Tactic.SHUFFLE, Tactic.RACE, Tactic.CONFLICT, Tactic.RACE, Tactic.SHUFFLE),
-    *(Tactic.RACE, Tactic.PLACE, Tactic.RACE, Tactic.COUNT, Tactic.RACE),
+    *(Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE, Tactic.WINDOW, Tactic.RACE, Tactic.CONFLICT),
+    *(Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE, Tactic.PLACE, Tactic.WINDOW, Tactic.RACE),
+    *(Tactic.SHUFFLE, Tactic.COUNT, Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE),
     *(Tactic.STALL,) * 2,
 )
 _PROCESS_ROTATION = (
@@ -149,7 +160,8 @@ class _Tactician:
         self._max_delay = MAX_DELAY_SECONDS if self._overrides_policy else policy.horizon
         self._places = [place for place in shape.places.values() if place.matters]
         self._conflicts = [place for place in self._places if place.conflicts] or self._places
-        self._races = [place for place in self._places if place.rivals]
+        self._races = [place for place in self._places if place.rivals and place.has_company]
+        self._windows = [place for place in self._races if place.is_window] or self._races
         self._only_preempts, self._position = plan.only_preempts, seed - plan.skipped_seeds
 
     def wrap(self, strategy: Strategy) -> Strategy:
@@ -175,7 +187,7 @@ class _Tactician:
         """Return whether the target has any code location or step to which this tactic applies."""
         if tactic in (Tactic.CONFLICT, Tactic.PLACE):
             return bool(self._conflicts if tactic is Tactic.CONFLICT else self._places)
-        if tactic in (Tactic.RACE, Tactic.SHUFFLE):
+        if tactic in (Tactic.RACE, Tactic.WINDOW, Tactic.SHUFFLE):
             return bool(self._races)
         return tactic in (Tactic.NONE, Tactic.COUNT) or bool(self._kinds_for(tactic))
 
@@ -201,8 +213,13 @@ class _Tactician:
             return self._preempt(
                 strategy, self._conflicts if tactic is Tactic.CONFLICT else self._places
             )
-        if tactic in (Tactic.RACE, Tactic.SHUFFLE):
-            return self._race(strategy) if tactic is Tactic.RACE else self._shuffle(strategy)
+        if tactic in (Tactic.RACE, Tactic.WINDOW, Tactic.SHUFFLE):
+            places = self._windows if tactic is Tactic.WINDOW else self._races
+            return (
+                self._shuffle(strategy)
+                if tactic is Tactic.SHUFFLE
+                else self._race(strategy, places)
+            )
         if tactic is Tactic.STALL:
             most = MAX_STALLED_TURN if self._in_processes else MAX_AIMED_TURN
             kind, turn = self._next_of(
@@ -229,22 +246,33 @@ class _Tactician:
         strategy = PlacePreempter(strategy, [*map(self._aim_at, chosen)], draws, numbers)
         return self._let_timers_overtake(strategy, one_in=3)
 
-    def _race(self, strategy: Strategy) -> Strategy:
-        """Wrap a strategy so that it preempts a thread at the racing place whose turn it is, and in half
-        of the runs a second thread at a rival of that place.
+    def _race(self, strategy: Strategy, places: Sequence[PlaceStats]) -> Strategy:
+        """Wrap a strategy so that it preempts a thread at the racing place whose turn it is. Once each has
+        had one, half of the runs also preempt a second thread, mostly at a rival of that place.
         """
-        draws, place = self._draws, self._next_of(self._races)
-        aims = [self._aim_at(place)]
-        if self._max_places > 1 and draws.below(2):
-            aims.append(Aim(self._draw_rival(place), is_second=True))
-        strategy = PlacePreempter(strategy, aims, draws, self._numbers)
-        return self._let_timers_overtake(strategy, one_in=2)
+        draws, place = self._draws, self._next_of(places)
+        aims = [self._aim_at_visit(place)]
+        if self._max_places > 1 and self._turn >= len(places) and draws.below(2):
+            second = self._draw_rival(place) if draws.below(2) else draws.choice(self._races)
+            aims.append(Aim(second, is_second=True))
+        preempter = EagerPreempter if draws.below(3) else PlacePreempter
+        return self._let_timers_overtake(preempter(strategy, aims, draws, self._numbers), one_in=2)
+
+    def _aim_at_visit(self, place: PlaceStats) -> Aim:
+        """Choose which visit of a place to preempt: all, the first, the last, or any of them."""
+        draws, count = self._draws, place.visits_per_run
+        which = draws.choice(("every", "every", "first", "last", "any"))
+        visit = {"last": count, "any": 1 + draws.below(count)}.get(which, 1)
+        return Aim(place, visit=visit, repeats=which == "every")
 
     def _shuffle(self, strategy: Strategy) -> Strategy:
-        """Wrap a strategy so that it preempts threads at a racing place and at several related ones."""
+        """Wrap a strategy so that it preempts threads at a racing place and at several others."""
         draws, places = self._draws, [self._next_of(self._races)]
         for _ in range(1 + draws.below(SHUFFLE_FACTOR * self._max_places - 1)):
-            places.append(self._draw_rival(draws.choice(places)))
+            is_related = draws.below(2)
+            places.append(
+                self._draw_rival(draws.choice(places)) if is_related else draws.choice(self._races)
+            )
         aims = {place.name: Aim(place, repeats=bool(draws.below(2))) for place in places}
         strategy = Shuffler(strategy, [*aims.values()], draws, self._numbers)
         return self._let_timers_overtake(strategy, one_in=3)
@@ -257,7 +285,8 @@ class _Tactician:
         """In one of so many runs, keep a preempted thread waiting until a timer has fired."""
         has_timers = any(stats.races_timer for stats in self._shape.kinds.values())
         if self._overrides_policy and has_timers and not self._draws.below(one_in):
-            return Delayer(strategy, None, self._max_delay, True, self._draws, self._numbers)
+            times = self._draws.choice(DELAY_COUNTS) if self._races else 1
+            return PreemptionDelayer(strategy, self._max_delay, times, self._draws, self._numbers)
         return strategy
 
     def _aim_at(self, place: PlaceStats) -> Aim:

@@ -242,3 +242,25 @@ def main():
 """
     hunt = demi.fuzz(program(tmp_path, source), runs=BLOCK_RUNS, strict=True, minimize=False)
     assert [found.violation.severity for found in hunt.violations] == [Severity.NOTE]
+
+
+def test_a_check_and_its_action_are_a_window_but_the_set_up_does_not_race(tmp_path):
+    source = """
+class box:
+    item = limit = None
+def use():
+    if box.item:
+        print(box.item)
+    pass
+    print(box.limit)
+def clear():
+    box.item = None
+def main():
+    box.item = box.limit = 1
+    together(use, clear)
+"""
+    target = program(tmp_path, source, switches=("racing",)).target
+    with Subject(target, {}) as subject:
+        places = shape_of(subject, make_plan(target, {}, (), "", 3, 0)).places
+    assert [place.name for place in places.values() if place.is_window] == ["racing.use+2"]
+    assert not places[0, "racing.use+4"].rivals

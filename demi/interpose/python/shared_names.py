@@ -27,6 +27,7 @@ _STATEFUL_METHODS = _MUTATING_METHODS | {
     *("recv", "reverse", "rotate", "seek", "send", "sendall", "shutdown", "sort", "start", "stop"),
     *("submit", "task_done", "wait", "write"),
 }
+_REMOVING_METHODS = {"clear", "discard", "pop", "popitem", "popleft", "remove"}
 _FILE_READERS = {"exists", "glob", "is_dir", "is_file", "isdir", "isfile", "listdir", "stat"}
 _FILE_WRITERS = {
     *("commit", "execute", "makedirs", "mkdir", "open", "remove", "rename", "replace", "rmdir"),
@@ -105,9 +106,10 @@ class FunctionScope:
         for node in _own_nodes(statement):
             match node:
                 case ast.Attribute() | ast.Name():
-                    found.append(self._access(node, not isinstance(node.ctx, ast.Load)))
+                    found.append(_assigning(self._access(node, not isinstance(node.ctx, ast.Load))))
                 case ast.Subscript():
-                    found.append(self._access(node.value, not isinstance(node.ctx, ast.Load), True))
+                    writes = not isinstance(node.ctx, ast.Load)
+                    found.append(_assigning(self._access(node.value, writes, True)))
                 case ast.withitem():
                     found.append(self._access(node.context_expr, True))
                 case ast.Call():
@@ -119,12 +121,13 @@ class FunctionScope:
         function = call.func
         name = getattr(function, "attr", None) or getattr(function, "id", "")
         if isinstance(function, ast.Attribute) and name in _STATEFUL_METHODS:
-            yield self._access(function.value, True, True)
+            access = self._access(function.value, True, True)
+            yield _assigning(access) if name in _REMOVING_METHODS else access
         owner = getattr(getattr(function, "value", None), "id", "")
         if name in ("remove", "replace") and owner != "os":
             return  # Lists and strings have these methods, too.
         if name in _FILE_READERS or name in _FILE_WRITERS:
-            yield Access(FILES, name in _FILE_WRITERS)
+            yield _assigning(Access(FILES, name in _FILE_WRITERS))
 
     def _access(self, node: ast.expr, writes: bool, of_contents: bool = False) -> Access | None:
         """Return the use of an expression, or with `of_contents` of its elements; None if it is local."""
@@ -141,6 +144,11 @@ class FunctionScope:
             return Access(node.id, writes)
         is_own = of_contents and node.id == self.receiver
         return Access(ANY_ELEMENT, writes, True) if is_own else None
+
+
+def _assigning(access: Access | None) -> Access | None:
+    """Mark an access as an assignment, if it writes."""
+    return access._replace(assigns=True) if access is not None and access.writes else access
 
 
 def lines_before_conflicts(module: ast.Module) -> frozenset[int]:

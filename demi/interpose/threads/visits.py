@@ -42,7 +42,11 @@ class VisitRecorder:
         if self._counts[key] > MAX_VISITS:
             return
         visit = PlaceVisit(self._node, place.name, task.ident, place.reads, place.writes)
-        if place.accesses:
+        host = task.host
+        if task.ident == host.main_ident and len(host.tasks) == 1:
+            visit = visit._replace(is_alone=True)
+        # What the main thread does before it starts another one is ordered before all that one does.
+        if place.accesses and host.idents > host.main_ident + 1:
             locks = frozenset(map(self._number_of, self._held_locks(task)))
             visit = visit._replace(
                 accesses=place.accesses, owner=self._number_of(owner), locks=locks

@@ -404,6 +404,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         for host in self.kernel.hosts:
             host.recorder = VisitRecorder(host.index, visits)
 
+    def has_breakpoint(self, node: int, place: str) -> bool:
+        """Return whether a breakpoint is set at a place of a node."""
+        return place in self.kernel.hosts[node].breakpoints.visits_left
+
     def qualify(self, violation: Violation) -> Violation:
         """Return the violation with its conditions, such as a preemption that the GIL would prevent."""
         if self._divided_at:

@@ -135,6 +135,16 @@ class Delayer(_TimerRacer):
         return anchor.is_reached(self._world, event) if anchor else event in self._preempted
 
 
+class PreemptionDelayer(Delayer):
+    """A strategy that keeps preempted threads waiting until a timer has fired, several times in a run."""
+
+    def __init__(
+        self, inner: Strategy, max_seconds: float, times: int, draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, None, max_seconds, True, draws, numbers)
+        self._budget = times
+
+
 class _HasReadyThreads(Protocol):
     """A world of event loops that knows which events resume their threads."""
 

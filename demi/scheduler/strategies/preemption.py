@@ -7,14 +7,14 @@ or system calls reach what those runs never did, such as recovery code.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Protocol, cast
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import AT_PLACE, TURNS, VISIT, Step, World
 from demi.scheduler.strategies.base import Draws, Strategy
-from demi.scheduler.strategies.shape import PlaceStats
+from demi.scheduler.strategies.shape import PlaceStats, StepKind, kind_of
 from demi.scheduler.strategies.wrappers import RUNS_CODE, Anchor, InputNumbers, Inserter
 
 MAX_PREEMPTIONS = 32
@@ -97,13 +97,15 @@ class PlacePreempter(Preempter):
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Set the repeating breakpoints again after a preemption, and then choose as usual."""
         if last is not None and last.preempted:
-            self._unset += [
-                *self._second,
-                *(Aim(aim.place, repeats=True) for aim in self._repeating),
-            ]
-            self._repeating.clear()
-            self._second.clear()
+            self._unset += self._second
+            self._second = []
+            self._set_again()
         return super().choose(enabled, last)
+
+    def _set_again(self) -> None:
+        """Plan all repeating breakpoints again."""
+        self._unset += [Aim(aim.place, repeats=True) for aim in self._repeating]
+        self._repeating.clear()
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """Before the chosen event, insert the inputs that set the breakpoints that are due at its node."""
@@ -129,11 +131,49 @@ class PlacePreempter(Preempter):
         return first
 
 
+class EagerPreempter(PlacePreempter):
+    """A `PlacePreempter` that hurries a thread to the first place, so that its rivals are still to come."""
+
+    def __init__(
+        self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, aims, draws, numbers)
+        self._favoured: Collection[StepKind] = aims[0].place.kinds
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Until the first preemption, return only the events that can lead to the place, if there are any."""
+        if self._preempted or not self._favoured:
+            self._favoured = ()
+            return super()._restrict(enabled)
+        leading = [event for event in enabled if kind_of(self._world, event) in self._favoured]
+        return leading or enabled
+
+
+class _HasBreakpoints(Protocol):
+    """A world that can tell which breakpoints have not been hit yet."""
+
+    def has_breakpoint(self, node: int, place: str) -> bool:
+        """Return whether a breakpoint is set at a place of a node."""
+
+
 class Shuffler(PlacePreempter):
     """A strategy that preempts threads at many places, and lets them compete again at once.
 
     It finds races that need several threads to take turns in an order that no single preemption gives.
     """
+
+    def __init__(
+        self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, aims, draws, numbers)
+        self._budget += len(aims)
+
+    def _set_again(self) -> None:
+        """Plan the repeating breakpoints that have been hit."""
+        is_set = cast(_HasBreakpoints, self._world).has_breakpoint
+        hit = [aim for aim in self._repeating if not is_set(aim.place.node, aim.place.name)]
+        self._repeating = [aim for aim in self._repeating if aim not in hit]
+        self._unset += hit
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Return the enabled events, mostly without the thread that was preempted last."""

@@ -7,12 +7,15 @@ threads are preempted first, so it may contain harmless pairs.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict, deque
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import product
 from typing import NamedTuple
 
 from demi.core.world import UNKNOWN_OWNER, PlaceVisit
+
+WINDOW_STATEMENTS = 30
+"""A thread relies on what it has used in at most so many statements before."""
 
 PlaceKey = tuple[int, str]
 """A node and the name of one of its places."""
@@ -58,6 +61,27 @@ def find_rivals(visits: Iterable[PlaceVisit]) -> dict[PlaceKey, set[str]]:
             for near in (place, *following[node, place]):
                 rivals[node, near] |= {rival, *following[node, rival]}
     return rivals
+
+
+def find_windows(visits: Iterable[PlaceVisit], racing: Container[PlaceKey]) -> set[PlaceKey]:
+    """Return the racing places at which a thread uses again what it has just used, and what another thread
+    assigns. That is the form of most races: a check, followed by an action that relies on it.
+    """
+    visits = [visit for visit in visits if visit.accesses]
+    writers = defaultdict[tuple[int, str], set[int]](set)
+    for visit in visits:
+        for access in visit.accesses:
+            if access.assigns:
+                writers[visit.node, access.name].add(visit.thread)
+    recent = defaultdict[tuple[int, int], deque[set[str]]](lambda: deque(maxlen=WINDOW_STATEMENTS))
+    windows = set()
+    for visit in visits:
+        names = {a.name for a in visit.accesses if writers[visit.node, a.name] - {visit.thread}}
+        before = recent[visit.node, visit.thread]
+        if visit[:2] in racing and not visit.is_alone and any(names & old for old in before):
+            windows.add(visit[:2])
+        before.append(names)
+    return windows
 
 
 def _racing_pairs(by_owner: Mapping[int, _Uses]) -> Iterator[tuple[str, str]]:

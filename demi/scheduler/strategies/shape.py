@@ -27,7 +27,7 @@ from demi.core.world import (
     supports,
 )
 from demi.interpose.network.model import is_continuation
-from demi.scheduler.strategies.races import find_rivals
+from demi.scheduler.strategies.races import PlaceKey, find_rivals, find_windows
 
 StepKind = tuple[int, int, int, str]
 """The kind of event, the node, the sender of a message (else -1), and the label without numbers."""
@@ -97,6 +97,11 @@ class PlaceStats:
     """Its node has several threads, and it does more than read a file that nobody writes."""
     rivals: set[str] = field(default_factory=set)
     """The places of its node with which it races; see `find_rivals`."""
+    is_window: bool = False
+    """It lies between a check and an action that relies on it; see `find_windows`."""
+    has_company: bool = False
+    """Another thread of its node may run while one is preempted here."""
+    visits_per_run: int = 0
 
 
 @dataclass(slots=True)
@@ -151,6 +156,7 @@ class ShapeRecorder:
         self._step_visits: list[PlaceVisit] = []
         self._run_visits: list[PlaceVisit] = []
         self._counts = Counter[StepKind]()
+        self._visit_counts = Counter[PlaceKey]()
         self._timers: set[Event] = set()
         self._kind: StepKind | None = None
         self._steps = 0
@@ -197,6 +203,7 @@ class ShapeRecorder:
             elif key[1] != RUNNING_PLACE:
                 place = shape.places.setdefault(key, PlaceStats(*key))
                 place.kinds[kind] = None
+                self._visit_counts[key] += count
                 place.visits_per_step = max(place.visits_per_step, count)
         self._run_visits += dict.fromkeys(self._step_visits)
 
@@ -242,9 +249,15 @@ class ShapeRecorder:
         if not shape.runs:
             shape.finished_programs = tuple(facts.finished_programs)
             shape.logs_errors = facts.has_logged_error
-        for key, rivals in find_rivals(self._run_visits).items():
+        racing = find_rivals(self._run_visits)
+        for key, rivals in racing.items():
             shape.places[key].rivals |= rivals
+        for key in find_windows(self._run_visits, racing):
+            shape.places[key].is_window = True
+        for key, count in self._visit_counts.items():
+            shape.places[key].visits_per_run = max(shape.places[key].visits_per_run, count)
         for visit in self._run_visits:
+            shape.places[visit[:2]].has_company |= not visit.is_alone
             # An exception or a signal handler can meet any state that the thread has half changed.
             if (visit.node, visit.thread) in facts.interrupted_threads and visit.writes:
                 shape.places[visit[:2]].rivals.add(visit.place)
