@@ -294,3 +294,13 @@ def test_a_timeout_expires_between_two_turns_of_a_threaded_program(
     (tmp_path / "looping.py").write_text(LOOP_IN_THREAD.format(first=first))
     target = demi.programs("looping", {"app": f"{tmp_path}/looping.py:main"}, **options)
     assert severities(target, runs=128, minimize=False) == expected
+
+
+def test_the_error_of_a_timeout_that_the_search_has_forced_is_only_a_note():
+    async def app():
+        reader, writer = await asyncio.open_connection("echo", 700)
+        writer.write(b"hello\n")
+        await asyncio.wait_for(reader.readline(), 5)
+
+    target = demi.services("impatient", {"echo": echo, "app": app})
+    assert severities(target, runs=29) == [Severity.NOTE]

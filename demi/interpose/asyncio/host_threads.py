@@ -131,7 +131,8 @@ class ThreadTimers(Timers):
             threads = [ready for ready in self.runnable if ready[1] not in self.paused]
             if threads and timer.due > self._latest_resume(threads):
                 late = self.armed[min(threads)].host.name
-                self.condition = (
+                self.forced_at = timer.due
+                self.assume(
                     f"a timer of {timer.host.name} expires before a ready thread of {late} runs"
                 )
         return timer

@@ -205,6 +205,43 @@ def _draw(name: str) -> Callable[..., object]:
     return lambda host, *args, **kwargs: getattr(_stream_of(host), name)(*args, **kwargs)
 
 
+_RealRandom = random.Random
+_SEEDED_IN_RUN = "_demi_seeded_in_run"
+
+
+def _seed(generator: random.Random, a: Any = None, version: int = 2) -> None:
+    """Replace `Random.seed`, to remember that a host has seeded a generator during its run."""
+    host = HOST.get()
+    if host is not None and _stream_of(host) is host.random:
+        setattr(generator, _SEEDED_IN_RUN, True)
+    _real_seed(generator, a, version)
+
+
+_real_seed = random.Random.seed
+
+
+def _draw_from_generator(name: str) -> Callable[..., object]:
+    """Return a replacement for the method `Random.NAME`.
+
+    A generator that a library has made on import would carry its state from run to run, so a host
+    draws from its own stream instead. aiohttp masks the frames of WebSockets with such a generator.
+    """
+    real = getattr(_RealRandom, name)
+
+    def draw(generator: random.Random, *args: object) -> object:
+        """Draw from the running host's stream, unless the generator belongs to the run or to an import."""
+        host = HOST.get()
+        if (
+            host is None
+            or hasattr(generator, _SEEDED_IN_RUN)
+            or _stream_of(host) is not host.random
+        ):
+            return real(generator, *args)
+        return getattr(host.random, name)(*args)
+
+    return draw
+
+
 class HeldRandom(random.Random):
     """The replacement of `random.Random`, which takes its default seed from the running host."""
 
@@ -245,6 +282,8 @@ def _table() -> list[tuple[Any, str, Any]]:
     add(time, "sleep", Host.sleep)
     for name in _RANDOM_FUNCTIONS:
         add(random, name, _draw(name))
+    rows += [(_RealRandom, name, _draw_from_generator(name)) for name in ("random", "getrandbits")]
+    rows.append((_RealRandom, "seed", _seed))
     add(os, "urandom", _urandom)
     add(os, "getpid", lambda host: 1000 + 100 * host.index + host.incarnation)
     add(os, "_exit", _exit)

@@ -124,6 +124,7 @@ class Timers:
         runnable: The events that resume threads; see `ThreadTimers`.
         overtakes_until: The timers that are due by then may overtake messages beyond the policy's bound.
         condition: What this run has assumed beyond its target, or "".
+        forced_at: When a timer last expired only because of such an assumption.
     """
 
     __slots__ = (
@@ -137,6 +138,7 @@ class Timers:
         "calm",
         "condition",
         "durations",
+        "forced_at",
         "names",
         "overtakes_until",
         "paused",
@@ -160,7 +162,7 @@ class Timers:
         self.durations: set[float] = set()
         self.paused: set[int] = set()
         self.runnable: set[Event] = set()
-        self.overtakes_until = -inf
+        self.overtakes_until = self.forced_at = -inf
         self.condition = ""
         self.step: Step  # set when one begins
 
@@ -230,10 +232,12 @@ class Timers:
             needs_stall = host.turns.has_fired_timer or timer.step == host.loop.steps
             if needs_stall and lost > MAX_TURN_SECONDS:
                 self.assume(f"the event loop of {host.name} stalls between two turns")
+                self.forced_at = timer.due
             elif lost > horizon:
                 since = host.clock.now
         if since is not None and since + horizon < timer.due <= self.overtakes_until:
             self.assume(f"a timer of {host.name} overtakes a message by more than {horizon:g} s")
+            self.forced_at = timer.due
 
     def is_about_to_expire(self, host: Host) -> bool:
         """Return whether the program of a host has a timer that could expire during a turn of its loop."""

@@ -15,7 +15,7 @@ from demi.confinement.scope import confine_connections
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
-from demi.core.invariant import Violation
+from demi.core.invariant import CRASH, Severity, Violation
 from demi.core.target import TRIED
 from demi.core.world import LOOP, Capabilities, LoopTurn, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
@@ -56,6 +56,8 @@ LIFE_SECONDS = 60.0
 STEP_SECONDS = 10.0
 
 RUN_SECONDS = 300.0  # of wall time
+
+TIMEOUT_ECHO_SECONDS = 0.1  # within which the error of a timeout follows its timer
 
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
@@ -330,6 +332,12 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             conditions.append("time passes while an event loop is busy")
         if not any(conditions):
             return violation
+        is_timeout = (
+            violation.invariant == CRASH and "Timeout" in violation.detail.key.split("@")[0]
+        )
+        if is_timeout and self.clocks[0].now <= self.timers.forced_at + TIMEOUT_ECHO_SECONDS:
+            # That a timeout expires when the search makes it expire is no news.
+            violation = replace(violation, detail=replace(violation.detail, severity=Severity.NOTE))
         known = filter(None, (violation.detail.condition, *conditions))
         return violation.with_condition(", and ".join(known))
 

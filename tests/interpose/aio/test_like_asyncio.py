@@ -1,11 +1,13 @@
 """Small programs give the same result in a simulated host as on a real event loop."""
 
 import asyncio
+import random
 import time
 from types import SimpleNamespace
 
 import pytest
 
+from demi.core.events import External, Kind
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.world import AsyncioWorld
 
@@ -86,3 +88,46 @@ def test_a_host_behaves_like_a_real_loop(program):
     finally:
         world.close()
     assert seen.result == asyncio.run(program())
+
+
+SHARED = random.Random()
+
+
+def test_a_generator_from_before_the_run_repeats_and_a_seeded_one_keeps_its_numbers():
+    draws = []
+
+    async def main(host):
+        draws.append((SHARED.randrange(1 << 30), SHARED.random(), random.Random(7).random()))
+
+    world = AsyncioWorld({"a": Service(main)})
+    try:
+        for seed in (1, 1, 2):
+            world.reset(seed)
+    finally:
+        world.close()
+    assert draws[-3] == draws[-2] != draws[-1]
+    assert draws[-1][2] == random.Random(7).random()
+
+
+def test_a_restarted_host_connects_with_the_descriptor_of_its_predecessor():
+    async def server(host):
+        await asyncio.start_server(lambda reader, writer: None, "0.0.0.0", 700)
+
+    async def client(host):
+        host.state = await asyncio.open_connection("server", 700)
+        print("connected")
+
+    world = AsyncioWorld(
+        {"client": Service(client, bool), "server": Service(server)}, latency="true"
+    )
+    try:
+        world.reset(1)
+        logs = []
+        for kinds in ((), (Kind.CRASH, Kind.RESTART)):
+            for kind in kinds:
+                world.take(world.offer([External(kind, ("client",))])[0])
+            while enabled := world.enabled():
+                logs += world.take(enabled[0]).log
+    finally:
+        world.close()
+    assert logs == ["connected", "connected"]
