@@ -7,7 +7,7 @@ from random import Random
 from typing import TypeVar
 
 from demi.core.events import INTERRUPT, Event, External
-from demi.core.world import World
+from demi.core.world import LOOP, World
 from demi.fuzzer.plan import is_request
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.delays import FaultPlacer
@@ -48,9 +48,11 @@ def draw_anchor(shape: RunShape, kind: StepKind, below: Callable[[int], int]) ->
 def place_faults(
     strategy: Strategy, world: World, shape: RunShape, kinds: Sequence[StepKind], seed: int
 ) -> Strategy:
-    """In half of the runs, put the first fault before a step of one of `kinds`, or after the start-up."""
+    """In half of the runs, or for event loops in three of four, put the first fault before a step of one of
+    `kinds`, or after the start-up.
+    """
     draws = Draws(seed, FAULT_STREAM)
-    if not kinds or draws.below(2):
+    if not kinds or draws.unit() >= (0.75 if world.capabilities.turns == LOOP else 0.5):
         return strategy
 
     def is_fault(event: Event) -> bool:

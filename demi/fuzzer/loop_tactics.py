@@ -1,7 +1,7 @@
 """Choose what each run of asyncio services does beyond its strategy.
 
 Three runs of five arrange a meeting: one event arrives between two turns of another one's step. They
-rotate through the kinds of both events and the turns, and half of them go to the meetings in which a
+rotate through the kinds of both events and the turns, and two thirds go to the meetings in which a
 task is cancelled. The other runs rotate through delays, timers that expire together, uneven reads,
 blind interruptions and no disturbance. A run depends only on its seed and on the survey.
 """
@@ -187,8 +187,8 @@ class LoopTactician:
         ]
         if not meetings:
             return None
-        turn, is_for_all = divmod(turn, 2)
-        if not is_for_all:
+        must_cancel, turn = take_turn((True, True, False), turn)
+        if must_cancel:
             meetings = [*filter(shape.may_cancel, meetings)] or meetings
         aims = [
             (meeting, after)

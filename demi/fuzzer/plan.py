@@ -182,10 +182,21 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
         return known[config]
 
     profile, seed = plan.profile, plan.seed + number
+    names, (low, high) = subject.world.names, profile.items
     if arranges_meeting(subject.world, plan, seed):
-        low, high = profile.items  # Most meetings matter only if requests have piled up.
+        # Most meetings matter only if requests have piled up.
         profile = without_spacing(replace(profile, items=(high if seed % 4 else low, high)))
-    return generate(profile, subject.world.names, seed, True, links)
+    program = generate(profile, names, seed, True, links)
+    has_only_faults = has_loop_tactics(subject.world, plan) and not any(
+        map(is_request, program.externals())
+    )
+    if (
+        has_only_faults and seed % 3
+    ):  # A later fault often clears away what an earlier one has left.
+        return generate(
+            replace(profile, items=(low, min(high, low or 1))), names, seed, True, links
+        )
+    return program
 
 
 def has_loop_tactics(world: World, plan: FuzzPlan) -> bool:

@@ -4,6 +4,9 @@ The watchdog is an interval timer, which costs a step nothing. A step is interru
 consecutive alarms find it still running, so a slow machine does not stop a run that makes progress.
 All watchdogs of a process share one timer, which works in the main thread only. If a program catches
 the interruption again and again, the process exits.
+
+Minimizing such a run repeats it many times. So a loop that has already used up the limit once is
+interrupted after a twentieth of it.
 """
 
 from __future__ import annotations
@@ -22,6 +25,8 @@ TRACING_SECONDS = 0.25
 MAX_TRACED_LINES = 5000
 MAX_INTERRUPTIONS = 3  # of one step, each after another wait
 _exit, _write, _set_timer = os._exit, os.write, signal.setitimer  # bound before they are patched
+KNOWN_LOOP_SHARE = 0.05  # of the limit
+_endless_loops: set[str] = set()  # the first lines of the loops that have used up the limit
 _active_watchdogs: list[Watchdog] = []  # the watchdogs that share the timer
 _previous: list[
     Callable[[int, FrameType | None], object] | int | None
@@ -99,6 +104,10 @@ class Watchdog:
         self._is_late = False
         self._finder: _LoopFinder | None = None
 
+    def interval(self) -> float:
+        """Return the seconds between two looks at the running step."""
+        return self.seconds * KNOWN_LOOP_SHARE if _endless_loops else self.seconds
+
     def start(self) -> None:
         """Begin to watch a run, if this is the main thread."""
         self._busy, self._is_late, self._before = 0.0, False, self.ticks
@@ -120,6 +129,7 @@ class Watchdog:
             _active_watchdogs.remove(self)
             _set_alarm_interval()
             if not _active_watchdogs:
+                _endless_loops.clear()
                 signal.signal(signal.SIGALRM, _previous.pop())
 
     def alarm(self, seconds: float, frame: FrameType | None) -> None:
@@ -139,16 +149,22 @@ class Watchdog:
             self._seen, self._blocked, self._stops = self.ticks, 0.0, 0
         else:
             self._blocked += seconds
-            if self._blocked >= self.seconds:
-                self._blocked = 0.0
+            if self._blocked >= self.interval():
                 self._finder = _LoopFinder(frame, self._stop)
                 _set_timer(signal.ITIMER_REAL, min(seconds, TRACING_SECONDS), seconds)
 
     def _stop(self, frame: FrameType | None) -> None:
         """Interrupt a blocked step by raising Stuck, or exit if the program keeps catching that."""
-        site = self._end_tracing() or program_site(frame)
+        loop = self._end_tracing()
+        site = loop or program_site(frame)
         if not self.running or self._seen != self.ticks:
             return  # The step has ended after all.
+        if self._blocked < self.seconds and loop not in _endless_loops:
+            return
+        self._blocked = 0.0
+        if loop:
+            _endless_loops.add(loop)
+            _set_alarm_interval()
         self._stops += 1
         if self._stops > MAX_INTERRUPTIONS:
             self._end(site)
@@ -194,14 +210,14 @@ def suspend() -> Callable[[], None]:
 
 def _set_alarm_interval() -> None:
     """Set the timer to the shortest interval of all watchdogs, or switch it off."""
-    seconds = min((watchdog.seconds for watchdog in _active_watchdogs), default=0.0)
+    seconds = min((watchdog.interval() for watchdog in _active_watchdogs), default=0.0)
     _set_timer(signal.ITIMER_REAL, seconds, seconds)
 
 
 def _alarm(number: int, frame: FrameType | None) -> None:
     """Handle SIGALRM by letting every active watchdog check its step."""
     seconds = min(
-        (watchdog.seconds for watchdog in _active_watchdogs), default=0.0
+        (watchdog.interval() for watchdog in _active_watchdogs), default=0.0
     )  # the last may have ended just now
     # A watchdog whose step is running may raise, so it comes last.
     for watchdog in sorted(_active_watchdogs, key=lambda watchdog: watchdog.running):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from itertools import filterfalse
-from typing import cast
+from typing import NamedTuple, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
 from demi.core.world import (
@@ -172,6 +172,42 @@ class TimerBatcher(_TimerFirer):
         return event
 
 
+class _Manner(NamedTuple):
+    """How one run goes about its meeting."""
+
+    piles_up: bool
+    """All inputs and messages come before the meeting and before any timer, so that queues are long."""
+    takes_any: bool
+    """Other meetings that cancel a task are arranged, too, if they happen to be possible."""
+    adds_cancellation: bool
+    """What cancels a task is held back, too, and arrives as the third event of a meeting."""
+    keeps_input: bool
+    """One input comes last, to show what damage the meetings have done."""
+    holds_all: bool
+    """All events of the second kind are held back, rather than one."""
+    probability: float
+    """How likely a chance for the meeting is taken."""
+    passes: int
+    """So many messages of the second kind arrive before one is held back."""
+
+
+def _draw_manner(meeting: Meeting, shape: RunShape, draws: Draws) -> _Manner:
+    """Draw how a run goes about a meeting. Most runs that pile up take the first chance for it."""
+    piles_up = bool(draws.below(2))
+    is_prompt = piles_up and draws.below(4)
+    chances = max(4, shape.kinds.get(meeting.first, KindStats()).count)
+    second = shape.kinds.get(meeting.second) if meeting.second[0] == Kind.DELIVER else None
+    return _Manner(
+        piles_up,
+        takes_any=not piles_up and bool(draws.below(4)),
+        adds_cancellation=not shape.may_cancel(meeting) and bool(draws.below(2)),
+        keeps_input=not draws.below(4 if piles_up else 2),
+        holds_all=bool(draws.below(4 if piles_up else 2)),
+        probability=1.0 if is_prompt else 1 / (1 + draws.below(1 + draws.below(chances))),
+        passes=draws.below(second.count) if second and not is_prompt and draws.below(2) else 0,
+    )
+
+
 class MeetingArranger(_TimerFirer):
     """A strategy that holds two kinds of events back until one can arrive inside a step of the other.
 
@@ -204,23 +240,11 @@ class MeetingArranger(_TimerFirer):
         self._meetings_left = MAX_MEETINGS
         self._patience = self._max_patience = max(shape.length, MIN_HOLDING_STEPS)
         """For how many more steps events are held back without a meeting."""
-        self._piles_up = bool(draws.below(2))
-        self._takes_any = not draws.below(3)
-        """Other meetings that cancel a task are arranged, too, if they happen to be possible."""
-        is_harmless = not (shape.cancels(meeting.first) or shape.cancels(meeting.second))
-        self._adds_cancellation = is_harmless and bool(draws.below(2))
-        """What cancels a task is held back, too, and arrives as the third event of a meeting."""
-        self._keeps_input = bool(draws.below(2))
-        """One input comes last, to show what damage the meetings have done."""
+        self._manner = manner = _draw_manner(meeting, shape, draws)
+        self._takes_any, self._keeps_input = manner.takes_any, manner.keeps_input
         self._last_input: Event | None = None
-        self._holds_all = bool(draws.below(2))
-        chances = max(4, shape.kinds.get(meeting.first, KindStats()).count)
-        self._probability = 1 / (1 + draws.below(1 + draws.below(chances)))
         self._kinds: dict[Event, StepKind] = {}
         self._held: list[Event] = []
-        second = shape.kinds.get(meeting.second) if meeting.second[0] == Kind.DELIVER else None
-        self._passes = draws.below(second.count) if second and draws.below(2) else 0
-        """So many messages of the second kind arrive before one is held back."""
         self._seen: dict[Event, int] = {}
         self._chain = 0
         """So many further events are to arrive after the second, before its node is idle again."""
@@ -260,7 +284,9 @@ class MeetingArranger(_TimerFirer):
     def _seconds_to_hold(self, enabled: Sequence[Event]) -> list[Event]:
         """Return the pending events of the meeting's second kind, except those that may pass."""
         seen, pending = self._seen, self._pending(self._meeting.second, enabled)
-        return [event for event in pending if seen.setdefault(event, len(seen)) >= self._passes]
+        return [
+            event for event in pending if seen.setdefault(event, len(seen)) >= self._manner.passes
+        ]
 
     def _unblock_first(self, enabled: Sequence[Event]) -> Event | None:
         """If the first event is a timeout that the policy keeps from expiring while the second one waits,
@@ -285,12 +311,12 @@ class MeetingArranger(_TimerFirer):
         seconds = self._seconds_to_hold(enabled)
         firsts = [e for e in enabled if e[1] == self._node and self._kind(e) == first]
         self._held = [event for event in self._held if event in seconds]
-        if self._holds_all and (firsts or self._draws.below(8)):
+        if self._manner.holds_all and (firsts or self._draws.below(8)):
             self._held = seconds
         elif seconds and len(self._held) != 1:
             self._held = [self._draws.choice(seconds)]
         others = [event for event in enabled if event not in self._held and event not in firsts]
-        if self._adds_cancellation:
+        if self._manner.adds_cancellation:
             others = [event for event in others if not self._is_cancellation(event)]
         urgent = [
             event
@@ -298,7 +324,7 @@ class MeetingArranger(_TimerFirer):
             if event[0] != Kind.TIMER or due_of(world, event) <= node_time_of(world, event[1])
         ]
         can_meet = firsts and any(firsts != [second] for second in seconds)
-        if self._piles_up:
+        if self._manner.piles_up:
             inputs = [e for e in urgent if e[0] == Kind.INJECT and _runs_program(world, e)]
             return inputs or urgent or firsts or others or enabled
         if firsts and not can_meet and urgent and self._draws.below(4):
@@ -327,7 +353,7 @@ class MeetingArranger(_TimerFirer):
             return event
         turn = 1 + draws.below(turns) if draws.below(4) else 1
         if kind == self._meeting.first and self._can_meet(event, self._meeting.second, enabled):
-            if draws.unit() >= self._probability:
+            if draws.unit() >= self._manner.probability:
                 return event
             is_first = self._meetings_left == MAX_MEETINGS
             turn = self._turn if is_first or draws.below(2) else turn
@@ -344,7 +370,7 @@ class MeetingArranger(_TimerFirer):
                 return event
             self._second = draws.choice(others)
         self._meetings_left -= 1
-        self._chain = int(self._adds_cancellation or not draws.below(4))
+        self._chain = int(self._manner.adds_cancellation or not draws.below(4))
         self._patience, self._is_aiming = self._max_patience, True
         return self._insert(INTERRUPT, {TURNS: turn}, event)
 
@@ -359,7 +385,7 @@ class MeetingArranger(_TimerFirer):
         if second is None:  # The third event of a meeting is of any kind.
             pending = _pending_at(self._world, self._node, enabled)
             seconds = [event for event in pending if not is_continuation(event)]
-            if self._adds_cancellation:
+            if self._manner.adds_cancellation:
                 seconds = [*filter(self._is_cancellation, seconds)] or seconds
         else:
             seconds = self._pending(second, enabled)
