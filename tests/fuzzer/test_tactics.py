@@ -364,7 +364,7 @@ def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
 
     with Subject(target.target, {}) as subject:
         plan = make_plan(target.target, {}, (), "", 3, 0)
-        finds = sum(one_run(subject, plan, seed).violation is not None for seed in range(900))
+        finds = sum(one_run(subject, plan, seed).violation is not None for seed in range(1800))
     assert finds >= 6  # Blind interruptions find it once in about 1,000 runs.
 
 

@@ -249,6 +249,7 @@ class ShapeRecorder:
         if not shape.runs:
             shape.finished_programs = tuple(facts.finished_programs)
             shape.logs_errors = facts.has_logged_error
+        self._run_visits = [visit for visit in self._run_visits if visit.place != POLL_PLACE]
         racing = find_rivals(self._run_visits)
         for key, rivals in racing.items():
             shape.places[key].rivals |= rivals
