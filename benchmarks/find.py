@@ -7,6 +7,7 @@
 A seed is a hunt of its own, with runs numbered from seed * 100,000.  "-" = not found in that budget, which
 is counted in steps, so all figures but seconds are the same on every machine.  own: the target's strategy.
 Steps per find are all steps of all hunts by how many found it, which is fair to those that did not.
+They include the steps of the ordinary runs from which a hunt learns the shape of the target.
 --untuned: without the weights of events that the target has for its bugs.
 With exactly two strategies, the geometric mean of their ratio follows, over the bugs that both have found.
 --all: each named bug of each target that comes with demi and runs in this process; only runs are shown.
@@ -25,13 +26,14 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from importlib import import_module
+from itertools import count
 
 from rich.console import Console
 from rich.table import Table
 
 from demi.core.target import Target, as_target, configure
-from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.run import hunt, hunt_parallel
 from demi.scheduler.execute import Subject
 from demi.targets.pysyncobj import TARGET as PYSYNCOBJ
 from demi.targets.raft import TARGET as RAFT
@@ -47,6 +49,7 @@ STRATEGIES = (
     "srcdstfifo",
     "pct",
     "phases",
+    "splits",
     "pos",
     "deviate",
 )
@@ -78,7 +81,7 @@ class Hunts:
 
 
 def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False) -> Hunts:
-    """Hunt one bug from several seeds, with at most so many steps each."""
+    """Hunt one bug from several seeds, beginning no run after `most` steps of a hunt."""
     target = TARGETS[bug]
     config = configure(target, bug)
     profile = target.profile(config)
@@ -97,13 +100,17 @@ def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False)
             wanted=target.bugs[bug].finds,
         )
         started = time.perf_counter()
-        result = hunt_parallel(
-            lambda: Subject(target, config), plan, runs=most // profile.steps, seconds=0
-        )
-        steps += result.steps
-        if result.found:
-            numbers.append(result.found[0].number + 1)
-            seconds.append(time.perf_counter() - started)
+        spent = 0
+        with Subject(target, config) as subject:
+            for number, outcome in hunt(subject, plan, count()):
+                spent += outcome.steps
+                if matches(plan, outcome):
+                    numbers.append(number + 1)
+                    seconds.append(time.perf_counter() - started)
+                    break
+                if spent >= most:
+                    break
+        steps += spent + sum(shape.events for shape in plan.shapes.values())
     return Hunts(len(numbers), seeds, steps, tuple(numbers), tuple(seconds))
 
 

@@ -69,7 +69,7 @@ TargetName = Annotated[
 Strategy = Annotated[
     str | None,
     typer.Option(
-        help="How events are chosen: mixed, phases, swarm, alternating, random, srcdstfifo, pct,"
+        help="How events are chosen: mixed, splits, phases, swarm, alternating, random, srcdstfifo, pct,"
         " pos, deviate, episodes, switch or fifo [the target's]."
     ),
 ]

@@ -38,14 +38,18 @@ _ENDINGS = {
     ExitReason.QUIESCENCE.value: "ended when nothing was left to happen",
     ExitReason.TIME.value: "reached their time limit (life)",
     ExitReason.STEPS.value: "reached their step limit",
+    ExitReason.REPETITION.value: "were ended when they only repeated themselves",
     ExitReason.VIOLATION.value: "ended in a violation that was not searched for",
     ExitReason.STRATEGY.value: "ran to the end of their schedule",
 }
 
 
 def was_cut_off(result: HuntResult) -> bool:
-    """Return whether every run ended at its step limit."""
-    return [*result.ends] == [ExitReason.STEPS.value]
+    """Return whether every run ended at its step limit, or earlier because it repeated itself."""
+    return bool(result.ends) and {*result.ends} <= {
+        ExitReason.STEPS.value,
+        ExitReason.REPETITION.value,
+    }
 
 
 def activity_lines(result: HuntResult) -> list[Line]:

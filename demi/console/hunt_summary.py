@@ -34,6 +34,7 @@ from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.diagnostics import TIMER, Inconclusive
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
+from demi.scheduler.outcome import ExitReason
 
 NO_RACES_INSIDE_NODES = (
     "races inside a node, such as between its threads or its reads and writes of a file, were not"
@@ -221,11 +222,16 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
         "given": _untested_races(prepared.subject.world.capabilities, plan.profile.interruptions),
         "bounds": describe_bounds(prepared.subject, plan) if driver.seeds_select_runs else "",
     }
+    limits = []
     if was_cut_off(result):
-        rows["limit"] = (
-            f"every run was cut off after {plural(plan.steps, 'step')}, so nothing later was tested;"
-            " raise --steps if the inputs and their effects need more"
+        at_most = "at most " if ExitReason.REPETITION.value in result.ends else ""
+        limits.append(
+            f"every run was cut off after {at_most}{plural(plan.steps, 'step')}, so nothing later was"
+            " tested; raise --steps if the inputs and their effects need more"
         )
+    if ExitReason.REPETITION.value in result.ends:
+        limits.append(f"with --steps {plan.steps}, no run is ended early for repeating itself")
+    rows["limit"] = "; ".join(limits)
     return [Line(head, text) for head, text in rows.items() if text]
 
 

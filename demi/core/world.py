@@ -149,7 +149,7 @@ class World(Protocol):
         """Return the `External` for which `offer` made an event."""
 
     def label(self, event: Event) -> str:
-        """Return the message type, timer name or input label of a pending or just executed event."""
+        """Return the message type, timer name or input label of a pending event."""
 
     def fingerprint(self, event: Event) -> object:
         """Return the hashable content of a pending delivery, or None for other events.

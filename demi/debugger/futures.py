@@ -40,7 +40,18 @@ SHORT = 40
 """In a trace of up to so many steps, every step is sampled."""
 MORE = (30, 100)
 """The least and the most steps by which a future may be longer than the trace."""
-MIXED = {"mixed", "alternating", "phases", "swarm", "random", "srcdstfifo", "pct", "pos", "fifo"}
+MIXED = {
+    "mixed",
+    "alternating",
+    "splits",
+    "phases",
+    "swarm",
+    "random",
+    "srcdstfifo",
+    "pct",
+    "pos",
+    "fifo",
+}
 _FAULTS = {*SERVICES, *PROCESSES} - {"interrupt"}
 
 

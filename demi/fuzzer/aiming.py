@@ -17,7 +17,7 @@ from demi.scheduler.strategies.wrappers import Anchor
 _Item = TypeVar("_Item")
 
 # Each purpose draws from a random stream of its own.
-INTERRUPTION_STREAM, PAUSE_STREAM, WORKER_STREAM, FAULT_STREAM = 2, 3, 4, 5
+INTERRUPTION_STREAM, PAUSE_STREAM, WORKER_STREAM, FAULT_STREAM, PATIENCE_STREAM = 2, 3, 4, 5, 6
 
 
 def is_drawn_fault(external: External) -> bool:
@@ -43,6 +43,11 @@ def pick_in_turn(items: Sequence[_Item], turn: int) -> _Item:
 def draw_anchor(shape: RunShape, kind: StepKind, below: Callable[[int], int]) -> Anchor:
     """Choose at random before which step of a kind to act; the first such step is the likeliest."""
     return Anchor(kind, below(shape.kinds[kind].count) if below(3) else 0)
+
+
+def places_faults(seed: int) -> bool:
+    """Return whether the run with this seed is one of those for which `place_faults` chooses a moment."""
+    return not Draws(seed, FAULT_STREAM).below(2)
 
 
 def place_faults(

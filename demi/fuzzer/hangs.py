@@ -98,7 +98,7 @@ def has_no_limit(invariant: Invariant) -> bool:
 def look_for_hang(
     subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
 ) -> Outcome:
-    """Check a finished run for unmet liveness obligations, continuing it fairly if it hit the step limit.
+    """Check a finished run for unmet liveness obligations, continuing it fairly if it was cut off.
     Return an outcome with the violation found, or else the run's own.
     """
     checks = {
@@ -108,7 +108,7 @@ def look_for_hang(
     }
     if outcome.violation is not None or not checks:
         return outcome
-    if outcome.reason is ExitReason.STEPS:
+    if outcome.reason in (ExitReason.STEPS, ExitReason.REPETITION):
         strategy = _FairContinuation(session, checks)
         longer = execute(subject, strategy, session.seed, observer=observer, session=session)
         if longer.violation is not None:

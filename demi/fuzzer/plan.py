@@ -98,6 +98,7 @@ class FuzzPlan:
         strict: Count possible violations and notes as failures.
         reported: The fingerprints of possible violations already shown, which no longer pause the
             search.
+        full_length: Do not end a run before `steps` because it only repeats itself.
     """
 
     profile: Profile
@@ -119,6 +120,7 @@ class FuzzPlan:
     """How many lower seeds have gone to another variant of the target, and so had no turn at a place."""
     only_preempts: bool = False
     """Every run preempts threads, because another variant of the target makes the other runs."""
+    full_length: bool = False
 
 
 def make_plan(
@@ -132,14 +134,17 @@ def make_plan(
 ) -> FuzzPlan:
     """Return the plan of a search. An empty `strategy` or 0 `steps` select the target's own.
 
-    The settings in `chosen` were given by the user, so the search does not vary them.
+    The settings in `chosen` were given by the user, so the search does not vary them. Likewise, a run
+    may take all of the `steps` that the user has given.
     """
     profile = target.profile(config)
     profile = replace(profile, steps=steps or profile.steps)
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
     vary = variable_settings(target, config, chosen)
-    return FuzzPlan(profile, name, depth, steps=profile.steps, vary=vary, **more)
+    return FuzzPlan(
+        profile, name, depth, steps=profile.steps, vary=vary, full_length=steps > 0, **more
+    )
 
 
 @contextmanager

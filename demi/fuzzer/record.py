@@ -25,7 +25,7 @@ from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, program_of
 from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, one_run
-from demi.fuzzer.survey import shape_of
+from demi.fuzzer.survey import shape_for_run
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
@@ -55,7 +55,7 @@ def record_run(
                 return record_run(limited, plan, number, look)
         trace = recording.trace(outcome, plan.seed + number, plan.strategy)
         classes = _classes(trace, program_of(own, its, number))
-        weights = weights_in(its.profile, its.strategy, plan.seed + number, classes)
+        weights = weights_in(its.profile, own.world, its.strategy, plan.seed + number, classes)
         if weights:
             header = trace.header
             extra = {**header.extra, WEIGHTS: weights}
@@ -186,5 +186,6 @@ def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, num
     # It may be one of the survey's runs, whose seeds count from 0, that ends the process.
     survey = _StreamingRecording(subject, pipe, plan, count())
     with drawn(subject, plan, number, survey) as (own, its):
-        shape_of(own, its, _StreamingRecording(own, pipe, plan, count()))
+        survey = _StreamingRecording(own, pipe, plan, count())
+        shape_for_run(own, its, number, program_of(own, its, number), survey)
         one_run(own, its, number, _StreamingRecording(own, pipe, plan, count(plan.seed + number)))

@@ -28,6 +28,7 @@ from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.lost_errors import look_for_lost_errors
+from demi.fuzzer.message_tactics import draw_patience, ends_repetitive_runs
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches, program_of, runs_in_episodes
 from demi.fuzzer.results import (
     NOTHING,
@@ -38,13 +39,14 @@ from demi.fuzzer.results import (
     HuntProgress,
     HuntResult,
 )
-from demi.fuzzer.survey import shape_of
+from demi.fuzzer.survey import shape_for_run
 from demi.fuzzer.tactics import strategy_for_run
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.strategies.base import Strategy
+from demi.scheduler.strategies.novelty import RepetitionLimiter
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
 BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
@@ -331,7 +333,7 @@ def _add_run_to_block(
     """Execute a run and add it to its block. Return False if the program broke the runtime's rules."""
     program = program_of(subject, plan, number)
     if not runs_in_episodes(subject, plan, number):
-        shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
+        shape_for_run(subject, plan, number, program, deadline)  # The deadline applies to a survey.
     watch = ActivityWatch(subject, program, number) if in_sample(number) else None
     if coverage is not None:
         coverage.world = subject.world
@@ -394,14 +396,18 @@ def one_run(
         profile = replace(plan.profile, steps=plan.steps + start.found_steps)
         strategy: Strategy = Episodes(session, subject.target, profile, start.prefix_items)
     else:
-        shape = shape_of(subject, plan)
+        shape = shape_for_run(subject, plan, number, program)
         plan = (
             replace(plan, profile=start.after_warm_up(plan.profile)) if start.prefix_items else plan
         )
         strategy = strategy_for_run(subject.world, plan, seed, program, shape)
+    if ends_repetitive_runs(subject.world, plan):
+        strategy = RepetitionLimiter(strategy, draw_patience(seed))
     outcome = execute_from_start(
         subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
     )
+    if isinstance(strategy, RepetitionLimiter) and strategy.has_ended_run:
+        outcome = replace(outcome, reason=ExitReason.REPETITION)
     outcome = look_for_hang(subject, session, outcome, observer)
     if has_loop_tactics(subject.world, plan):
         return look_for_lost_errors(subject, session, outcome, observer)

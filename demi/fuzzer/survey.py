@@ -12,6 +12,7 @@ from demi.core.errors import DemiError
 from demi.core.events import External, Program
 from demi.core.world import CALLS, LOOP
 from demi.fuzzer.aiming import is_drawn_fault
+from demi.fuzzer.message_tactics import MIN_PATIENCE_STEPS, aims_by_shape
 from demi.fuzzer.plan import FuzzPlan, generate, has_loop_tactics, without_spacing
 from demi.fuzzer.tactics import needs_shape, strategy_for_run
 from demi.fuzzer.warm_up import execute_from_start, start_of
@@ -21,23 +22,38 @@ from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
 from demi.scheduler.strategies.meetings import MeetingRecorder
+from demi.scheduler.strategies.mixed import has_atomic_steps
+from demi.scheduler.strategies.novelty import RepetitionLimiter
 from demi.scheduler.strategies.shape import RunShape, ShapeRecorder
 
-MAX_THREAD_RUNS, MAX_PROCESS_RUNS = 24, 3
+MAX_THREAD_RUNS, MAX_ORDINARY_RUNS = 24, 3
 MAX_EVENTS = 2000
 """No further run begins once the survey has taken so many events."""
 PATIENCE_RUNS = 6
 """A survey ends after so many runs in a row that have shown nothing new."""
 
 
+def shape_for_run(
+    subject: Subject,
+    plan: FuzzPlan,
+    number: int,
+    program: Program,
+    observer: Observer | None = None,
+) -> RunShape:
+    """Return the shape by which one run of a search aims, which is empty for a run that needs none."""
+    world = subject.world
+    is_needed = needs_shape(world) or has_loop_tactics(world, plan)
+    if is_needed or aims_by_shape(world, plan, plan.seed + number, program):
+        return shape_of(subject, plan, observer)
+    return RunShape()
+
+
 def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None) -> RunShape:
-    """Return the statistics of the subject's fault-free runs, which are empty for a world that needs none.
+    """Return the statistics of the subject's ordinary runs, making those runs on the first call.
 
     Args:
         observer: Sees the survey's runs, and may end them by raising an exception.
     """
-    if not (needs_shape(subject.world) or has_loop_tactics(subject.world, plan)):
-        return RunShape()
     key = repr(sorted(subject.config.items()))
     if key not in plan.shapes:
         # The result must not depend on which run is the first to need it.
@@ -50,16 +66,23 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
     """Make fault-free runs until they show nothing new, and return their steps and preemption points."""
     world, shape = subject.world, RunShape()
     in_processes, in_loops = world.capabilities.turns == CALLS, world.capabilities.turns == LOOP
-    max_runs = MAX_THREAD_RUNS
-    if in_processes:  # Their runs are expensive, and differ only by their inputs.
-        max_runs = MAX_PROCESS_RUNS if _has_inputs(plan, subject) else 1
-    events = last_discovery = 0
+    is_atomic = has_atomic_steps(world)
+    if is_atomic:  # A run with few inputs would make all runs look short.
+        most = plan.profile.items[1]
+        plan = replace(plan, profile=replace(plan.profile, items=(most, most)))
+    max_runs, patience = MAX_THREAD_RUNS, PATIENCE_RUNS
+    keeps_order = in_processes or is_atomic
+    if keeps_order:  # Processes are expensive, and actors have nothing to preempt.
+        max_runs, patience = MAX_ORDINARY_RUNS if _has_inputs(plan, subject) else 1, 1
+    last_discovery = 0
     for seed in range(max_runs):
         program = _without_faults(generate(plan.profile, world.names, seed))
         if in_loops and seed % 2:  # What follows a fault can be interrupted, too.
             program = generate(without_spacing(plan.profile), world.names, seed, follow=True)
         strategy: Strategy = Deviate(0, min(plan.steps, _INPUT_SPREAD_STEPS))
-        if seed and not in_processes:  # Some code runs only after a preemption.
+        if is_atomic:
+            strategy = RepetitionLimiter(strategy, MIN_PATIENCE_STEPS)
+        if seed and not keeps_order:  # Some code runs only after a preemption.
             strategy = strategy_for_run(
                 world, replace(plan, strategy="random"), seed, program, shape
             )
@@ -79,13 +102,13 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         except DemiError:
             break  # The search will meet the same error, and report it with its seed.
         recorder.finish()
-        events += outcome.steps
+        shape.events += outcome.steps
         is_blocked = outcome.violation and outcome.violation.detail.key.startswith("Blocks@")
         if len(shape.kinds) + len(shape.places) + len(shape.meetings) > known:
             last_discovery = seed
         if shape.needs_time_slices or is_blocked:
             break  # Every further run would use up the wall-time limit of a step.
-        if events >= MAX_EVENTS or seed - last_discovery >= (1 if in_processes else PATIENCE_RUNS):
+        if shape.events >= MAX_EVENTS or seed - last_discovery >= patience:
             break
     return shape
 

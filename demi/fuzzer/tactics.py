@@ -4,7 +4,7 @@ For threads and processes, the runs of a search rotate through a list of tactics
 rotates through the places or kinds of steps of the target's `RunShape`. So consecutive seeds try each
 of them once before any has a second turn. A run depends only on its seed and on that shape, which is
 the same in every worker; therefore one seed gives one result for any number of workers. `loop_tactics.py`
-does the same for asyncio services.
+does the same for asyncio services, and `message_tactics.py` for actors.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from demi.fuzzer.aiming import (
     take_turn,
 )
 from demi.fuzzer.loop_tactics import LoopTactician
+from demi.fuzzer.message_tactics import with_aimed_faults
 from demi.fuzzer.plan import FuzzPlan
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
@@ -37,6 +38,7 @@ from demi.scheduler.strategies.delays import (
 )
 from demi.scheduler.strategies.interruptions import Pauser, WorkerSpreader
 from demi.scheduler.strategies.meetings import MAX_AIMED_TURN
+from demi.scheduler.strategies.mixed import has_atomic_steps
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
@@ -125,6 +127,8 @@ def strategy_for_run(
     numbers, draws = InputNumbers(program.externals()), Draws(seed, PAUSE_STREAM)
     if capabilities.clocks and profile.pauses and draws.below(2):
         strategy = Pauser(strategy, 1 + draws.below(profile.pauses), draws, numbers)
+    if has_atomic_steps(world):
+        return with_aimed_faults(strategy, world, plan, seed, program, shape)
     if not capabilities.turns or not profile.interruptions:
         return strategy
     if capabilities.turns != LOOP:

@@ -19,6 +19,7 @@ class ExitReason(Enum):
     QUIESCENCE = "quiescence"  # no event is enabled and no input is left
     TIME = "end of time"  # a timer would have fired after the last virtual second of the run
     STEPS = "step budget"
+    REPETITION = "repetition"  # timers kept the run going, but no node did anything new
     STRATEGY = "strategy ended"  # a replay or a search has no more events to choose
     STOPPED = "stopped"  # Ctrl-C or a time budget
 

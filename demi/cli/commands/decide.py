@@ -123,7 +123,7 @@ def confirm_proposal(subject: Subject, proposal: Proposal) -> Trace | None:
             waits = strategy == IN_ORDER or external.kind != Kind.INJECT
             items += [external, Wait()] if waits else [external]
         profile = Profile(prefix=tuple(items), steps=steps, strategy=strategy)
-        plan = FuzzPlan(profile, strategy, steps=steps)
+        plan = FuzzPlan(profile, strategy, steps=steps, full_length=True)
         for number in range(runs):
             found = one_run(subject, plan, number).violation
             if found is not None and found.invariant == proposal.invariant:

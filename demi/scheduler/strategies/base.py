@@ -23,6 +23,7 @@ STRATEGIES = {
     "switch": "demi.scheduler.strategies.switch:make_switch",
     "swarm": "demi.scheduler.strategies.swarm:make_swarm",
     "phases": "demi.scheduler.strategies.phases:make_phases",
+    "splits": "demi.scheduler.strategies.splits:make_splits",
     "mixed": "demi.scheduler.strategies.mixed:Mixed",
     "alternating": "demi.scheduler.strategies.mixed:Alternating",
 }

@@ -1,6 +1,6 @@
 """The default strategy, which gives the runs of a search to several strategies in turn.
 
-Each of `phases`, `pct` and `swarm` is far ahead of the others on some bugs, and nothing tells
+Each of `splits`, `phases`, `pct` and `swarm` is far ahead of the others on some bugs, and nothing tells
 beforehand which one a target needs.
 """
 
@@ -19,6 +19,11 @@ OWN = "own"
 """Stands for the strategy that the target's profile names, or for `random` if that is this one."""
 ROTATION = ("phases", "pct", "swarm", "phases", "pct", "phases", OWN)
 """The strategy of each seed. The length is odd, because some worlds treat even seeds differently."""
+ATOMIC_ROTATION = (
+    *("splits", "splits", "pct", "splits", "phases", "splits", "swarm"),
+    *("splits", "splits", "pct", "splits", "splits", OWN),
+)
+"""Takes the place of `ROTATION` where a bug can only lie in the order of messages, timers and faults."""
 ROTATIONS = {"mixed": ROTATION, "alternating": ("swarm", OWN)}
 
 
@@ -33,7 +38,7 @@ class Mixed:
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Select the strategy for this seed, and start a run with it."""
-        name = strategy_of_seed(self._profile, self.name, seed)
+        name = strategy_of_seed(self._profile, world, self.name, seed)
         self._current: Strategy = make_strategy(name, self._profile, self._depth)
         return self._current.begin(world, seed, boot)
 
@@ -55,9 +60,16 @@ class Alternating(Mixed):
     name = "alternating"
 
 
-def strategy_of_seed(profile: Profile, strategy: str, seed: int) -> str:
+def has_atomic_steps(world: World) -> bool:
+    """Return whether a world runs in this process and has no steps that can be preempted."""
+    return not world.capabilities.turns and world.capabilities.how == "in process"
+
+
+def strategy_of_seed(profile: Profile, world: World, strategy: str, seed: int) -> str:
     """Return the name of the strategy that chooses the events of a seed's run."""
     rotation = ROTATIONS.get(strategy, (strategy,))
+    if rotation is ROTATION and has_atomic_steps(world):
+        rotation = ATOMIC_ROTATION
     name = rotation[seed % len(rotation)]
     if name != OWN:
         return name
@@ -65,10 +77,10 @@ def strategy_of_seed(profile: Profile, strategy: str, seed: int) -> str:
 
 
 def weights_in(
-    profile: Profile, strategy: str, seed: int, classes: Iterable[str]
+    profile: Profile, world: World, strategy: str, seed: int, classes: Iterable[str]
 ) -> dict[str, float]:
     """Return the weights that classes of events have throughout one run, except those that are 1."""
-    strategy = strategy_of_seed(profile, strategy, seed)
+    strategy = strategy_of_seed(profile, world, strategy, seed)
     if strategy == FifoOrder.name:
         return {}
     is_swarm = strategy == Swarm.name

@@ -112,6 +112,8 @@ class RunShape:
     """
 
     runs: int = 0
+    events: int = 0
+    """The steps of all those runs together."""
     length: int = 0
     """The most steps that a run took before it ended or only timers fired without effect."""
     startup: int = 0
