@@ -95,10 +95,18 @@ def has_no_limit(invariant: Invariant) -> bool:
     )
 
 
+def has_open_obligation(session: Session) -> bool:
+    """Return whether a run is waiting for an outcome that one of its liveness invariants expects."""
+    return any(
+        memory is not None and is_hang_check(invariant)
+        for invariant, memory in zip(session.invariants, session.memory, strict=True)
+    )
+
+
 def look_for_hang(
     subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
 ) -> Outcome:
-    """Check a finished run for unmet liveness obligations, continuing it fairly if it was cut off.
+    """Check a finished run for unmet liveness obligations, continuing it fairly if it hit the step limit.
     Return an outcome with the violation found, or else the run's own.
     """
     checks = {
@@ -108,7 +116,7 @@ def look_for_hang(
     }
     if outcome.violation is not None or not checks:
         return outcome
-    if outcome.reason in (ExitReason.STEPS, ExitReason.REPETITION):
+    if outcome.reason is ExitReason.STEPS:
         strategy = _FairContinuation(session, checks)
         longer = execute(subject, strategy, session.seed, observer=observer, session=session)
         if longer.violation is not None:

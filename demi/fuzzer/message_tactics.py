@@ -14,7 +14,9 @@ from demi.scheduler.strategies.mixed import Mixed, has_atomic_steps, strategy_of
 from demi.scheduler.strategies.shape import RunShape
 
 MIN_PATIENCE_STEPS = 40
-"""A run may repeat itself for at least so many steps. One run in n may do so n times as long."""
+"""Every run may repeat itself for at least so many steps."""
+PATIENCE_TAIL = 1.5
+"""The shape of the Pareto distribution of the patience: one run in 8 has four times the minimum or more."""
 _DRAW_OVER_LENGTH = ("pct", "deviate")
 """The strategies that draw step numbers, and so have to know how long a run is."""
 
@@ -53,6 +55,8 @@ def draw_patience(seed: int) -> int:
     """Return for how many steps the run with this seed may repeat itself.
 
     Most bugs show soon after something new has happened, but some need a long history, such as a full
-    log. With this distribution, each doubling of the patience gets the same share of all steps.
+    log. So the distribution has a long tail, and no upper limit.
     """
-    return int(MIN_PATIENCE_STEPS / (1 - Draws(seed, PATIENCE_STREAM).unit()))
+    return int(
+        MIN_PATIENCE_STEPS / (1 - Draws(seed, PATIENCE_STREAM).unit()) ** (1 / PATIENCE_TAIL)
+    )

@@ -25,7 +25,7 @@ from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
-from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
+from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.message_tactics import draw_patience, ends_repetitive_runs
@@ -402,7 +402,9 @@ def one_run(
         )
         strategy = strategy_for_run(subject.world, plan, seed, program, shape)
     if ends_repetitive_runs(subject.world, plan):
-        strategy = RepetitionLimiter(strategy, draw_patience(seed))
+        strategy = RepetitionLimiter(
+            strategy, draw_patience(seed), lambda: has_open_obligation(session)
+        )
     outcome = execute_from_start(
         subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
     )

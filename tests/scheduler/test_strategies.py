@@ -35,7 +35,7 @@ from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.outcome import ExitReason
 from demi.scheduler.strategies.base import STRATEGIES, Draws, Strategy, make_strategy
-from demi.scheduler.strategies.mixed import ROTATION
+from demi.scheduler.strategies.mixed import ATOMIC_ROTATION
 from demi.scheduler.strategies.swarm import make_swarm
 from demi.scheduler.strategies.switch import Switch
 from demi.targets.raft import TARGET as RAFT
@@ -344,7 +344,7 @@ def test_swarm_draws_weights_by_the_names_of_classes() -> None:
 @pytest.mark.parametrize("strategy", ["swarm", "mixed", "random"])
 def test_a_trace_names_the_weights_of_its_run(strategy: str) -> None:
     """Those of the profile, and in a run of swarm search what it has made of them."""
-    profile, seed = replace(LOCK_PROFILE, weights={"ask": 0.5}), ROTATION.index("swarm")
+    profile, seed = replace(LOCK_PROFILE, weights={"ask": 0.5}), ATOMIC_ROTATION.index("swarm")
     subject, plan = lock(), FuzzPlan(profile, strategy, seed=seed, steps=60)
     told = record_run(subject, plan, 0).header.weights
     swarm = make_swarm(profile, 3)

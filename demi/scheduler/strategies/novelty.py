@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from demi.core.events import Event, Kind
 from demi.core.world import Step, World
@@ -53,10 +53,15 @@ class RepetitionLimiter(Wrapper):
         has_ended_run: Whether the run was ended for this reason.
     """
 
-    def __init__(self, inner: Strategy, patience: int) -> None:
-        """Wrap a strategy, and allow it `patience` steps in a row without a new behaviour."""
+    def __init__(
+        self, inner: Strategy, patience: int, must_go_on: Callable[[], bool] = lambda: False
+    ) -> None:
+        """Wrap a strategy, and allow it `patience` steps in a row without a new behaviour.
+
+        The run does not end while `must_go_on` returns True.
+        """
         super().__init__(inner)
-        self._patience = patience
+        self._patience, self._must_go_on = patience, must_go_on
         self.has_ended_run = False
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -70,7 +75,7 @@ class RepetitionLimiter(Wrapper):
         event = self._inner.choose(enabled, last)
         if event is None:
             return None
-        if self._repeated > self._patience and event[0] == Kind.TIMER:
+        if self._repeated > self._patience and event[0] == Kind.TIMER and not self._must_go_on():
             self.has_ended_run = True
             return None
         self._behaviours.expect(event)
