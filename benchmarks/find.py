@@ -1,7 +1,7 @@
 """Runs and seconds to the first violation, per bug and strategy, over many seeds: medians and worst.
 
     python benchmarks/find.py [--seeds 10] [--steps 150000] [--bug NAME ...] [--none RUNS]
-                              [--strategy NAME ...] [--untuned]
+                              [--strategy NAME ...] [--untuned] [--protocols]
     python benchmarks/find.py --all [--seeds 3] [--steps 30000] [--beside PYTHON] [--strategy NAME ...]
 
 A seed is a hunt of its own, with runs numbered from seed * 100,000.  "-" = not found in that budget, which
@@ -9,6 +9,7 @@ is counted in steps, so all figures but seconds are the same on every machine.  
 Steps per find are all steps of all hunts by how many found it, which is fair to those that did not.
 They include the steps of the ordinary runs from which a hunt learns the shape of the target.
 --untuned: without the weights of events that the target has for its bugs.
+--protocols: the bugs of benchmarks/protocols, which are kept out of the tuning of strategies.
 With exactly two strategies, the geometric mean of their ratio follows, over the bugs that both have found.
 --all: each named bug of each target that comes with demi and runs in this process; only runs are shown.
 --beside: the Python of an environment with another release of demi, whose figures stand beside these.
@@ -28,6 +29,7 @@ from dataclasses import dataclass, replace
 from importlib import import_module
 from itertools import count
 
+from protocols import TARGETS as PROTOCOLS
 from rich.console import Console
 from rich.table import Table
 
@@ -53,7 +55,7 @@ STRATEGIES = (
     "pos",
     "deviate",
 )
-TARGETS = {bug: target for target in (RAFT, PYSYNCOBJ, SPARK) for bug in target.bugs}
+TARGETS = {bug: target for target in (RAFT, PYSYNCOBJ, SPARK, *PROTOCOLS) for bug in target.bugs}
 SEED_STRIDE = 100_000
 
 
@@ -209,6 +211,7 @@ def main() -> None:
     )
     parser.add_argument("--strategy", action="append", choices=STRATEGIES, help="default: all")
     parser.add_argument("--untuned", action="store_true")
+    parser.add_argument("--protocols", action="store_true", help="the held-out bugs")
     parser.add_argument("--none", type=int, default=0, help="also: runs of the fixed node")
     parser.add_argument("--all", action="store_true", help="each bug of each target of demi")
     parser.add_argument("--beside", default="", help="the Python of another release")
@@ -221,7 +224,8 @@ def main() -> None:
     for column in ("bug", "strategy", "found", "steps per find", "runs", "seconds"):
         table.add_column(column, justify="left" if column in ("bug", "strategy") else "right")
     strategies, ratios = options.strategy or STRATEGIES, []
-    for bug in options.bug or [*RAFT.bugs, "84"]:
+    held_out = [bug for target in PROTOCOLS for bug in target.bugs] if options.protocols else []
+    for bug in [*options.bug or (), *held_out] or [*RAFT.bugs, "84"]:
         costs = []
         for strategy in strategies:
             got = hunts(bug, strategy, options.seeds, options.steps, options.untuned)
