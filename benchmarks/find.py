@@ -225,7 +225,7 @@ def main() -> None:
         table.add_column(column, justify="left" if column in ("bug", "strategy") else "right")
     strategies, ratios = options.strategy or STRATEGIES, []
     held_out = [bug for target in PROTOCOLS for bug in target.bugs] if options.protocols else []
-    for bug in [*options.bug or (), *held_out] or [*RAFT.bugs, "84"]:
+    for bug in [*(options.bug or ()), *held_out] or [*RAFT.bugs, "84"]:
         costs = []
         for strategy in strategies:
             got = hunts(bug, strategy, options.seeds, options.steps, options.untuned)
