@@ -40,6 +40,7 @@ from demi.core.target import (
     TIME_SLICES,
     TRIED,
     TRY_HANGS,
+    TRY_IMPORTS,
     TRY_LOGS,
     TRY_SWITCHES,
     Config,
@@ -129,6 +130,7 @@ class _Programs:
         FREE_THREADED,
         TRY_SWITCHES,
         TRY_HANGS,
+        TRY_IMPORTS,
         TRY_LOGS,
         TIME_SLICES,
         LATENCY,
@@ -211,6 +213,7 @@ class _Programs:
         return replace(
             program,
             switches=switches,
+            racing_imports=tuple(given.get(TRY_IMPORTS, "").replace(",", " ").split()),
             free_threaded=is_free == "true",
             time_slices=given.get(TIME_SLICES, str(program.time_slices)).lower() == "true",
             defers_loop=given.get(LATENCY, "").lower() in ("true", TRIED),

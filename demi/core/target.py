@@ -36,6 +36,8 @@ TRIED = "tried"
 TRY_HANGS = "try_hangs"
 """The setting by which a search reports deadlocks of threads, and the listed nodes' main functions that
 do not return, although the target states no obligation."""
+TRY_IMPORTS = "try_imports"
+"""The setting by which a search lets threads race in the lazy imports of the listed packages."""
 TRY_LOGS = "try_logs"
 """The setting by which a search reports programming errors that a threaded program catches and logs,
 once the main functions of the listed nodes have returned."""

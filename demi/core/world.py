@@ -222,6 +222,9 @@ class RunDiagnostics:
     executed_modules: Mapping[str, int] = field(default_factory=dict)
     """The single modules outside the standard library that ran while places were being recorded, if no
     program has `switches`, with the bytes of their source."""
+    contested_imports: Mapping[str, int] = field(default_factory=dict)
+    """The packages from which several threads have imported, with the bytes of the source that is loaded
+    only inside functions."""
     finished_programs: Sequence[str] = ()
     """The running nodes whose main function has returned."""
     interrupted_threads: Collection[tuple[int, int]] = ()

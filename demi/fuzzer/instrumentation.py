@@ -12,7 +12,15 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 
-from demi.core.target import LATENCY, TIME_SLICES, TRIED, TRY_HANGS, TRY_LOGS, TRY_SWITCHES
+from demi.core.target import (
+    LATENCY,
+    TIME_SLICES,
+    TRIED,
+    TRY_HANGS,
+    TRY_IMPORTS,
+    TRY_LOGS,
+    TRY_SWITCHES,
+)
 from demi.core.world import STATEMENTS, diagnostics_of
 from demi.fuzzer.hangs import is_hang_check
 from demi.fuzzer.latency import can_start, with_latency_for_seed
@@ -23,6 +31,10 @@ from demi.scheduler.outcome import Observer
 
 BLOCK_RUNS = 32
 """Blocks of so many seeds alternate between the target as it is and its variant."""
+IMPORT_RUNS = 8
+"""So many runs of a variant's block let threads race in imports instead, if they import lazily."""
+IMPORTED_BYTES_MAX = 1_500_000
+"""Each of these runs repeats the imports, which takes a fraction of a second for so much source."""
 SOURCE_BYTES_MAX = 1_500_000
 """Instrumenting takes a few seconds for so much source. The limit applies once to whole packages, and
 once to the single modules of other packages."""
@@ -90,6 +102,18 @@ def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
     return subject.variant(settings) if settings else None
 
 
+def build_import_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
+    """Return the variant in which threads race in lazy imports, or None if there are none to race in."""
+    sizes = shape_of(subject, plan).contested_imports
+    packages = sorted(name for name, size in sizes.items() if size <= IMPORTED_BYTES_MAX)
+    variant = subject.variant({TRY_IMPORTS: ",".join(packages)}) if packages else None
+    if variant is None:
+        return None
+    shape = shape_of(variant, plan)
+    # A module that cannot be executed twice in one process fails in every run but the first.
+    return variant if shape.crashed_runs < shape.runs - 1 else None
+
+
 @contextmanager
 def drawn(
     subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None
@@ -115,6 +139,10 @@ def drawn(
 def _alternate(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:
     """Return the system under test or its variant, by the seed's block, with the plan for that run."""
     pairs, is_odd = divmod(seed // BLOCK_RUNS, 2)
+    has_import_turn = is_odd and seed % BLOCK_RUNS >= BLOCK_RUNS - IMPORT_RUNS
+    if has_import_turn and (variant := build_import_variant(subject, plan)):
+        skipped = seed - pairs * IMPORT_RUNS - seed % IMPORT_RUNS
+        return variant, replace(plan, skipped_seeds=skipped, only_preempts=True)
     variant = build_variant(subject, plan) if pairs or is_odd else None
     if variant is None:
         return subject, plan

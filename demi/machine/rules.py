@@ -74,7 +74,7 @@ class Rules:
     bare_interpreter: bool = False
     """In threaded programs, SIGINT ends the process, `atexit` keeps no function, thread-local data
     outlives its thread, no thread can raise an exception in another, SQLite does not know the threads,
-    and `cached_property` and the buffered files of sockets exclude none."""
+    and imports, `cached_property` and the buffered files of sockets exclude none."""
     repeats_start_log: bool = False
     """What threaded programs print at their start is logged again in the first step."""
     late_safepoints: bool = False

@@ -6,7 +6,7 @@ import pytest
 
 import demi
 from demi.core.invariant import Severity
-from demi.fuzzer.instrumentation import BLOCK_RUNS, modules_to_try
+from demi.fuzzer.instrumentation import BLOCK_RUNS, build_import_variant, modules_to_try
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.survey import shape_of
 from demi.scheduler.execute import Subject
@@ -264,3 +264,29 @@ def main():
         places = shape_of(subject, make_plan(target, {}, (), "", 3, 0)).places
     assert [place.name for place in places.values() if place.is_window] == ["racing.use+2"]
     assert not places[0, "racing.use+4"].rivals
+
+
+@pytest.mark.parametrize(
+    ("check", "is_racy"), [("'shop.taxes' not in sys.modules", True), ("1", False)]
+)
+def test_threads_race_in_lazy_imports_under_the_locks_of_modules(check, is_racy, tmp_path):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/__init__.py").write_text("")
+    (tmp_path / "shop/base.py").write_text("")
+    (tmp_path / "shop/taxes.py").write_text("import shop.base\nVAT = 2")
+    source = f"""
+import sys
+def tax():
+    if {check}:
+        __import__("shop.taxes")
+    import shop
+    sys.modules["shop.taxes"].VAT
+def main():
+    together(tax, tax)
+"""
+    target = program(tmp_path, source, path=(str(tmp_path),))
+    with Subject(target.target, {}) as subject:
+        variant = build_import_variant(subject, make_plan(target.target, {}, (), "", 3, 0))
+        settings = {**variant.config, "try_switches": ""}
+    found = demi.fuzz(target, runs=40, settings=settings, strict=True).violations
+    assert [each.best.violation.severity for each in found] == [Severity.POSSIBLE] * is_racy

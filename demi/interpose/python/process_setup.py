@@ -29,7 +29,7 @@ import time
 import types
 import typing
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from importlib.machinery import ModuleSpec
 from importlib.util import resolve_name
 from types import ModuleType
@@ -37,7 +37,7 @@ from typing import Any
 
 from demi.confinement.scope import exec_unconfined
 from demi.core.errors import TargetError, UsageError
-from demi.interpose.python.call_sites import place_in_program
+from demi.interpose.python.call_sites import is_under, place_in_program
 from demi.interpose.python.patching import install, install_datetime, remove, remove_datetime
 from demi.interpose.python.sandbox import LOADED, refuse_compiled
 
@@ -283,11 +283,14 @@ class ImportLimit:
 OPTIMIZED = 1  # the code flag that functions have, but not the bodies of modules and classes
 
 
-def import_late(module: types.ModuleType) -> None:
-    """Import the modules that a module's functions import. Errors are left for the run to report."""
+def import_late(module: types.ModuleType, skipped: Collection[str] = ()) -> None:
+    """Import the modules that a module's functions import, except from the packages `skipped`. Errors are
+    left for the run to report.
+    """
     for name in imported_names(module.__spec__):
-        with contextlib.suppress(Exception):
-            importlib.import_module(name)
+        if not is_under(name, skipped):
+            with contextlib.suppress(Exception):
+                importlib.import_module(name)
 
 
 def imported_names(spec: ModuleSpec | None, *, top_level: bool = False) -> Iterator[str]:

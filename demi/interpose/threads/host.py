@@ -133,6 +133,7 @@ class ThreadHost(NodeHost):
         )  # the modules whose import has opened a socket or pipe
         self.defers_loop = False  # see `Program.defers_loop`
         self.databases: Any = None  # the `WorldDatabases`, unless SQLite is left alone
+        self.racing_imports: Sequence[str] = ()  # see `import_races.py`
         self.time_slices = False  # is a thread that never waits preempted regularly?
         self.recorder: VisitRecorder | None = None  # while `visits` are being recorded
         super().__init__(index, name, clock)
@@ -154,6 +155,7 @@ class ThreadHost(NodeHost):
         self.interrupted: set[int] = (
             set()
         )  # the threads that were made to call a handler or to raise
+        self.module_locks: dict[str, Any] = {}
         self.signal = 0  # that a thread has waited for
         self.preempted: list[Task] = []  # in this step
         self.stopped_at: list[Place] = []  # the breakpoints that were hit in this step

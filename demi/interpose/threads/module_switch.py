@@ -16,7 +16,7 @@ import sys
 import sysconfig
 import types
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import repeat
 from pathlib import Path
@@ -29,6 +29,7 @@ from demi.interpose.python.patching import StubModule
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
 from demi.interpose.python.sandbox import EscapeGuard, pop, push
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
+from demi.interpose.threads.import_races import is_racing_import, package_of
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.output import CapturedOutput
 from demi.interpose.threads.program_state import Finalizers
@@ -54,23 +55,31 @@ _REAL: tuple[Callable[..., Any], ...] = (
 )
 
 
-def _import(*args: Any, **kwargs: Any) -> Any:
+def _import(
+    name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0
+) -> Any:
     """Replace `__import__`, so that a running node imports from its own modules."""
     host = CURRENT.inside
-    if host is None or CURRENT.task is None:
-        return _REAL[0](*args, **kwargs)
-    if host.modules.always:
-        if args[0] in sys.modules:
-            return _REAL[0](*args, **kwargs)
-        with host.modules.loading():
-            return _REAL[0](*args, **kwargs)
-    return host.modules.import_statement(*args, **kwargs)
+    if host is None or CURRENT.task is None or is_racing_import(package_of(name, globals, level)):
+        return _REAL[0](name, globals, locals, fromlist, level)
+    if not host.modules.always:
+        return host.modules.import_statement(name, globals, locals, fromlist, level)
+    module = None if level else sys.modules.get(name)
+    # `from package import name` may load a module, although the package is there.
+    if module is not None and (
+        not fromlist or getattr(module, "__dict__", {}).keys() >= {*fromlist}
+    ):
+        return _REAL[0](name, globals, locals, fromlist, level)
+    with host.modules.loading():
+        return _REAL[0](name, globals, locals, fromlist, level)
 
 
 def _import_module(name: str, package: str | None = None) -> Any:
     """Replace `importlib.import_module`, so that a running node imports from its own modules."""
     host = CURRENT.inside
-    if host is None:
+    if host is None or is_racing_import(
+        package_of(name, {"__package__": package}, name[:1] == ".")
+    ):
         return _REAL[1](name, package)
     with host.modules.placed(), host.modules.loading():
         return _REAL[1](name, package)
@@ -322,11 +331,14 @@ class ModuleSwitch:
                 self._take(name, module)
         self._hide()
 
-    def forget(self, packages: Sequence[str]) -> None:
-        """Drop the node's modules of some packages, so that it imports them again. It must not be running."""
+    def forget(self, packages: Sequence[str], kept: Collection[str] = ()) -> None:
+        """Drop the node's modules of some packages, except those in `kept`, so that it imports them again.
+        The node must not be running.
+        """
         if packages:
-            for name in [name for name in self.modules if is_under(name, packages)]:
-                del self.modules[name]
+            for name in [name for name in self.modules if name not in kept]:
+                if is_under(name, packages):
+                    del self.modules[name]
             self._hide()
 
     def _hide(self) -> None:

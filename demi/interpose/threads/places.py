@@ -26,6 +26,7 @@ _RUNTIMES = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _PRIMITIVES = {threading.__file__, queue.__file__}
 _LOGGING = os.path.join(os.path.dirname(threading.__file__), "logging", "")
 _HANDSHAKES = {"Condition.wait", "Condition.notify"}
+_MODULES = Access("<modules>", writes=True)
 _PHRASES = {ACQUIRE: "it takes a lock", RELEASE: "it continues from releasing a lock"}
 
 
@@ -75,17 +76,32 @@ def lock_place(lock: object, operation: str) -> Place | None:
 
 def sql_place(keyword: str) -> Place:
     """Return the place of the program's line that is about to execute a statement of SQLite."""
+    return _calling_place(keyword, f"it executes {keyword}", Access(FILES, keyword != "SELECT"))
+
+
+def import_place() -> Place:
+    """Return the place of the program's line that is about to import a module."""
+    return _calling_place("import", "it imports a module", _MODULES)
+
+
+def module_place(name: str) -> Place:
+    """Return the place at which a thread has locked a module, and is about to load it."""
+    return Place(f"import {name}", f"it loads {name}", (), (_MODULES.name,), accesses=(_MODULES,))
+
+
+def _calling_place(suffix: str, phrase: str, access: Access) -> Place:
+    """Return the place of the line that has called into the runtime in order to use something shared."""
     frame: FrameType = sys._getframe(1)
     while frame.f_back is not None and frame.f_code.co_filename.startswith(_RUNTIMES):
         frame = frame.f_back
     code, line = frame.f_code, frame.f_lineno
     function = f"{frame.f_globals.get('__name__', '')}.{code.co_qualname}"
     return Place(
-        f"{place_name(function, line - code.co_firstlineno)} {keyword}",
-        f"it executes {keyword} at {os.path.basename(code.co_filename)}:{line}",
+        f"{place_name(function, line - code.co_firstlineno)} {suffix}",
+        f"{phrase} at {os.path.basename(code.co_filename)}:{line}",
         (),
-        (FILES,),
-        accesses=(Access(FILES, keyword != "SELECT"),),
+        (access.name,),
+        accesses=(access,),
     )
 
 

@@ -128,6 +128,8 @@ class Program:
     """demi has chosen `switches`, so a violation that follows a preemption is only a possible one."""
     time_slices: bool = False
     """A thread that never waits is preempted regularly in the `switches` modules."""
+    racing_imports: tuple[str, ...] = ()
+    """The packages whose lazy imports every run repeats, with threads racing. A search sets this."""
     defers_loop: bool = False
     """The start of the run ends at the first turn of an event loop, so that later turns can be stalled."""
 
@@ -181,6 +183,8 @@ class Image:
         self.arguments = None if self._function else [path]
         """What a script sees as `sys.argv`."""
         self.exit_handlers = ExitHandlers()
+        host.racing_imports = program.racing_imports
+        self._eager: frozenset[str] = frozenset()  # what importing the main module has loaded
         self._imports: list[str] = []  # the names that the main module's source imports
         if program.switches:
             host.switches, host.free_threaded = program.switches, program.free_threaded
@@ -209,7 +213,8 @@ class Image:
         before = dict(sys.modules)
         with self.inside():
             self._load(before)
-        self.place.always = program.late or bool(is_repeated)
+        self.place.always = program.late or bool(is_repeated or program.racing_imports)
+        self._loaded = frozenset(self.modules)
         own = {name: module for name, module in self.modules.items() if name not in ABSENT}
         state = (*program.stateful, *AGAIN) if program.stateful else ()
         self._state = state
@@ -253,6 +258,7 @@ class Image:
         try:
             self.exit_handlers.reset(self._imported_in_runs)
             self.place.forget(self._imported_in_runs)
+            self.place.forget(self.program.racing_imports, self._loaded)
         finally:
             CURRENT.dying = False
         self.is_importing = bool(self._imported_in_runs and self._function)
@@ -325,6 +331,16 @@ class Image:
                 sizes[f"{name}.__init__" if is_package else name] = Path(file).stat().st_size
         return sizes
 
+    def lazy_source_bytes(self, package: str) -> int:
+        """Return the size of a package's modules that the node has imported only inside functions."""
+        if not self._eager or package in _NEVER_INSTRUMENTED:
+            return 0
+        lazy = (
+            name for name in self.modules if name not in self._eager and is_under(name, (package,))
+        )
+        files = {vars(self.modules[name]).get("__file__") or "" for name in lazy}
+        return sum(Path(file).stat().st_size for file in files if Path(file).is_file())
+
     def main_arguments(self) -> tuple[str, ...]:
         """Return the arguments of the main function: the node's name if it takes one."""
         function = None if self.is_importing else self.names().get(self._function)
@@ -370,7 +386,8 @@ class Image:
                     self._import_dependencies()
                 else:
                     module = self._import_main()
-                    import_late(module)
+                    self._eager = frozenset(sys.modules)
+                    import_late(module, skipped=self.program.racing_imports)
                     self._check_main(module)
                     self._imports = [*imported_names(module.__spec__, top_level=True)]
         except DemiError:

@@ -23,10 +23,12 @@ class VisitRecorder:
 
     Attributes:
         files: The source files whose functions have run while `watch_files` was in force.
+        importers: The threads that have imported something from each package.
     """
 
     def __init__(self, node: int, visits: list[PlaceVisit]) -> None:
         self.files: set[str] = set()
+        self.importers = defaultdict[str, set[int]](set)
         self._node, self._visits = node, visits
         self._counts = Counter[tuple[int, str]]()
         self._locks = defaultdict[int, list[Any]](list)  # that each thread has tried to acquire

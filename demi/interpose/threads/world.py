@@ -34,6 +34,7 @@ from demi.interpose.python.patching import install, remove
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
 from demi.interpose.threads.collector import collects_in_locks
 from demi.interpose.threads.host import CURRENT, LONG, STOPPED, Task, ThreadHost
+from demi.interpose.threads.import_races import MODULE_LOCKS
 from demi.interpose.threads.inspection import ThreadsInside
 from demi.interpose.threads.interpreter_state import read_globals, write_globals
 from demi.interpose.threads.kernel import Kernel
@@ -72,6 +73,7 @@ _UNREQUESTED_PREEMPTION = (
 )
 _COLLECTED = "the garbage collector runs in a thread that holds a lock"
 _SLOWED = "the preemption points between statements do not just slow the thread down"
+_IMPORTING = "threads are the first to import a package, and at the same time"
 _SLICED = "a thread that never waits is preempted, and time passes meanwhile"
 
 
@@ -83,7 +85,7 @@ def _is_timeout(failure: Failure) -> bool:
 
 def _close_for_runs() -> None:
     """Undo what a world has changed in this process."""
-    remove(ASYNC_EXCEPTIONS, sqlite.PATCHES)
+    remove(ASYNC_EXCEPTIONS, MODULE_LOCKS, sqlite.PATCHES)
     process_setup.close_for_runs()
 
 
@@ -125,7 +127,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             )
         confine_connections()
         process_setup.open_for_runs()
-        install(ASYNC_EXCEPTIONS, sqlite.PATCHES)
+        install(ASYNC_EXCEPTIONS, MODULE_LOCKS, sqlite.PATCHES)
         self._process = weakref.finalize(self, _close_for_runs)
         self.names: Sequence[str] = node_names(programs)
         self.index = {name: i for i, name in enumerate(self.names)}
@@ -383,11 +385,15 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         )
         if any(image.program.switches for image in self._images):
             return facts
-        executed = {}
+        executed, contested = {}, {}
         for image in self._images:
             if image.host.recorder is not None:
                 executed.update(image.modules_in(image.host.recorder.files))
-        return replace(facts, uninstrumented_modules=self._package_sizes, executed_modules=executed)
+                for package, threads in image.host.recorder.importers.items():
+                    if len(threads) > 1 and (size := image.lazy_source_bytes(package)):
+                        contested[package] = size
+        facts = replace(facts, uninstrumented_modules=self._package_sizes)
+        return replace(facts, executed_modules=executed, contested_imports=contested)
 
     @cached_property
     def _package_sizes(self) -> dict[str, int]:
@@ -414,6 +420,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
         violation = super().qualify(violation)
+        if any(host.racing_imports for host in self.kernel.hosts):
+            violation = violation.with_condition(violation.detail.condition or _IMPORTING)
         failure = self.current.failure
         if failure is not None and self._overtaking_step is self.current and _is_timeout(failure):
             # It says only that the program does not catch a timeout which the search has forced.

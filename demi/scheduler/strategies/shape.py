@@ -124,6 +124,9 @@ class RunShape:
     """The meetings that event loops allow, as an ordered set."""
     executed_modules: dict[str, int] = field(default_factory=dict)
     """The bytes of source of each module that Python threads have executed."""
+    contested_imports: dict[str, int] = field(default_factory=dict)
+    """The bytes of lazily imported source of each package from which several threads import."""
+    crashed_runs: int = 0
     finished_programs: tuple[str, ...] = ()
     """The nodes whose main function has returned in the first run."""
     logs_errors: bool = False
@@ -162,13 +165,14 @@ class ShapeRecorder:
         self._timers: set[Event] = set()
         self._kind: StepKind | None = None
         self._steps = 0
-        self._has_delivered = False
+        self._has_delivered = self._has_crashed = False
 
     def began(self, boot: Step) -> None:
         """Start recording the preemption points of a run, and note the timers of its start-up."""
         if supports(self._world, SupportsPlaces):
             self._world.record_places(self._step_visits)
         track_timers(self._timers, boot)
+        self._has_crashed = boot.failure is not None
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Count the chosen event's kind of step, and note when the start-up is over."""
@@ -188,6 +192,7 @@ class ShapeRecorder:
     def after(self, step: Step) -> None:
         """Add a finished step to the run's length, together with the preemption points that it passed."""
         self._steps += 1
+        self._has_crashed |= step.failure is not None
         track_timers(self._timers, step)
         uses_shared_state = any(visit.writes for visit in self._step_visits)
         if step.event[0] != Kind.TIMER or step.sent or step.log or uses_shared_state:
@@ -247,6 +252,8 @@ class ShapeRecorder:
         shape, facts = self._shape, diagnostics_of(self._world)
         shape.executed_modules.update(facts.executed_modules)
         shape.starts_event_loop |= facts.starts_event_loop
+        shape.contested_imports.update(facts.contested_imports)
+        shape.crashed_runs += self._has_crashed
         shape.needs_time_slices |= facts.needs_time_slices
         if not shape.runs:
             shape.finished_programs = tuple(facts.finished_programs)
