@@ -590,6 +590,7 @@ class TargetBuilder:
             weights=options.get("weights", NOTHING),
             strategy=options.get("strategy", "mixed"),
             race_timers=self._race_timers and "timers" not in config,
+            has_default_steps="steps" not in options,
         )
 
     def _resolve_node_names(self, nodes: Sequence[Any]) -> tuple[str, ...]:

@@ -39,6 +39,7 @@ from demi.core.target import (
     LATENCY,
     TIME_SLICES,
     TRIED,
+    TRY_BEYOND,
     TRY_HANGS,
     TRY_IMPORTS,
     TRY_LOGS,
@@ -129,6 +130,7 @@ class _Programs:
         SWITCHES,
         FREE_THREADED,
         TRY_SWITCHES,
+        TRY_BEYOND,
         TRY_HANGS,
         TRY_IMPORTS,
         TRY_LOGS,
@@ -190,6 +192,7 @@ class _Programs:
             observe=copies.make_observer(self._observers) if self._observers else None,
             inputs={label: copies.adapt_input(declared) for label, declared in inputs.items()},
             decoder=self._framing.get,
+            step_limit=int(limit) if (limit := str(config.get(TRY_BEYOND))).isdecimal() else 0,
             **options,
         )
 

@@ -38,6 +38,8 @@ TRY_HANGS = "try_hangs"
 do not return, although the target states no obligation."""
 TRY_IMPORTS = "try_imports"
 """The setting by which a search lets threads race in the lazy imports of the listed packages."""
+TRY_BEYOND = "try_beyond"
+"""The setting that names the step limit which a search exceeds so that a threaded program can end."""
 TRY_LOGS = "try_logs"
 """The setting by which a search reports programming errors that a threaded program catches and logs,
 once the main functions of the listed nodes have returned."""
@@ -176,6 +178,8 @@ class Profile:
     refused: Callable[[View, Violation], str] = _never_refused
     interrupted: str = ""
     race_timers: bool = False
+    has_default_steps: bool = False
+    """Nobody has chosen `steps`, so some runs of a threaded program may be longer."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -220,7 +220,7 @@ class RunDiagnostics:
     uninstrumented_modules: Mapping[str, int] = field(default_factory=dict)
     """The modules to name in `switches` if no program has any, with the bytes of their source."""
     executed_modules: Mapping[str, int] = field(default_factory=dict)
-    """The single modules outside the standard library that ran while places were being recorded, if no
+    """The single modules that ran while places were being recorded and can get preemption points, if no
     program has `switches`, with the bytes of their source."""
     contested_imports: Mapping[str, int] = field(default_factory=dict)
     """The packages from which several threads have imported, with the bytes of the source that is loaded

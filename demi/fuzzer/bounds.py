@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import sys
+
 from demi.core.formatting import plural
 from demi.core.target import HANG_LIMIT
 from demi.core.world import CALLS, LOOP, STATEMENTS
 from demi.fuzzer.diagnostics import TIMER, RunStats
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
-from demi.fuzzer.instrumentation import build_variant, modules_to_try, uninstrumented_modules
+from demi.fuzzer.instrumentation import (
+    build_variant,
+    extended_step_limit,
+    modules_to_try,
+    uninstrumented_modules,
+)
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics
 from demi.fuzzer.tactics import SHUFFLE_FACTOR
 from demi.interpose.network.model import parse_policy
@@ -23,6 +30,8 @@ def describe_bounds(subject: Subject, plan: FuzzPlan) -> str:
     it has none.
     """
     bounds = [_preemption_bound(subject, plan), _timer_bound(subject, plan)]
+    if steps := extended_step_limit(subject, plan):
+        bounds.append(f"half of the runs have up to {steps} steps, so that the program can end")
     if HANG_LIMIT not in subject.config and any(map(has_no_limit, subject.invariants)):
         bounds.append(f"a hang is {DEFAULT_HANG_SECONDS:g} virtual seconds without progress")
     return "; ".join(filter(None, bounds))
@@ -52,7 +61,8 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
 
 def _tried_packages(subject: Subject, plan: FuzzPlan) -> list[str]:
     """Return the packages in all or some of whose modules the search adds preemption points itself."""
-    modules = modules_to_try(subject, plan) if build_variant(subject, plan) else ()
+    modules = modules_to_try(subject, plan) if build_variant(subject, plan) else []
+    modules = [name for name in modules if name not in sys.stdlib_module_names]
     whole = {name for name in modules if "." not in name}
     parts = {name.partition(".")[0] for name in modules} - whole
     return [*sorted(whole), *(f"parts of {name}" for name in sorted(parts))]

@@ -16,6 +16,7 @@ from demi.core.target import (
     LATENCY,
     TIME_SLICES,
     TRIED,
+    TRY_BEYOND,
     TRY_HANGS,
     TRY_IMPORTS,
     TRY_LOGS,
@@ -25,7 +26,8 @@ from demi.core.world import STATEMENTS, diagnostics_of
 from demi.fuzzer.hangs import is_hang_check
 from demi.fuzzer.latency import can_start, with_latency_for_seed
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, with_drawn_settings
-from demi.fuzzer.survey import shape_of
+from demi.fuzzer.survey import is_closed, shape_of
+from demi.fuzzer.tactics import LENGTH_MARGIN
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
@@ -86,11 +88,13 @@ def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
     if modules := modules_to_try(subject, plan):
         settings[TRY_SWITCHES] = ",".join(modules)
         # After an input or a fault, a program may have a good reason to wait or to log an error.
-        is_closed = not (profile.choices or profile.prefix or profile.postfix)
-        if is_closed and not subject.invariants and not shape.logs_errors:
+        has_no_inputs = is_closed(profile)
+        if has_no_inputs and not subject.invariants and not shape.logs_errors:
             settings[TRY_LOGS] = ",".join(shape.finished_programs)
         if not any(map(is_hang_check, subject.invariants)):
-            settings[TRY_HANGS] = ",".join(shape.finished_programs if is_closed else ())
+            settings[TRY_HANGS] = ",".join(shape.finished_programs if has_no_inputs else ())
+    if shape.steps_to_end:
+        settings[TRY_BEYOND] = str(plan.steps)
     if shape.needs_time_slices:
         settings[TIME_SLICES] = "true"
     # Among several nodes, a server whose loop starts late would refuse its clients.
@@ -100,6 +104,15 @@ def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
         if variant is not None and can_start(variant):
             return variant
     return subject.variant(settings) if settings else None
+
+
+def extended_step_limit(subject: Subject, plan: FuzzPlan) -> int:
+    """Return the step limit of the variant's runs if the program needs more than the plan's, or else 0."""
+    return (
+        int(LENGTH_MARGIN * shape_of(subject, plan).steps_to_end)
+        if has_variant(subject, plan)
+        else 0
+    )
 
 
 def build_import_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
@@ -146,6 +159,8 @@ def _alternate(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, Fu
     variant = build_variant(subject, plan) if pairs or is_odd else None
     if variant is None:
         return subject, plan
+    if is_odd and (steps := extended_step_limit(subject, plan)):
+        plan = replace(plan, steps=steps, profile=replace(plan.profile, steps=steps))
     skipped = (pairs + is_odd) * BLOCK_RUNS
     return (
         variant if is_odd else subject,

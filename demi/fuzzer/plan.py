@@ -138,7 +138,8 @@ def make_plan(
     may take all of the `steps` that the user has given.
     """
     profile = target.profile(config)
-    profile = replace(profile, steps=steps or profile.steps)
+    if steps:
+        profile = replace(profile, steps=steps, has_default_steps=False)
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
     vary = variable_settings(target, config, chosen)

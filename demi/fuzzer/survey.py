@@ -10,14 +10,15 @@ from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.events import External, Program
-from demi.core.world import CALLS, LOOP
+from demi.core.target import Profile
+from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
 from demi.fuzzer.aiming import is_drawn_fault
 from demi.fuzzer.message_tactics import MIN_PATIENCE_STEPS, aims_by_shape
 from demi.fuzzer.plan import FuzzPlan, generate, has_loop_tactics, without_spacing
 from demi.fuzzer.tactics import needs_shape, strategy_for_run
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.execute import Subject
-from demi.scheduler.outcome import Observer
+from demi.scheduler.outcome import ExitReason, Observer
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
@@ -29,6 +30,8 @@ from demi.scheduler.strategies.shape import RunShape, ShapeRecorder
 MAX_THREAD_RUNS, MAX_ORDINARY_RUNS = 24, 3
 MAX_EVENTS = 2000
 """No further run begins once the survey has taken so many events."""
+STEP_LIMIT_FACTORS = (2, 4, 10)
+"""A threaded program that does not end within the default step limit is tried with these multiples."""
 PATIENCE_RUNS = 6
 """A survey ends after so many runs in a row that have shown nothing new."""
 
@@ -74,7 +77,7 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
     keeps_order = in_processes or is_atomic
     if keeps_order:  # Processes are expensive, and actors have nothing to preempt.
         max_runs, patience = MAX_ORDINARY_RUNS if _has_inputs(plan, subject) else 1, 1
-    last_discovery = 0
+    last_discovery, is_cut_short = 0, False
     for seed in range(max_runs):
         program = _without_faults(generate(plan.profile, world.names, seed))
         if in_loops and seed % 2:  # What follows a fault can be interrupted, too.
@@ -103,6 +106,7 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
             break  # The search will meet the same error, and report it with its seed.
         recorder.finish()
         shape.events += outcome.steps
+        is_cut_short |= not seed and outcome.reason is ExitReason.STEPS
         is_blocked = outcome.violation and outcome.violation.detail.key.startswith("Blocks@")
         if len(shape.kinds) + len(shape.places) + len(shape.meetings) > known:
             last_discovery = seed
@@ -110,7 +114,37 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
             break  # Every further run would use up the wall-time limit of a step.
         if shape.events >= MAX_EVENTS or seed - last_discovery >= patience:
             break
+    if is_cut_short and world.capabilities.turns == STATEMENTS and not shape.needs_time_slices:
+        shape.steps_to_end = _steps_to_end(subject, plan, shape, observer)
     return shape
+
+
+def _steps_to_end(
+    subject: Subject, plan: FuzzPlan, shape: RunShape, observer: Observer | None
+) -> int:
+    """Return a larger step limit within which an ordinary run becomes quiescent, or a further main function
+    returns. Return 0 if there is none, if the user has chosen the limit, or if the runs have inputs.
+    """
+    if not plan.profile.has_default_steps or not is_closed(plan.profile):
+        return 0
+    for factor in STEP_LIMIT_FACTORS:
+        session, steps = Session(subject.world, (), 0), factor * plan.steps
+        strategy, start = Deviate(0, _INPUT_SPREAD_STEPS), start_of(subject, observer)
+        try:
+            outcome = execute_from_start(
+                subject, start, strategy, session, program=Program(), steps=steps, observer=observer
+            )
+        except DemiError:
+            return 0
+        finished = diagnostics_of(subject.world).finished_programs
+        if outcome.reason is not ExitReason.STEPS or len(finished) > len(shape.finished_programs):
+            return outcome.steps
+    return 0
+
+
+def is_closed(profile: Profile) -> bool:
+    """Return whether runs have neither inputs nor faults."""
+    return not (profile.choices or profile.prefix or profile.postfix)
 
 
 _INPUT_SPREAD_STEPS = 40  # In an ordinary run an input waits for at most so many steps.

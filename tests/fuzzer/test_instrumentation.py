@@ -290,3 +290,39 @@ def main():
         settings = {**variant.config, "try_switches": ""}
     found = demi.fuzz(target, runs=40, settings=settings, strict=True).violations
     assert [each.best.violation.severity for each in found] == [Severity.POSSIBLE] * is_racy
+
+
+def test_a_program_gets_the_steps_that_it_needs_unless_a_limit_is_chosen(tmp_path):
+    source = """
+import time
+def main():
+    for _ in range(400):
+        time.sleep(0.01)
+    raise KeyError
+"""
+    target = program(tmp_path, source)
+    (found,) = demi.fuzz(target, seed=BLOCK_RUNS, runs=1, strict=True, minimize=False).violations
+    assert "300 steps" in found.violation.detail.condition
+    assert not demi.fuzz(target, seed=BLOCK_RUNS, runs=1, strict=True, steps=300)
+
+
+@pytest.mark.parametrize(
+    ("container", "read", "write"),
+    [
+        ("weakref.WeakSet([int, str])", "list(shared)", "shared.add(set)"),
+        ("weakref.WeakValueDictionary(a=int, b=str)", "list(shared.values())", "shared['c'] = set"),
+        ("{1: 1, 2: 2}", "copy.deepcopy(shared)", "shared[3] = 3"),
+    ],
+)
+def test_a_container_changes_while_the_standard_library_iterates(container, read, write, tmp_path):
+    source = f"""
+import copy, weakref
+shared = {container}
+def read():
+    {read}
+def write():
+    {write}
+def main():
+    together(read, write)
+"""
+    assert "changed size" in possible(program(tmp_path, source), runs=200).violation.detail.text

@@ -43,7 +43,8 @@ class LockedCollector:
         self._host, self._random = host, Random(seed)
         self._probability = 0.5 ** self._random.randrange(4)
         self._collections_left = MAX_COLLECTIONS
-        self._callbacks_before = _callbacks_made()
+        self._finalize = host.modules.modules.get("weakref", weakref).finalize
+        self._callbacks_before = _callbacks_made(self._finalize)
 
     def __call__(self) -> None:
         """Perhaps collect garbage and finalize it in the running thread, which holds a lock."""
@@ -52,10 +53,13 @@ class LockedCollector:
             return
         if self._random.random() >= self._probability or _is_in_simple_queue(sys._getframe(1)):
             return
-        if not modules.finalizers.exist and _callbacks_made() == self._callbacks_before:
+        if (
+            not modules.finalizers.exist
+            and _callbacks_made(self._finalize) == self._callbacks_before
+        ):
             return
         self._collections_left -= 1
-        with _deferring_callbacks(modules.finalizers):
+        with _deferring_callbacks(self._finalize, modules.finalizers):
             has_garbage = modules.finalizers.collect()
         if has_garbage:
             self.has_finalized = True
@@ -63,20 +67,20 @@ class LockedCollector:
             modules.finalizers.run()
 
 
-def _callbacks_made() -> str:
+def _callbacks_made(finalize: type) -> str:
     """Return a value that changes whenever `weakref.finalize` registers a callback."""
-    return repr(vars(weakref.finalize)["_index_iter"])
+    return repr(vars(finalize)["_index_iter"])
 
 
 @contextmanager
-def _deferring_callbacks(finalizers: Finalizers) -> Iterator[None]:
+def _deferring_callbacks(finalize: type, finalizers: Finalizers) -> Iterator[None]:
     """Queue the callbacks of `weakref.finalize` like `__del__` methods, so that they can wait."""
-    call = weakref.finalize.__call__
-    type.__setattr__(weakref.finalize, "__call__", lambda self, _=None: finalizers.add(call, self))
+    call = vars(finalize)["__call__"]
+    type.__setattr__(finalize, "__call__", lambda self, _=None: finalizers.add(call, self))
     try:
         yield
     finally:
-        type.__setattr__(weakref.finalize, "__call__", call)
+        type.__setattr__(finalize, "__call__", call)
 
 
 def _is_in_simple_queue(frame: FrameType | None) -> bool:

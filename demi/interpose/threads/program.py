@@ -175,6 +175,8 @@ class Image:
         named = [
             name for name in program.switches if "." not in name or not program.tentative_switches
         ]
+        if "_weakrefset" in named:
+            named.append("weakref")  # Programs take `WeakSet` from there.
         self.roots = (*self.roots, *named, self._module)
         is_repeated = imported_in_runs or not self._function
         self._imported_in_runs = (*imported_in_runs, self._module) if is_repeated else ()

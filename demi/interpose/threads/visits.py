@@ -17,17 +17,31 @@ MAX_VISITS = 64
 MAX_WATCHED_CALLS = 200_000
 """After so many calls and returns, the files of further ones are not recorded, since that is slow."""
 
+_ITERATING_FUNCTIONS = {
+    "WeakSet.__iter__": "_weakrefset",
+    "_deepcopy_dict": "copy",
+    **{
+        f"Weak{kind}Dictionary.{method}": "weakref"
+        for kind in ("Key", "Value")
+        for method in ("copy", "items", "keys", "values")
+    },
+}
+"""The functions by which the standard library iterates over a program's container in Python, so that
+another thread can change it meanwhile, with their modules."""
+
 
 class VisitRecorder:
     """Appends the visits of one node's threads to a list.
 
     Attributes:
         files: The source files whose functions have run while `watch_files` was in force.
+        library_modules: The standard modules that have iterated over a container meanwhile.
         importers: The threads that have imported something from each package.
     """
 
     def __init__(self, node: int, visits: list[PlaceVisit]) -> None:
         self.files: set[str] = set()
+        self.library_modules: set[str] = set()
         self.importers = defaultdict[str, set[int]](set)
         self._node, self._visits = node, visits
         self._counts = Counter[tuple[int, str]]()
@@ -92,7 +106,10 @@ class VisitRecorder:
 
     def _note_call(self, frame: FrameType, event: str, argument: object) -> None:
         """Record the file of a frame; this is the function for `sys.setprofile`."""
-        self.files.add(frame.f_code.co_filename)
+        code = frame.f_code
+        self.files.add(code.co_filename)
+        if code.co_qualname in _ITERATING_FUNCTIONS:
+            self.library_modules.add(_ITERATING_FUNCTIONS[code.co_qualname])
         self._calls_left -= 1
         if self._calls_left <= 0:
             self.stop_watching_files()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from math import inf
@@ -103,6 +103,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             and otherwise each send is one message.
         show: Converts a message for display.
         timers: The timer policy; see `demi/interpose/network/model.py`.
+        step_limit: Unless it is 0, a violation after so many steps is only a possible one.
     """
 
     def __init__(
@@ -115,6 +116,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         show: Callable[[bytes], Any] | None = None,
         timers: str = "ordered",
         wall: float = WALL_SECONDS,
+        step_limit: int = 0,
     ) -> None:
         """Validate the options, and import a copy of its program for each node. `wall` is the wall-time
         limit of one step in seconds; the class docstring describes the other arguments.
@@ -139,7 +141,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             turns=STATEMENTS,
             machine=self.rules.machine,
         )
-        self.seed = 0
+        self.seed, self._step_limit = 0, step_limit
         self._policy = parse_policy(timers)
         self._free = self._policy.word == "free"
         self._observe = observe or (lambda threads, modules: dict(threads))
@@ -389,6 +391,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         for image in self._images:
             if image.host.recorder is not None:
                 executed.update(image.modules_in(image.host.recorder.files))
+                executed.update(dict.fromkeys(image.host.recorder.library_modules, 0))
                 for package, threads in image.host.recorder.importers.items():
                     if len(threads) > 1 and (size := image.lazy_source_bytes(package)):
                         contested[package] = size
@@ -420,23 +423,30 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
             violation = replace(violation, detail=replace(violation.detail, text=text))
         violation = super().qualify(violation)
-        if any(host.racing_imports for host in self.kernel.hosts):
-            violation = violation.with_condition(violation.detail.condition or _IMPORTING)
+        conditions = filter(None, (violation.detail.condition, *self._conditions_of(violation)))
+        violation = violation.with_condition(", and ".join(conditions))
         failure = self.current.failure
         if failure is not None and self._overtaking_step is self.current and _is_timeout(failure):
             # It says only that the program does not catch a timeout which the search has forced.
             return replace(violation, detail=replace(violation.detail, severity=Severity.NOTE))
-        if self.kernel.lost_time and self._policy.word == "ordered":
-            known = filter(None, (violation.detail.condition, self.kernel.lost_time))
-            violation = violation.with_condition(", and ".join(known))
-        if any(host.collector and host.collector.has_finalized for host in self.kernel.hosts):
-            violation = violation.with_condition(_COLLECTED)
+        return violation
+
+    def _conditions_of(self, violation: Violation) -> Iterator[str]:
+        """Yield what this run has done that its target has not asked for, apart from preemptions."""
+        hosts = self.kernel.hosts
+        if 0 < self._step_limit <= violation.step:
+            yield f"a run has more than {self._step_limit} steps"
+        if any(host.racing_imports for host in hosts):
+            yield _IMPORTING
+        if self._policy.word == "ordered":
+            yield self.kernel.lost_time
+        if any(host.collector and host.collector.has_finalized for host in hosts):
+            yield _COLLECTED
         # A thread that loops for ever does so whether or not it is given time slices.
         if violation.detail.key.startswith(StuckError.__name__):
-            condition = _SLOWED if self._is_slowed else ""
-        else:
-            condition = _SLICED if any(host.slices for host in self.kernel.hosts) else ""
-        return violation.with_condition(violation.detail.condition or condition)
+            yield _SLOWED if self._is_slowed else ""
+        elif any(host.slices for host in hosts):
+            yield _SLICED
 
     def observe(self) -> ThreadsView:
         """Return the view of the nodes that invariants read."""

@@ -127,6 +127,8 @@ class RunShape:
     contested_imports: dict[str, int] = field(default_factory=dict)
     """The bytes of lazily imported source of each package from which several threads import."""
     crashed_runs: int = 0
+    steps_to_end: int = 0
+    """If a threaded program ends only after the step limit: the steps that it needs. Otherwise 0."""
     finished_programs: tuple[str, ...] = ()
     """The nodes whose main function has returned in the first run."""
     logs_errors: bool = False
