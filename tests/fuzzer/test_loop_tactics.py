@@ -10,6 +10,10 @@ import pytest
 
 import demi
 from demi.core.invariant import Severity
+from demi.fuzzer.instrumentation import drawn
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.run import one_run
+from demi.scheduler.execute import Choices, Subject
 
 
 def severities(target, runs=100, **options):
@@ -304,3 +308,25 @@ def test_the_error_of_a_timeout_that_the_search_has_forced_is_only_a_note():
 
     target = demi.services("impatient", {"echo": echo, "app": app})
     assert severities(target, runs=29) == [Severity.NOTE]
+
+
+def test_a_run_does_not_depend_on_the_runs_that_its_worker_has_made_before():
+    target = demi.services("orders", {"echo": echo, "app": None}, faults=["cut"])
+
+    @target.input("app")
+    async def ask():
+        reader, writer = await asyncio.open_connection("echo", 700)
+        writer.write(b"hello\n")
+        await asyncio.wait_for(reader.readline(), 2)
+
+    def schedules(seeds):
+        plan, found = make_plan(target.target, {}, (), "", 3, 0), {}
+        with Subject(target.target, {}) as subject:
+            for seed in seeds:
+                with drawn(subject, plan, seed) as (own, its):
+                    choices = Choices(own.world)
+                    one_run(own, its, seed, choices)
+                    found[seed] = choices.taken
+        return found
+
+    assert schedules(range(15, 45)) == schedules(reversed(range(15, 45)))

@@ -46,6 +46,8 @@ MAX_MEETINGS = 8
 """A run arranges its meeting at most so often."""
 MIN_HOLDING_STEPS = 64
 """Events wait for a meeting for at least so many steps, or for as long as an ordinary run takes."""
+LAST_INPUT_SECONDS = 10.0
+"""The input that is kept for the end does not wait for timers that are due later than this."""
 MAX_BATCHED_TIMERS = 8
 """At most so many timers expire in one turn."""
 
@@ -337,14 +339,19 @@ class MeetingArranger(_TimerFirer):
         return is_candidate and self._shape.cancels(self._kind(event))
 
     def _without_last_input(self, enabled: Sequence[Event]) -> Sequence[Event]:
-        """Hide the input that is kept for the end, unless nothing else can happen."""
+        """Hide the input that is kept for the end, unless nothing else can happen soon."""
+        world = self._world
         if self._keeps_input:
-            world = self._world
             inputs = [e for e in enabled if e[0] == Kind.INJECT and _runs_program(world, e)]
             harmless = [e for e in inputs if not self._shape.cancels(self._kind(e))]
             if len(harmless) > 1:
                 self._keeps_input, self._last_input = False, self._draws.choice(harmless)
-        return [event for event in enabled if event != self._last_input] or enabled
+        others = [event for event in enabled if event != self._last_input]
+        # Heartbeats would otherwise keep it waiting until the run has no time left to show a hang.
+        is_busy = any(e[0] != Kind.TIMER or due_of(world, e) < LAST_INPUT_SECONDS for e in others)
+        if not is_busy and self._last_input is not None and self._last_input in enabled:
+            return [self._last_input]
+        return others or enabled
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """With some probability, interrupt the chosen step if it is the first of a possible meeting."""
