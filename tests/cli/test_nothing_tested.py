@@ -159,11 +159,19 @@ def waits(view): return "gave up" if view["client"] and view["client"].gave_up e
 """
 
 
+def test_the_plain_search_tries_a_timeout_that_the_default_timers_exclude(demi: Demi) -> None:
+    Path(demi.folder, "t.py").write_text(PATIENT)
+    done = demi("fuzz", "t.py", "--seed", 1, "-n", 29)
+    said = " ".join(done.out.split())
+    assert done.code == 0 and "POSSIBLE waits" in said and "timers=free" not in said
+    assert "only if a timer of client overtakes a message by more than 1 s" in said
+
+
 def test_a_timeout_that_the_timers_exclude_is_proposed_and_then_a_hint(demi: Demi) -> None:
     Path(demi.folder, "t.py").write_text(PATIENT)
-    done = demi("fuzz", "t.py", "--seed", 1, "-n", 60)
+    done = demi("fuzz", "t.py", "--seed", 1, "-n", 60, "--strategy", "random")
     assert done.code == 0
-    assert done.next[0] == "demi fuzz t.py --set timers=free -n 60", "before more runs"
+    assert done.next[0].endswith("--set timers=free -n 60"), "before more runs"
     done = demi(*done.next[0].split()[1:], "--seed", 1)
     said = " ".join(done.out.split())
     assert done.code == 1 and "POSSIBLE waits" in said and "VIOLATED" not in said
