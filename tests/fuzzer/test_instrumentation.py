@@ -326,3 +326,19 @@ def main():
     together(read, write)
 """
     assert "changed size" in possible(program(tmp_path, source), runs=200).violation.detail.text
+
+
+def test_a_finalizer_may_take_a_reentrant_lock_that_its_thread_holds(tmp_path):
+    source = """
+lock = threading.RLock()
+class Lease:
+    def __del__(self):
+        with lock: pass
+def main():
+    together(int)
+    lease = Lease()
+    lease.me = lease
+    del lease
+    with lock: pass
+"""
+    assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=16, strict=True)

@@ -143,6 +143,7 @@ class PreemptionDelayer(Delayer):
     ) -> None:
         super().__init__(inner, None, max_seconds, True, draws, numbers)
         self._budget = times
+        self._waits_for_effects = False  # The preempter decides how much else happens first.
 
 
 class _HasReadyThreads(Protocol):

@@ -21,6 +21,8 @@ MAX_PREEMPTIONS = 32
 """The most threads that one run preempts at its places."""
 EARLY_RESUME_PROBABILITY = 0.03
 """How likely a preempted thread competes at a step although something else can happen."""
+IMPATIENT_RESUME_PROBABILITY = 0.6
+"""The same in the runs of `EagerPreempter` that resume threads soon."""
 MAX_MISSES = 12
 """How many counts a run may draw again, because the step was over before the count was reached."""
 
@@ -42,6 +44,8 @@ class _HasRequests(Protocol):
 class Preempter(Inserter):
     """A base for strategies that preempt threads and resume them only when nothing else can happen."""
 
+    _early_resume_probability = EARLY_RESUME_PROBABILITY
+
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Start a run, and draw the order in which preempted threads will resume."""
         self._preempted: list[Event] = []
@@ -59,7 +63,7 @@ class Preempter(Inserter):
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Return the enabled events without the preempted threads, unless nothing else can run."""
         waiting = [event for event in self._preempted if event in enabled]
-        if not waiting or self._draws.unit() < EARLY_RESUME_PROBABILITY:
+        if not waiting or self._draws.unit() < self._early_resume_probability:
             return enabled
         others = [event for event in enabled if event not in waiting]
         if any(event[0] in RUNS_CODE for event in others):
@@ -132,13 +136,19 @@ class PlacePreempter(Preempter):
 
 
 class EagerPreempter(PlacePreempter):
-    """A `PlacePreempter` that hurries a thread to the first place, so that its rivals are still to come."""
+    """A `PlacePreempter` that hurries a thread to the first place, so that its rivals are still to come.
+
+    In some runs the thread tends to resume soon, so that it meets a rival which waits halfway, as for a
+    new connection.
+    """
 
     def __init__(
         self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
     ) -> None:
         super().__init__(inner, aims, draws, numbers)
         self._favoured: Collection[StepKind] = aims[0].place.kinds
+        if not draws.below(3):
+            self._early_resume_probability = IMPATIENT_RESUME_PROBABILITY
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Until the first preemption, return only the events that can lead to the place, if there are any."""

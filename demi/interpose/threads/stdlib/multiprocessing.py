@@ -33,7 +33,7 @@ class SemLock:
             raise ValueError("semaphore initial value must be >= 0")
         self.kind, self.maxvalue = kind, maxvalue
         self._value, self._depth, self._owner = value, 0, 0
-        self._exhausted = Lock()  # It is held while the value is 0.
+        self._exhausted = Lock(is_internal=True)  # It is held while the value is 0.
         self._exhausted.load(value == 0)
 
     def acquire(self, block: bool = True, timeout: float | None = None) -> bool:

@@ -41,7 +41,7 @@ def start_new_thread(func: object, args: object, kwargs: object = None) -> int:
 
 def _set_sentinel() -> Lock:
     """Implement `_thread._set_sentinel`: return a lock that is released when the thread ends."""
-    lock = Lock()
+    lock = Lock(is_internal=True)
     if CURRENT.task is not None:
         CURRENT.task.sentinel = lock
     return lock
@@ -52,7 +52,7 @@ class Handle:
 
     def __init__(self, ident: int = 0) -> None:
         self.ident = ident
-        self._alive = Lock()  # held until the thread ends
+        self._alive = Lock(is_internal=True)  # held until the thread ends
         self._begun = bool(ident)
 
     def begin(self, task: Task) -> None:
@@ -195,10 +195,14 @@ def _hash_by_age(kind: Any) -> None:
 class Lock(BaseLock):
     """The `threading.Lock` of a node. Acquiring and releasing it are preemption points."""
 
-    __slots__ = ("owner",)
+    __slots__ = ("_is_internal", "owner")
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_internal: bool = False) -> None:
+        """Create a free lock. `is_internal` says that it is a part of something that CPython implements
+        in C, so that no finalizer can run between the steps of its release.
+        """
         super().__init__()
+        self._is_internal = is_internal
         self.owner: Task | None = None
         """The thread that holds it, for deadlock reports."""
 
@@ -253,7 +257,7 @@ class Lock(BaseLock):
     def release(self) -> None:
         """Release the lock, and offer a preemption at the releasing line."""
         host = CURRENT.watching
-        if host is not None and host.collector is not None and self.owner is CURRENT.task:
+        if host and host.collector and self.owner is CURRENT.task and not self._is_internal:
             host.collector()
         self.owner = None
         BaseLock.release(self)
@@ -293,7 +297,7 @@ class RLock(BaseRLock):
     _lock: Lock
 
     def __init__(self) -> None:
-        super().__init__(Lock())
+        super().__init__(Lock(is_internal=True))
 
     def _current_thread(self) -> int:
         """Return the identity of the running simulated thread."""
