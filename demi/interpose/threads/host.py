@@ -9,6 +9,7 @@ long list, and the iterator's position is the count.
 
 from __future__ import annotations
 
+import errno
 import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -213,9 +214,10 @@ class ThreadHost(NodeHost):
 
     def note_logged(self, error: BaseException | None) -> None:
         """Remember an exception that the program has logged, if its type suggests a programming error."""
-        if error is not None and type(error) in _PROGRAMMING_ERRORS and self.logged_error is None:
+        is_closed = isinstance(error, OSError) and error.errno == errno.EBADF
+        if error is not None and (is_closed or type(error) in _PROGRAMMING_ERRORS):
             with suppress(MissingError):  # The fault is demi's.
-                self.logged_error = failure_of(self.name, error)
+                self.logged_error = self.logged_error or failure_of(self.name, error)
 
     def main_thread(self) -> Task | None:
         """Return the main thread, or None if it has ended."""
