@@ -209,7 +209,7 @@ def violation_message(
         lines.append(Line("minimized", describe_reduction(before, report)))
         if small is not trace and original_text(small.header, small.violation):
             lines.append(Line("", f"its violation: {data['minimized']['text']}", hang=2))
-    if not len(trace):
+    if not len(trace) and not (trace.violation and trace.violation.detail.condition):
         lines.append(
             Line(
                 "remedy",

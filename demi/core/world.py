@@ -229,6 +229,8 @@ class RunDiagnostics:
     """The running nodes whose main function has returned."""
     interrupted_threads: Collection[tuple[int, int]] = ()
     """The node and identity of each thread that has got a signal, or an exception from another thread."""
+    has_finalized: bool = False
+    """The garbage collector has run a finalizer of a threaded program, as other runs do at other times."""
     has_logged_error: bool = False
     """A threaded program has logged an exception that looks like a programming error."""
     needs_time_slices: bool = False

@@ -574,6 +574,7 @@ class ActivityWatch:
             seen.startup_wait_seconds = _startup_wait(
                 self._subject.target.profile(self._subject.config).prefix
             )
+        seen.runs_with_choice |= diagnostics.has_finalized
         if not seen.runs_with_choice:
             seen.run_digests = {crc32(self._world.digest(), self._order & _BITS): 1}
         seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)

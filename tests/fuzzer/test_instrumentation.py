@@ -342,3 +342,19 @@ def main():
     with lock: pass
 """
     assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=16, strict=True)
+
+
+def test_a_single_thread_with_a_finalizer_is_searched_beyond_the_first_identical_runs(tmp_path):
+    source = """
+lock = threading.Lock()
+class Lease:
+    def __del__(self):
+        with lock: pass
+def main():
+    lease = Lease()
+    lease.me = lease
+    del lease
+    with lock: pass
+"""
+    (found,) = demi.fuzz(program(tmp_path, source), seed=0, runs=100, strict=True).violations
+    assert found.violation.fingerprint == "threads_end/deadlock"

@@ -165,6 +165,7 @@ class ThreadHost(NodeHost):
         self.slice_length = FIRST_SLICE_STATEMENTS
         self.interpreter = InterpreterState()
         self.logged_error: Failure | None = None  # the first; see `note_logged`
+        self.has_finalized = False  # the garbage collector has found work for a `__del__` method
         self.has_exited = False  # its script has ended, so only daemon threads are left
         self.collector: Any = None  # its `LockedCollector`, in runs that have one
         self.clock_spins = 0  # how often a thread was made to wait for reading the clock

@@ -382,6 +382,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             finished_programs=[host.name for host in hosts if host.up and not host.main_thread()],
             starts_event_loop=self.kernel.starts_loop,
             interrupted_threads={(host.index, i) for host in hosts for i in host.interrupted},
+            has_finalized=any(host.has_finalized for host in hosts),
             has_logged_error=any(host.logged_error for host in hosts),
             needs_time_slices=any(host.was_starved and not host.time_slices for host in hosts),
         )
@@ -536,6 +537,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         """Collect the garbage of a step, and run its finalizers in a thread."""
         finalizers = host.modules.finalizers
         if not host.ended and finalizers.collect():
+            host.has_finalized = True
             self.kernel.run(self.kernel.spawn(host, finalizers.run, name="finalizers"))
 
     def _rest(self, host: ThreadHost) -> None:
