@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 import demi
@@ -315,6 +317,8 @@ def main():
     ],
 )
 def test_a_container_changes_while_the_standard_library_iterates(container, read, write, tmp_path):
+    if "weakref" in container and sys.version_info >= (3, 14):
+        pytest.skip("weak containers iterate over a copy from Python 3.14 on")
     source = f"""
 import copy, weakref
 shared = {container}

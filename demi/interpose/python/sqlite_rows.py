@@ -27,7 +27,7 @@ _TABLES = "SELECT name, sql, rootpage FROM {}.sqlite_master WHERE type = 'table'
 
 def open_for_reading(path: str) -> Connection:
     """Open a file of demi's own with a connection that never waits and accepts any text."""
-    connection = connect(f"file:{quote(path, errors='surrogateescape')}", 0.0, uri=True)
+    connection = connect(f"file:{quote(path, errors='surrogateescape')}", timeout=0.0, uri=True)
     connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
     return connection
 
