@@ -277,6 +277,11 @@ READ = "read"
 first, or all but so many if the number is negative. With 0, the message waits to be read with the next.
 """
 
+SAME_TURN = "same_turn"
+"""Another argument of `interrupt`, beside one turn: if a timer begins the step of an asyncio service, an
+input follows it in the same turn, as if a second timer had called it.
+"""
+
 COLLECT, LOG, FAIL = "collect", "log", "fail"
 """Another argument of `interrupt`, and its values. An asyncio service collects its garbage, and so logs
 the errors of tasks that nobody awaits. With `fail`, an unhandled error of the program then ends it.

@@ -450,6 +450,8 @@ def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
     """Describe an input that collects garbage, or counts down to a preemption that a later row names."""
     if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"turns"}:
         return f"preempts the next step of {safe(name.node, plain)}"
+    if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.get("same_turn"):
+        return f"lets an input join the next timer of {safe(name.node, plain)}"
     if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"collect"}:
         return f"collects the garbage of {safe(name.node, plain)}"
     return ""

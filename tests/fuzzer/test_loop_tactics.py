@@ -9,11 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 import demi
+from demi.core.events import Kind
 from demi.core.invariant import Severity
 from demi.fuzzer.instrumentation import drawn
-from demi.fuzzer.plan import make_plan
+from demi.fuzzer.plan import arranges_meeting, make_plan, program_of
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Choices, Subject
+from demi.scheduler.strategies.meetings import LAST_INPUT_SECONDS
 
 
 def severities(target, runs=100, **options):
@@ -102,6 +104,63 @@ def test_a_timeout_expires_inside_the_step_that_has_set_it(seconds, expected):
 
     target = watching_log(demi.services("inside", {"app": app}), "left open")
     assert severities(target, runs=29) == [expected]
+
+
+def test_an_input_follows_a_timer_in_one_turn_and_overtakes_a_woken_waiter():
+    async def app(host):
+        host.state = SimpleNamespace(holders=0, _waiters=[])
+
+    target = demi.services("barging", {"app": app})
+
+    @target.input("app")
+    async def work(host):
+        lock = host.state
+        if lock.holders:
+            lock._waiters.append(asyncio.Future())
+            await lock._waiters[-1]
+        lock.holders += 1
+        print(f"{lock.holders} inside")
+        await asyncio.sleep(0.1)
+        lock.holders -= 1
+        if lock._waiters:
+            lock._waiters.pop(0).set_result(None)
+
+    assert severities(watching_log(target, "2 inside"), runs=200) == [Severity.POSSIBLE]
+
+
+def test_the_input_that_is_kept_for_the_end_does_not_wait_for_all_heartbeats():
+    async def app(host):
+        host.state = SimpleNamespace(last=0.0)
+        while True:
+            await asyncio.sleep(1)
+
+    target = demi.services("beating", {"app": app}, items=(3, 3), spacing=(0, 0))
+    arrivals = []
+
+    @target.input("app")
+    async def note():
+        arrivals.append(asyncio.get_running_loop().time())
+        await asyncio.sleep(0)
+
+    plan, last = make_plan(target.target, {}, (), "", 3, 0), []
+    with Subject(target.target, {}) as subject:
+        for seed in range(1, 30):
+            if arranges_meeting(subject.world, plan, seed):
+                one_run(subject, plan, seed)
+                last.append(arrivals[-1])
+    assert LAST_INPUT_SECONDS - 1 in last
+
+
+def test_most_runs_of_a_target_without_inputs_have_a_single_fault():
+    target = demi.services("faulty", {"echo": echo, "app": None}, faults=["crash"], items=(1, 8))
+    plan = make_plan(target.target, {}, (), "", 3, 0)
+    with Subject(target.target, {}) as subject:
+        crashes = {
+            seed: sum(e.kind == Kind.CRASH for e in program_of(subject, plan, seed).externals())
+            for seed in range(30)
+        }
+    assert {count for seed, count in crashes.items() if seed % 3} == {1}
+    assert max(crashes.values()) > 1
 
 
 def test_a_short_timeout_expires_while_a_service_starts():

@@ -16,11 +16,11 @@ from typing import ClassVar
 
 from demi.core.errors import TargetError
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
-from demi.core.world import COLLECT, FAIL, READ, SECONDS
+from demi.core.world import COLLECT, FAIL, READ, SAME_TURN, SECONDS
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.lifecycle import ServiceLifecycle
 from demi.interpose.asyncio.lost_errors import failed_futures, report_lost_errors
-from demi.interpose.asyncio.timers import Turns
+from demi.interpose.asyncio.timers import BEFORE_INPUT, Turns
 from demi.interpose.breakpoints import has_argument
 from demi.interpose.network.connection_faults import ConnectionFaults
 from demi.interpose.network.faults import PAUSES, turns_of
@@ -95,7 +95,9 @@ class FaultyHosts(ServiceLifecycle):
             self.timers.allow_overtaking(host.clock.now, seconds)
         elif label == INTERRUPT:
             host.turns = host.turns or Turns(host)
-            host.turns.stops.append(turns_of(external))
+            turns = turns_of(external)
+            takes_input = has_argument(external, SAME_TURN) and external.args[SAME_TURN] is True
+            host.turns.stops.append(BEFORE_INPUT if takes_input and turns == 1 else turns)
         else:
             self.input_now(node, external)
 

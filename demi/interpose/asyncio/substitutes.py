@@ -312,11 +312,7 @@ def _table() -> list[tuple[Any, str, Any]]:
         "getnameinfo",
         lambda host, address, flags: (names.by_address(address[0])[0], str(address[1])),
     )
-    add(
-        socket,
-        "socketpair",
-        _make_refusal("socket.socketpair() in an asyncio host", sockets.INSTEAD),
-    )
+    add(socket, "socketpair", sockets.socketpair)
     watching = "a selector in an asyncio host"
     add(select, "select", lambda host, *args: sockets.select_without_waiting(*args))
     if hasattr(select, "poll"):

@@ -470,12 +470,17 @@ def _name_of(file: str, function: str, how: str) -> str:
     return name
 
 
+BEFORE_INPUT = -1
+"""A stop after the first turn, which an input joins before the tasks run that a timer has woken."""
+
+
 class Turns:
     """Tracks after which turns (iterations of the event loop) one host is preempted, and the callbacks
     that it has yet to run.
 
     Attributes:
-        stops: For each of the host's next events, the number of turns after which it is preempted.
+        stops: For each of the host's next events, the number of turns after which it is preempted, or
+            `BEFORE_INPUT`.
         budget: How often the host may still be preempted. While it is positive, every turn is an
             event.
         left: The callbacks that were ready when the host was preempted.
@@ -490,6 +495,7 @@ class Turns:
         "_has_sent",
         "_host",
         "_stop",
+        "_takes_input",
         "_timed",
         "budget",
         "has_fired_timer",
@@ -509,7 +515,7 @@ class Turns:
         self.ran = self.starting_turns = 0
         self._stop = 0
         self._event: Event = (-1, -1, -1, -1)
-        self._timed = False
+        self._timed = self._takes_input = False
         self._has_sent = self.has_fired_timer = False
         self.records: list[LoopTurn] | None = None
 
@@ -528,7 +534,9 @@ class Turns:
                 self._interrupted(event)
         if not resumes:
             self.ran = 0
-        self._stop = self.stops.pop(0) if self.stops else int(self.budget > 0)
+        stop = self.stops.pop(0) if self.stops else int(self.budget > 0)
+        self._takes_input = stop == BEFORE_INPUT
+        self._stop = 1 if self._takes_input else stop
 
     def _interrupted(self, event: Event) -> None:
         """Record that an event has interrupted the preempted host, in the host's digest and its
@@ -538,7 +546,10 @@ class Turns:
         host.mix(b"after %d turns" % self.ran)
         if self.budget > 0:
             self.budget -= 1
-        if self._timed and event[0] in ARRIVES:
+        if self._timed and self._takes_input and event[0] == Kind.INJECT:
+            host.mix(b"in the same turn")
+            host.loop.timers.assume(f"an input of {host.name} comes in the same turn as a timer")
+        elif self._timed and event[0] in ARRIVES:  # A loop polls before it runs its timers.
             host.loop.drain(len(host.loop.ready))
 
     def run(self) -> None:
@@ -604,4 +615,4 @@ class Turns:
     def text(self) -> str:
         """Describe the preemption state for digests; "" if there is none."""
         ahead = f"~{self.stops}" if self.stops else ""
-        return f"{ahead}~{self.ran}" if self.left else ahead
+        return f"{ahead}~{self.ran}{'+' * self._takes_input}" if self.left else ahead

@@ -15,6 +15,7 @@ from typing import NamedTuple, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
 from demi.core.world import (
+    SAME_TURN,
     SECONDS,
     TURNS,
     LoopTurn,
@@ -379,6 +380,9 @@ class MeetingArranger(_TimerFirer):
         self._meetings_left -= 1
         self._chain = int(self._manner.adds_cancellation or not draws.below(4))
         self._patience, self._is_aiming = self._max_patience, True
+        is_input_after_timer = (event[0], self._second[0]) == (Kind.TIMER, Kind.INJECT)
+        if is_input_after_timer and turn == 1 and draws.below(2):
+            return self._insert(INTERRUPT, {TURNS: turn, SAME_TURN: True}, event)
         return self._insert(INTERRUPT, {TURNS: turn}, event)
 
     def _can_meet(self, event: Event, kind: StepKind, enabled: Sequence[Event]) -> bool:

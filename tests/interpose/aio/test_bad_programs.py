@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from aio_programs import do, ext, run
@@ -31,7 +32,8 @@ from demi.core.target import Choice, Config, Profile, Target
 from demi.core.world import World
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt
-from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio import watchdog
+from demi.interpose.asyncio.host import Host, Service, Stuck
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.notices import take_notices
 from demi.interpose.python.call_sites import EscapeError
@@ -131,6 +133,28 @@ def test_an_endless_loop_is_named_by_its_first_line_wherever_the_alarm_meets_it(
     places = {failure.where.rpartition(".")[2] for failure in failures if failure}
     assert all(failures)
     assert places == {f"loops_through_calls:{line}"}
+
+
+def test_only_a_known_endless_loop_is_stopped_after_a_twentieth_of_the_limit() -> None:
+    def alarms_until_stopped(loop: str) -> int:
+        watch.running, watch.ticks = True, watch.ticks + 1
+        with patch.object(watch, "_end_tracing", return_value=loop):
+            for alarms in range(1, 50):
+                try:
+                    watch.alarm(watch.interval(), None)
+                    if watch._finder is not None:
+                        watch._finder.close()
+                        watch._finder = None
+                        watch._stop(None)
+                except Stuck:
+                    return alarms
+        return 0
+
+    watch = watchdog.Watchdog(1000.0, 1e9, print)
+    with patch.object(watchdog, "_set_timer"), patch.object(watchdog, "_endless_loops", set()):
+        assert (watch.interval(), alarms_until_stopped("app.spin:1")) == (1000.0, 2)
+        assert (watch.interval(), alarms_until_stopped("app.spin:1")) == (50.0, 2)
+        assert alarms_until_stopped("app.other:7") == 21
 
 
 def opens_a_socket() -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import socket
 import time
 from types import SimpleNamespace
 
@@ -41,6 +42,17 @@ async def abandons_a_generator():
     return await closed.wait()
 
 
+async def talks_over_a_socket_pair():
+    one, other = socket.socketpair()
+    other.send(b"early ")
+    early = one.recv(10)
+    reader, writer = await asyncio.open_connection(sock=one)
+    asyncio.get_running_loop().call_later(0.001, lambda: (other.send(b"late"), other.close()))
+    late = await reader.read()
+    writer.close()
+    return early + late
+
+
 async def loses_an_error():
     messages = []
     loop = asyncio.get_running_loop()
@@ -69,6 +81,7 @@ async def inspects_handles():
         spins_until_a_timer,
         spins_on_the_clock,
         abandons_a_generator,
+        talks_over_a_socket_pair,
         loses_an_error,
         inspects_handles,
     ],
