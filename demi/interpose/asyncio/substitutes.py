@@ -27,6 +27,7 @@ from demi.interpose.asyncio import host_threads, names, sockets
 from demi.interpose.asyncio.anyio_threads import patch_anyio
 from demi.interpose.asyncio.host import HOST, Host, Stuck, refusal
 from demi.interpose.asyncio.isolation import KeptModule
+from demi.interpose.asyncio.keys import patch_key_generation
 from demi.interpose.asyncio.thread_loop import ThreadLoop
 from demi.interpose.python import filesystem as files
 from demi.interpose.python import tls
@@ -333,6 +334,7 @@ def install_patches() -> None:
     """Install the patches. Calls may nest."""
     install(_TABLE, files.TABLE)
     patch_anyio()
+    patch_key_generation()
 
 
 def remove_patches() -> None:

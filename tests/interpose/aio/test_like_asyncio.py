@@ -122,6 +122,31 @@ def test_a_generator_from_before_the_run_repeats_and_a_seeded_one_keeps_its_numb
     assert draws[-1][2] == random.Random(7).random()
 
 
+@pytest.mark.parametrize("kind", ["X25519", "Ed25519", "X448", "Ed448", "SECP256R1", "SECP521R1"])
+def test_generated_keys_repeat_in_hosts_and_nowhere_else(kind):
+    name = "ec" if kind.startswith("SECP") else kind.lower()
+    module = pytest.importorskip(f"cryptography.hazmat.primitives.asymmetric.{name}")
+    keys = []
+
+    def generate():
+        if name == "ec":
+            key = module.generate_private_key(getattr(module, kind)())
+            return key.private_numbers().private_value
+        return getattr(module, f"{kind}PrivateKey").generate().private_bytes_raw()
+
+    async def main(host):
+        keys.extend([generate(), generate()])
+
+    world = AsyncioWorld({"a": Service(main), "b": Service(main)})
+    try:
+        world.reset(0)
+        outside = {generate(), generate()}
+    finally:
+        world.close()
+    assert keys[:4] == keys[4:]
+    assert len({*keys, *outside}) == 6
+
+
 def test_a_restarted_host_connects_with_the_descriptor_of_its_predecessor():
     async def server(host):
         await asyncio.start_server(lambda reader, writer: None, "0.0.0.0", 700)
