@@ -324,12 +324,23 @@ class ProcessWorld(ProcessInspection):
                 return events
             ordered = False  # `_may_fire` knows which timers may overtake the messages.
         elif self.kernel.clock.now - self._active > REST:
+            self._note_unfinished_programs()
             return events
         timers = self._first_timers() if ordered else self._early_timers(middle > 0)
         if self._aside:
             until = max(self._held_until(), self._timers_race_until)
             return sorted([*events, *(timer for timer in timers if self._due[timer[1]] <= until)])
         return events[:middle] + timers + events[middle:] if timers else events
+
+    def _note_unfinished_programs(self) -> None:
+        """Add a note for each program that is meant to exit, but waits for a timer when the run is idle."""
+        for node in self._clocks:
+            if self._servers[node].ends and node not in self.finished and node not in self.paused:
+                self.notices.add(
+                    f"{self.names[node]} had not exited when a run ended after {REST // 10**9} virtual"
+                    " seconds without a message or output, so what it does later is not tested; if it"
+                    " only sleeps, shorten that or print a line in between"
+                )
 
     def _held_until(self) -> float:
         """Return the time by which the longest-preempted thread must resume, ignoring paused nodes."""

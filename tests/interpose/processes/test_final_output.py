@@ -6,6 +6,7 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError
+from demi.scheduler.execute import Subject
 
 pytestmark = pytest.mark.usefixtures("programs")
 
@@ -24,6 +25,18 @@ def fingerprints(target):
 def test_a_fatal_line_counts_although_the_program_exits_normally(commands, fatal):
     target = demi.processes("check", {"app": script(commands, fatal=fatal)})
     assert fingerprints(target) == ["crash/a fatal line@sh"]
+
+
+@pytest.mark.parametrize(("naps", "is_cut_off"), [(2, False), (5, True)])
+def test_a_note_names_the_program_that_sleeps_beyond_the_end_of_a_run(naps, is_cut_off):
+    target = demi.processes("check", {"app": script("sleep 100; " * naps + "echo done")})
+    with Subject(target.target, {}) as subject:
+        world = subject.world
+        world.reset(1)
+        while enabled := world.enabled():
+            world.take(enabled[0])
+        notes = world.notices.take()
+    assert any(note.startswith("app had not exited") for note in notes) == is_cut_off
 
 
 def test_a_pattern_that_is_no_string_is_refused():
