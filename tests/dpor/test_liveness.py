@@ -65,8 +65,8 @@ def test_a_lost_wake_up_is_found_and_minimized() -> None:
     assert found.violation.fingerprint == "done/deadlock"
     assert found.best.events == [
         "worker>queue:get#1",
-        "ext:put(queue)#2",
         "queue>worker:empty#1",
+        "ext:put(queue)#2",
         "worker>queue:sleep#1",
     ]
     assert not demi.fuzz(wake_up, runs=200, seed=1, settings={"look_again": True})

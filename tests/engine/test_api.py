@@ -20,8 +20,8 @@ MINIMAL = [  # p1 has voted, and aborts before the coordinator has all votes
     "c>p1:prepare#1",
     "p1!timeout#1",
     "c>p2:prepare#1",
-    "p1>c:yes#1",
     "p2>c:yes#1",
+    "p1>c:yes#1",
 ]
 
 

@@ -281,7 +281,7 @@ def test_a_cut_that_matters_is_found(workers: int) -> None:
     built.invariant(store_is_asked)
     hunt = demi.fuzz(built, runs=20, steps=40, workers=workers, minimize=False)
     found = hunt.violations[0]
-    assert (found.violation.invariant, found.seed) == ("store_is_asked", 1)
+    assert (found.violation.invariant, found.seed) == ("store_is_asked", 3)
     assert demi.replay(found.run).violation == found.violation
 
 

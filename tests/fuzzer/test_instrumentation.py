@@ -269,20 +269,20 @@ def main():
 
 
 @pytest.mark.parametrize(
-    ("check", "is_racy"), [("'shop.taxes' not in sys.modules", True), ("1", False)]
+    ("check", "is_racy"), [("'treasury.taxes' not in sys.modules", True), ("1", False)]
 )
 def test_threads_race_in_lazy_imports_under_the_locks_of_modules(check, is_racy, tmp_path):
-    (tmp_path / "shop").mkdir()
-    (tmp_path / "shop/__init__.py").write_text("")
-    (tmp_path / "shop/base.py").write_text("")
-    (tmp_path / "shop/taxes.py").write_text("import shop.base\nVAT = 2")
+    (tmp_path / "treasury").mkdir()
+    (tmp_path / "treasury/__init__.py").write_text("")
+    (tmp_path / "treasury/base.py").write_text("")
+    (tmp_path / "treasury/taxes.py").write_text("import treasury.base\nVAT = 2")
     source = f"""
 import sys
 def tax():
     if {check}:
-        __import__("shop.taxes")
-    import shop
-    sys.modules["shop.taxes"].VAT
+        __import__("treasury.taxes")
+    import treasury
+    sys.modules["treasury.taxes"].VAT
 def main():
     together(tax, tax)
 """

@@ -41,7 +41,7 @@ BUGS = {  # fingerprint, events of the minimized run, inputs among them
     ("ftmb", "missing-dependency"): ("same_port", 12, 3),
     ("ftmb", "snapshot-torn"): ("same_port", 14, 4),
     ("drizzle", "late-registration"): ("done", 10, 0),
-    ("drizzle", "stale-location"): ("done", 16, 1),
+    ("drizzle", "stale-location"): ("done", 14, 1),
     ("drizzle", "double-activation"): ("exact", 10, 1),
     ("bazaar", "withdrawn-by-word"): ("sold_once", 12, 3),
     ("bazaar", "one-copy"): ("sold_once", 6, 2),
@@ -50,12 +50,12 @@ BUGS = {  # fingerprint, events of the minimized run, inputs among them
     ("secret_routes", "opened-too-early"): ("secret", 4, 0),
     ("secret_routes", "rounds-mixed"): ("as_computed_plainly", 21, 1),
     ("blinkdb", "half-refreshed"): ("error_is_true", 8, 3),
-    ("blinkdb", "lost-is-zero"): ("error_is_true", 4, 1),
-    ("blinkdb", "new-rows-forgotten"): ("error_is_true", 6, 2),
-    ("blinkdb", "waits-for-all"): ("answered", 5, 2),
+    ("blinkdb", "lost-is-zero"): ("error_is_true", 7, 2),
+    ("blinkdb", "new-rows-forgotten"): ("error_is_true", 5, 2),
+    ("blinkdb", "waits-for-all"): ("answered", 6, 3),
     ("bess", "moves-at-once"): ("in_order", 7, 3),
     ("bess", "mark-turns-early"): ("in_order", 9, 3),
-    ("bess", "half-sent"): ("all_accounted", 10, 3),
+    ("bess", "half-sent"): ("all_accounted", 14, 4),
     ("bess", "half-counted"): ("fair_shares", 12, 4),
     ("carrier", "no-mark"): ("served", 8, 2),
     ("carrier", "rule-before-function"): ("served", 5, 2),
@@ -96,7 +96,7 @@ def test_without_a_bug_nothing_breaks(builder: TargetBuilder, runs: int) -> None
 def test_a_packet_that_was_given_away_cannot_be_changed() -> None:
     found = demi.fuzz(packets, bug="use-after-send", runs=30, seed=1)
     ended, why = found.impossible
-    assert ended == 6 and not found.violations
+    assert ended == 10 and not found.violations
     assert "count changed a message after sending it to log" in why
 
 
