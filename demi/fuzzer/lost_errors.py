@@ -17,7 +17,7 @@ from demi.scheduler.outcome import Observer, Outcome
 from demi.scheduler.session import Session
 
 INPUT_NUMBER = 9999
-"""Gives the input that collects garbage another id than any interruption before it."""
+"""The number of the input that collects garbage. It is high so that no earlier input has the same id."""
 
 
 def look_for_lost_errors(

@@ -160,7 +160,7 @@ def mounted_in(app: Any) -> Iterator[tuple[str, str, object]]:
         yield from (("", prefix, inner) for prefix, inner in app.mapping if framework_of(inner))
 
 
-def _angled(rule: str) -> tuple[str, dict[str, Mapping[str, object]]]:
+def _convert_angle_parameters(rule: str) -> tuple[str, dict[str, Mapping[str, object]]]:
     """Convert a route's path with parameters like `<int:id>` to OpenAPI's form, with their schemas."""
     known = {name: _CONVERTERS[kind] for kind, name in _ANGLED.findall(rule) if kind in _CONVERTERS}
     choices = {
@@ -169,7 +169,7 @@ def _angled(rule: str) -> tuple[str, dict[str, Mapping[str, object]]]:
     return _ANGLED.sub(r"{\2}", rule), {**known, **choices}
 
 
-def _braced(rule: str) -> tuple[str, dict[str, Mapping[str, object]]]:
+def _convert_brace_parameters(rule: str) -> tuple[str, dict[str, Mapping[str, object]]]:
     """Convert a route's path with parameters like `{id:int}` to OpenAPI's form, with their schemas."""
     known = {name: _CONVERTERS[kind] for name, kind in _BRACED.findall(rule) if kind in _CONVERTERS}
     return _BRACED.sub(r"{\1}", rule), dict(known)
@@ -188,7 +188,7 @@ def _flask(app: Any) -> Iterator[Route]:
         view = app.view_functions.get(rule.endpoint)
         if view is None or rule.endpoint.rpartition(".")[2] == "static":
             continue
-        path, schemas = _angled(rule.rule)
+        path, schemas = _convert_angle_parameters(rule.rule)
         owner = getattr(view, "view_class", None)
         for method in sorted(map(str.lower, rule.methods or ("GET",))):
             yield Route(path, method, getattr(owner, method, view), schemas, owner)
@@ -199,7 +199,7 @@ def _werkzeug(app: WerkzeugRoutes) -> Iterator[Route]:
     for rule in app.rules.iter_rules():
         if rule.build_only or rule.redirect_to is not None:
             continue
-        path, schemas = _angled(rule.rule)
+        path, schemas = _convert_angle_parameters(rule.rule)
         handler = _find_endpoint(rule.endpoint, app.dispatcher)
         if inspect.isclass(handler):
             yield from _class_routes(path, handler, schemas)
@@ -345,7 +345,7 @@ def _aiohttp(app: Any) -> Iterator[Route]:
 def _starlette(app: Any) -> Iterator[Route]:
     """Yield the routes of a Starlette application that FastAPI's OpenAPI document does not cover."""
     for route in app.routes:
-        path, schemas = _braced(getattr(route, "path", ""))
+        path, schemas = _convert_brace_parameters(getattr(route, "path", ""))
         if inspect.isclass(getattr(route, "endpoint", None)):
             yield from _class_routes(path, route.endpoint, schemas)
         elif not (
@@ -363,7 +363,7 @@ def _is_of_fastapi(route: object) -> bool:
 def _bottle(app: Any) -> Iterator[Route]:
     """Yield the routes of a Bottle application."""
     for route in app.routes:
-        path, schemas = _angled(_type_first(route.rule))
+        path, schemas = _convert_angle_parameters(_type_first(route.rule))
         yield Route(path, route.method.lower(), route.callback, schemas)
 
 
@@ -375,7 +375,7 @@ def _type_first(rule: str) -> str:
 def _falcon(app: Any) -> Iterator[Route]:
     """Yield the routes of a Falcon application."""
     for info in importlib.import_module("falcon.inspect").inspect_routes(app):
-        path, schemas = _braced(info.path)
+        path, schemas = _convert_brace_parameters(info.path)
         responders = app._router.find(_BRACED.sub("1", info.path))
         for method in (entry.method for entry in info.methods if not entry.internal):
             yield Route(path, method.lower(), responders and responders[1][method], schemas)
@@ -384,7 +384,7 @@ def _falcon(app: Any) -> Iterator[Route]:
 def _sanic(app: Any) -> Iterator[Route]:
     """Yield the routes of a Sanic application."""
     for route in app.router.routes:
-        path, schemas = _angled(_type_first("/" + route.raw_path.lstrip("/")))
+        path, schemas = _convert_angle_parameters(_type_first("/" + route.raw_path.lstrip("/")))
         owner = getattr(route.handler, "view_class", None)
         for method in () if route.extra.static else sorted(map(str.lower, route.methods)):
             yield Route(path, method, getattr(owner, method, route.handler), schemas, owner)
@@ -398,7 +398,7 @@ def _pyramid(app: Any) -> Iterator[Route]:
         route = introspector.get("routes", view["route_name"]) if view["route_name"] else None
         if route is None or "*" in _BRACED.sub("", route["pattern"]):
             continue
-        path, schemas = _braced("/" + route["pattern"].lstrip("/"))
+        path, schemas = _convert_brace_parameters("/" + route["pattern"].lstrip("/"))
         methods = view["request_methods"] or route["request_methods"] or ("GET", "POST")
         handler = getattr(view["callable"], view["attr"] or "", view["callable"])
         for method in [methods] if isinstance(methods, str) else methods:
@@ -416,7 +416,7 @@ def _django_patterns(patterns: Any, base: str) -> Iterator[Route]:
         text = re.sub(r"\(\?P<(\w+)>(\\d\+|\[0-9\]\+)\)", r"<int:\1>", str(entry.pattern))
         text = re.sub(r"\(\?P<(\w+)>(?:[^()]|\([^()]*\))*\)", r"<\1>", text)
         rule = base + re.sub(r"\\Z|[\^$?\\]", "", text)
-        path, schemas = _angled(rule)
+        path, schemas = _convert_angle_parameters(rule)
         if getattr(entry, "app_name", "") == "admin":
             yield Route(path + "*", "post", None, left_out="Django's admin site")
         elif hasattr(entry, "url_patterns"):
