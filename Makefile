@@ -26,17 +26,17 @@ AXE := axe-core@4.14.1
 DEMO := $(if $(wildcard .venv/.stamp),.venv,.venvs/demo)
 VENVS := $(PYSYNCOBJ_VERSIONS:%=.venvs/pysyncobj-%/.stamp)
 
-.PHONY: help demo test costly unprivileged kept docs documents slow browser pythons check bench mutants install venvs clean
+.PHONY: help demo test unprivileged kept docs documents slow sweep browser pythons check bench mutants install venvs clean
 
 help:
 	@echo 'make demo      a guided tour: find, replay and shrink a bug'
 	@echo 'make test      the tests, without the slow ones'
-	@echo 'make costly    the tests of tests/costly.txt, which make test leaves out'
+	@echo 'make slow      the slow tests, with a twentieth of the further seeds and installations'
+	@echo 'make sweep     all further seeds and installations (hours)'
 	@echo 'make unprivileged  the database and process tests, as a user without root'
 	@echo 'make kept      what users of a release have written and stored, on a wheel'
 	@echo 'make docs      the documentation as a site, to be read in a browser'
 	@echo 'make documents every command and output in the documents, and their site'
-	@echo 'make slow      the slow sweeps; some want Open vSwitch (apt-get install openvswitch-switch)'
 	@echo 'make browser   the exported pages and demi serve, clicked in a headless Chromium'
 	@echo 'make pythons   the tests on each Python from 3.11 to 3.14 that is here'
 	@echo 'make check     format, lint, types and import layers'
@@ -52,12 +52,20 @@ demo: $(DEMO)/.stamp
 # Those of `make kept` would be done twice.  TIMES=FILE: write there what each test costs.
 test: .venv/.tests
 	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept -m 'not (slow or browser or costly)' $(TIMES:%=--cpu-times=%)
+	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept $(TIMES:%=--cpu-times=%)
 
-# The tests that take most of the time, mostly whole commands and searches. CI runs them, too.
-costly: .venv/.tests
+# Each commit takes another slice of the further seeds and installations. The manual has `make documents`.
+SLICE ?= $(shell git rev-list --count HEAD 2> /dev/null || echo 0)
+DOCUMENT_TESTS := tests/test_docs.py tests/test_site.py tests/export/test_page_pictures.py
+slow: .venv/.tests .venv/axe/.stamp
 	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept -m 'costly and not (slow or browser)' $(TIMES:%=--cpu-times=%)
+	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept $(DOCUMENT_TESTS:%=--ignore=%) -m slow \
+		--slice $(SLICE) $(TIMES:%=--cpu-times=%)
+
+sweep: .venv/.tests
+	$(COMPILED)
+	$(BIN)/python -m pytest $(PARALLEL) -m 'sweep or install'
+	$(BIN)/python -m pytest $(PARALLEL) -m 'hypothesis and not slow' --hypothesis-profile search
 
 # demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
 UNPRIVILEGED_TESTS := tests/servers tests/confinement tests/interpose/processes tests/targets/test_sql.py
@@ -74,7 +82,7 @@ kept: .venv/.stamp
 		"$$(ls build/kept/*.whl)[asyncio,threads]" flask pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
-	$(BIN)/python -m pytest $(PARALLEL) tests/kept -k 'boxes or raftos or sdn or openflow'
+	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow'
 
 docs: .venv/.stamp
 	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build --strict --quiet --site-dir build/site
@@ -82,13 +90,7 @@ docs: .venv/.stamp
 
 documents: .venv/.stamp
 	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) -m 'slow or not slow' tests/test_docs.py tests/test_site.py \
-		tests/export/test_page_pictures.py
-
-slow: .venv/.tests
-	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) -m slow
-	$(BIN)/python -m pytest $(PARALLEL) -m 'hypothesis and not slow' --hypothesis-profile search
+	$(BIN)/python -m pytest $(PARALLEL) -m '' $(DOCUMENT_TESTS)
 
 browser: .venv/.stamp .venv/axe/.stamp
 	$(BIN)/python -m pytest -m browser tests/export tests/dashboard
@@ -105,7 +107,7 @@ check: .venv/.stamp
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict demi
-	$(BIN)/python -m pytest tests/test_layers.py
+	$(BIN)/python -m pytest -m '' tests/test_layers.py
 
 bench: .venv/.stamp
 	$(BIN)/python benchmarks/engine.py

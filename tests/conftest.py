@@ -18,13 +18,13 @@ from collections.abc import Generator
 from pathlib import Path
 from typing import Any
 
+import needs
 import psutil
 import pytest
 from cpu_times import CpuTimes
 from hypothesis import HealthCheck, settings
 
 from demi.core.world import World
-from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 
 for number in (signal.SIGINT, signal.SIGHUP):
@@ -48,7 +48,8 @@ unfreeze, gc.unfreeze = gc.unfreeze, lambda: None
 used = [0]  # bytes, when that was done last
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(needs)
     parser.addoption("--cpu-times", type=Path, metavar="FILE", help="write what each test costs")
 
 
@@ -57,18 +58,14 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(CpuTimes(path))
 
 
-@pytest.hookimpl(tryfirst=True)  # before `-m` selects
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the costly tests, and skip those of the process runtime where processes cannot be traced."""
-    costly = set(Path(__file__).with_name("costly.txt").read_text("utf-8").splitlines())
-    for item in items:
-        if item.nodeid in costly:
-            item.add_marker(pytest.mark.costly)
+@pytest.hookimpl(wrapper=True)  # before the plugin `needs` reads the markers
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+    """Every test of the process runtime needs to trace processes."""
     folder = Path(__file__).parent / "interpose" / "processes"
-    traced = [item for item in items if item.path.is_relative_to(folder)]
-    if traced and (reason := missing()[0]):
-        for item in traced:
-            item.add_marker(pytest.mark.skip(reason=reason))
+    for item in items:
+        if item.path.is_relative_to(folder):
+            item.add_marker(pytest.mark.needs("ptrace"))
+    return (yield)
 
 
 @pytest.hookimpl(wrapper=True)

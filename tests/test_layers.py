@@ -19,11 +19,12 @@ import pytest
 ROOT = Path(__file__).parent.parent
 LAYERS = (
     ("vocabulary", "core"),
-    ("data and simulated machine", "trace machine confinement"),
+    ("data and simulated machine", "trace machine confinement databases"),
     ("checkers and storage", "history store"),
     ("runtimes", "interpose"),
     ("single runs and targets", "scheduler authoring importers render"),
     ("searches and servers", "fuzzer dpor minimizer servers"),
+    ("races between requests", "racing"),
     ("web applications, exports and debuggers", "webapp export debugger"),
     ("whole operations", "engine"),
     ("terminal output", "console viewer"),
@@ -225,6 +226,7 @@ def cycles(sources: dict[str, tuple[str, bool]]) -> list[list[str]]:
     return sorted(sorted(cycle) for cycle in found if len(cycle) > 1)
 
 
+@pytest.mark.slow
 def test_no_module_imports_itself_by_way_of_others() -> None:
     found = modules(ROOT / "demi")
     assert len(found) > 100, "the check looks in the wrong place"
@@ -248,6 +250,7 @@ def test_the_check_for_cycles_can_fail() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_every_module_keeps_to_its_layer() -> None:
     files = [file for top in ("demi", "targets") for file in sorted((ROOT / top).rglob("*.py"))]
     assert files, f"no modules under {ROOT}: the check looks in the wrong place"
@@ -277,11 +280,11 @@ def test_packages_define_nothing_in_their_init_files() -> None:
         ("demi/novel.py", "", "demi/novel.py:1: demi.novel has no layer"),
         ("demi/core/events.py", "\nimport demi.scheduler.loop", "events.py:2: imports demi.sch"),
         ("demi/core/events.py", "from demi import fuzzer", "from layer 5"),
-        ("demi/core/events.py", "from demi import fuzz", "from layer 11"),
+        ("demi/core/events.py", "from demi import fuzz", "from layer 12"),
         ("demi/scheduler/strategies/swarm.py", "from ...fuzzer import corpus", "from layer 5"),
         ("demi/trace/model.py", "def f():\n  from ..render import table", "model.py:2: imports"),
         ("demi/fuzzer/run.py", "from demi.dpor import explore", "from layer 5, but is in layer 5"),
-        ("demi/viewer/app.py", "from demi.console.writer import Line", "but is in layer 8"),
+        ("demi/viewer/app.py", "from demi.console.writer import Line", "but is in layer 9"),
         ("demi/pytest_plugin.py", "from demi.cli.main import run", "only __main__"),
         ("demi/fuzzer/run.py", "from demi.targets.raft import TARGET", "loaded by name"),
         ("demi/cli/main.py", "def f():\n  from demi.cluster import Cluster", "loaded by name"),

@@ -26,6 +26,7 @@ def test_an_old_module_has_what_the_new_one_has(old: str) -> None:
     assert all(getattr(found, name) is getattr(new, name) for name in names)
 
 
+@pytest.mark.slow
 def test_every_moved_module_and_definition_resolves_by_its_old_path() -> None:
     for old, new in MODULES.items():
         assert importlib.import_module(old).__doc__ == importlib.import_module(new).__doc__

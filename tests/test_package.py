@@ -18,7 +18,7 @@ import demi
 
 ROOT = Path(__file__).parent.parent
 KINDS = ("actor", "asyncio", "threads")
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.needs("install")
 
 
 def run(

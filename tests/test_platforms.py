@@ -12,8 +12,6 @@ from pathlib import Path
 import pytest
 from imitations import like_docker, macos_environment
 
-from demi.interpose.processes.launch import missing
-
 DEMI = [sys.executable, "-m", "demi"]
 SEATS = Path(__file__).parent.parent / "examples" / "seats_app.py"
 
@@ -70,7 +68,7 @@ def test_processes_fall_back_to_a_black_box_without_privileged_ports(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+@pytest.mark.needs("ptrace")
 def test_processes_run_under_dockers_profile_and_replay_leniently(tmp_path):
     folder = tmp_path / "project"
     target = start_project("process", folder)

@@ -96,6 +96,7 @@ def test_a_failing_test_shows_the_sequence_its_trace_replays_and_corrected_code_
     assert (code, "2 passed" in said) == (0, True), said
 
 
+@pytest.mark.slow
 def test_the_example_in_the_documentation(project: Project) -> None:
     shutil.copytree(ROOT / "examples", project.folder / "examples")
     project.write("test_hunt.py", HUNT)
@@ -128,6 +129,7 @@ def test_options_win_over_the_test_and_the_profile_over_the_file(project: Projec
     assert "known: ci" in said
 
 
+@pytest.mark.slow
 def test_a_seed_that_failed_anywhere_is_tried_first(project: Project) -> None:
     project.write("test_hunt.py", HUNT.replace("runs=50", "runs=1"))
     run_demi(["fuzz", "lock.py", "--seed", "2", "-n", "1"], project.folder, ENVIRONMENT)
@@ -213,6 +215,7 @@ class TestLock(unittest.TestCase):
 """
 
 
+@pytest.mark.slow
 def test_async_tests_and_methods_of_unittest_search_too(project: Project) -> None:
     project.write("test_it.py", ASYNC_AND_UNITTEST)
     code, said = project.pytest()
@@ -304,6 +307,7 @@ def test_below(timers):
 """
 
 
+@pytest.mark.slow
 def test_hypothesis_draws_the_settings_of_a_hunt(project: Project) -> None:
     project.write("test_drawn.py", DRAWN)
     code, said = project.pytest("test_drawn.py", "-p", "hypothesispytest")
@@ -312,6 +316,7 @@ def test_hypothesis_draws_the_settings_of_a_hunt(project: Project) -> None:
     assert re.findall(r"timers='(\w+)'", said)[:2] == ["free", "free"]
 
 
+@pytest.mark.slow
 def test_a_trace_is_recorded_again_where_the_code_changed_and_the_bug_did_not(
     project: Project,
 ) -> None:
@@ -332,6 +337,7 @@ def test_a_trace_is_recorded_again_where_the_code_changed_and_the_bug_did_not(
     assert project.pytest("test_replays.py")[0] == 0
 
 
+@pytest.mark.slow
 def test_a_trace_of_which_little_can_still_happen_fails(project: Project) -> None:
     """It says nothing of code in which messages have other names; that is no reason to be content."""
     project.write("test_hunt.py", HUNT)
@@ -350,6 +356,7 @@ def test_a_trace_of_which_little_can_still_happen_fails(project: Project) -> Non
     assert "NothingTested: only 2 of 7 events could happen" in said
 
 
+@pytest.mark.slow
 def test_a_trace_with_other_settings_than_the_defaults_says_which_were_used(
     project: Project,
 ) -> None:

@@ -23,6 +23,7 @@ def asked(source: str) -> Iterator[str]:
                 yield f"line {node.lineno}: {ast.unparse(node)}"
 
 
+@pytest.mark.slow
 def test_worlds_are_used_by_their_protocols() -> None:
     files = [
         file

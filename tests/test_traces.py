@@ -80,6 +80,7 @@ def replayed_under(hash_seed: int) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_minimal_runs_replay_under_other_hash_seeds() -> None:
     assert len({replayed_under(seed) for seed in range(3)}) == 1
 
@@ -153,6 +154,7 @@ def recorded_on_this_os_ken(bug: str) -> None:
         pytest.skip(f"recorded on {recorded}, installed is {installed}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [pytest.param(one, marks=[pytest.mark.slow] * (one not in QUICK)) for one in SDN_TRACES]
 )

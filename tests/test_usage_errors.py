@@ -149,6 +149,7 @@ def interface() -> Iterator[tuple[str, Callable[[Any], object]]]:
                 yield f"{function.__name__} {name}", partial(function, **{name: value})
 
 
+@pytest.mark.slow
 def test_a_mistake_in_a_call_leaves_the_process_as_it_was(pair: Any) -> None:
     before = state()
     for name, mistake in interface():
@@ -219,6 +220,7 @@ def commands() -> Iterator[list[str]]:
             yield [name, f"typo-{subject[0]}", *MORE.get(name, [])]
 
 
+@pytest.mark.slow
 def test_a_mistake_in_a_command_leaves_the_process_as_it_was(pair: Any) -> None:
     mistakes = list(commands())  # which imports all commands
     before = state()

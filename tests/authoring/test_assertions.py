@@ -15,9 +15,8 @@ from demi.core.errors import TargetError
 from demi.core.events import External, Wait
 from demi.fuzzer.diagnostics import ASSERTION
 from demi.interpose.processes.assertions import OUTPUT_VARIABLE, AssertionLog
-from demi.interpose.processes.launch import missing
 
-needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+needs_processes = pytest.mark.needs("ptrace")
 
 COUNTER = """
 import sys
@@ -90,6 +89,7 @@ def counter(folder: Path, limit: int) -> demi.Target:
     return target.target
 
 
+@pytest.mark.slow
 @needs_processes
 def test_a_false_always_is_a_violation_with_its_line(tmp_path):
     (found,) = demi.fuzz(counter(tmp_path, 2), runs=1).violations

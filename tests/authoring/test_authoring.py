@@ -13,6 +13,7 @@ import demi
 from demi.core.errors import TargetError
 
 
+@pytest.mark.slow
 def test_the_function_that_observes_is_not_asked_about_nodes_without_a_state() -> None:
     async def desk() -> object:
         return SimpleNamespace(sold=[1], file=open)

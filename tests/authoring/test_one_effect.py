@@ -122,6 +122,7 @@ def test_a_request_that_arrives_twice_has_one_effect(charge: Any, twice: bool) -
     ] * twice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("server", "twice"), [("api", True), ("careful_api", False)])
 def test_threads_are_followed_too(tmp_path: Path, server: str, twice: bool) -> None:
     (tmp_path / "threaded.py").write_text(THREADED)
@@ -213,6 +214,7 @@ def loop(careful):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("server", "twice"),
     [

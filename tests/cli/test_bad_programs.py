@@ -56,6 +56,7 @@ def hunt(demi: Demi, body: str, options: str = "") -> tuple[int, str]:
     return done.code, " ".join(done.text.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "name", "remedy"),
     one_in(
@@ -84,6 +85,7 @@ def test_what_never_comes_back_is_a_violation_with_its_place(
     assert demi.traces()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "what", "remedy"),
     one_in(
@@ -125,6 +127,7 @@ def test_what_is_not_held_ends_its_run_and_not_the_hunt(
     assert re.search(r"next demi fuzz bad.py --strategy random --seed \d+ -n 1", said)
 
 
+@pytest.mark.slow
 def test_a_program_that_is_refused_in_every_run_is_given_up(demi: Demi) -> None:
     text = TARGET.replace('args["n"] == 2', "True").replace("OPTIONS", "")
     target = demi.write("bad.py", text.replace("BODY", "socket.create_connection(('::1', 1))"))

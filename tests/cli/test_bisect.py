@@ -93,7 +93,7 @@ def trace_of_the_bug(demi: Demi) -> str:
     return f"traces/{small.name}"
 
 
-@pytest.mark.slow  # pip takes seconds for each
+@pytest.mark.needs("install")
 def test_releases(demi: Demi, releases: dict[str, str]) -> None:
     trace = trace_of_the_bug(demi)
     demi.write("rules.py", "FORGETFUL = True\n")  # the checkout of the package, which is no release
@@ -131,6 +131,7 @@ def git(folder: Path, *words: str) -> str:
     return done.stdout.strip()
 
 
+@pytest.mark.slow
 def test_versions_that_cannot_answer(demi: Demi, recorded: Path) -> None:
     git(demi.folder, "init", "-q")
     git(demi.folder, "add", "toy.py")
@@ -146,7 +147,7 @@ def test_versions_that_cannot_answer(demi: Demi, recorded: Path) -> None:
     assert demi.here("bisect", recorded.name, "--commits").code == 2, "the trace names no target"
 
 
-@pytest.mark.slow
+@pytest.mark.needs("install")
 def test_commits(demi: Demi) -> None:
     trace = trace_of_the_bug(demi)
     git(demi.folder, "init", "-q")
@@ -184,7 +185,7 @@ def test_commits(demi: Demi) -> None:
     assert demi(*whole, "--json").last("summary")["version"] == mended, "a whole path is one, too"
 
 
-@pytest.mark.slow
+@pytest.mark.needs("install")
 def test_the_table_of_pysyncobj_in_the_documentation(demi: Demi) -> None:
     text = (ROOT / "docs" / "tests-and-ci.md").read_text("utf-8")
     rows = re.findall(r"^\| \[?#(\d+)\]?\S* \| .* \| (\S+) \| (\S+) \|$", text, re.M)

@@ -102,6 +102,7 @@ def test_an_asyncio_service_that_does_not_repeat_is_named(demi: Demi, case: str)
     assert any(line in one for one in done.last("suspects")["suspects"]), done.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", mostly_slow(CASES, "set"))
 def test_what_does_not_repeat_is_named(demi: Demi, case: str) -> None:
     extra, code, cause, line = CASES[case]
@@ -185,6 +186,7 @@ def test_the_schedule_has_an_input(demi: Demi) -> None:
     assert demi("check", "crashes.py", "--hash-seeds", 1).next == ["demi fuzz crashes.py"]
 
 
+@pytest.mark.slow
 def test_a_target_that_raises_is_named_with_its_line(
     demi: Demi, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -197,6 +197,7 @@ def test_bad_input_is_named(demi: Demi, text: str, words: tuple[str, ...], said:
     assert demi("check-history", "nothing.txt").code == 2
 
 
+@pytest.mark.slow
 def test_a_stale_read_is_found_shrunk_and_shown(demi: Demi) -> None:
     target = ROOT / "examples" / "register.py"
     done = demi("fuzz", target, "--bug", "hasty", "--seed", 1, "-j", 1)
@@ -216,6 +217,7 @@ def test_a_stale_read_is_found_shrunk_and_shown(demi: Demi) -> None:
     assert Path(small).name.startswith("register-Linearizability-")
 
 
+@pytest.mark.slow
 def test_the_patient_register_holds_in_every_run(demi: Demi) -> None:
     done = demi("fuzz", ROOT / "examples" / "register.py", "--seed", 1, "-j", 1, "-n", 200)
     assert done.code == 0, done.text

@@ -155,6 +155,7 @@ target = demi.services("awaits", {"n": work})
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lines", "said"),
     one_in(
@@ -238,6 +239,7 @@ def test_what_it_says_at_the_end(demi, words, code, said):
     assert [line for line in said if " ".join(line.split()) not in text] == [], done.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "said"),
     [
@@ -251,6 +253,7 @@ def test_a_breakpoint_that_cannot_be_is_named(demi, place, said):
     assert (done.code, said in done.text) == (2, True), done.text
 
 
+@pytest.mark.slow
 def test_data_and_the_prompt_are_kept_apart(demi):
     done = demi("--json", "debug", *BANK, *typed("p BALANCE", "c"))
     ended, _ = done.json

@@ -52,6 +52,7 @@ TARGET = Target(
 """
 
 
+@pytest.mark.slow
 def test_an_escape_is_refused_or_allowed_and_told(demi: Demi) -> None:
     target = demi.write("escaping.py", TARGET)
     hunt = ("fuzz", target, "-n", 60, "--seed", 1, "--expect", "crash")
@@ -72,6 +73,7 @@ def test_an_escape_is_refused_or_allowed_and_told(demi: Demi) -> None:
     assert "port 7 has no known framing" in told[0][1]
 
 
+@pytest.mark.slow
 def test_an_escape_loses_nothing_that_was_found_before_or_after_it(demi: Demi) -> None:
     target = demi.write("escaping.py", TARGET)
     done = demi(
@@ -141,6 +143,7 @@ def go():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", one_in(2, [1, 2]))
 def test_a_run_that_ends_its_process_is_a_finding_with_its_seed(demi: Demi, workers: int) -> None:
     done = demi("fuzz", demi.write("sudden.py", SUDDEN), "-n", 20, "--seed", 1, "-j", workers)

@@ -58,6 +58,7 @@ def test_a_violation_is_saved_shrunk_and_replays(tmp_path: Path) -> None:
     assert demi(tmp_path, "replay", str(small), "--target", LOCK).returncode == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", one_in(18, TARGETS))
 def test_every_target_here_can_be_explored(tmp_path: Path, target: str) -> None:
     words = ("explore", target, "--items", "2", "--max-executions", "2", "--no-minimize", "--json")
@@ -216,6 +217,7 @@ def test_the_rest_of_another_version_is_refused(tmp_path: Path) -> None:
     assert json.loads(left)["target_version"] == "1"
 
 
+@pytest.mark.slow
 def test_ctrl_c_saves_what_is_left_and_says_how_to_go_on(tmp_path: Path) -> None:
     words = ["explore", WAYWARD + "MANY", "--algorithm", "source"]
     process = subprocess.Popen(
@@ -296,6 +298,7 @@ def test_a_service_that_fails_as_it_starts_is_found(demi: Demi) -> None:
     assert "VIOLATED crash/KeyError@broken" in done.out
 
 
+@pytest.mark.slow
 def test_raft_with_three_nodes_is_refuted_and_proved_within_one_bound(tmp_path: Path) -> None:
     words = ("explore", "raft", "--set", "nodes=3", "--bound", "timers=3", "--bound", "steps=9")
     proved = summary(demi(tmp_path, *words, "--bug", "none", "--algorithm", "stateful", "--json"))
@@ -369,6 +372,7 @@ async def buy():
 """
 
 
+@pytest.mark.slow
 def test_an_exploration_whose_inputs_fail_says_so(demi: Demi) -> None:
     done = demi("explore", demi.write("shop.py", FAILING), "--items", 1)
     assert done.code == 0

@@ -31,6 +31,7 @@ def test_each_format_to_a_file_and_to_stdout(demi: Demi, recorded: Path, form: s
     assert machine["format"] == form
 
 
+@pytest.mark.slow
 def test_the_original_beside_a_minimized_trace_is_found(demi: Demi) -> None:
     for name in ("raft-45.jsonl.gz", "raft-45.min.jsonl", "raft-42.jsonl.gz"):
         shutil.copy(RAFT / name, demi.folder)

@@ -47,6 +47,7 @@ def change(demi: Demi, old: str, new: str) -> None:
     toy.write_text(text.replace(old, new), "utf-8")
 
 
+@pytest.mark.slow
 def test_findings_are_listed_and_shown(demi: Demi) -> None:
     listed = demi.here("findings").out.splitlines()
     assert listed[0].split()[:4] == ["1", "open", "toy", "MutualExclusion"]
@@ -57,6 +58,7 @@ def test_findings_are_listed_and_shown(demi: Demi) -> None:
         assert demi(*command.split()[1:]).code in (0, 1), command
 
 
+@pytest.mark.slow
 def test_a_known_finding_is_not_tried_first(demi: Demi) -> None:
     link = "https://example.org/17"
     assert demi.here("findings", "mark", 1, "--link", link).code == 0
@@ -139,6 +141,7 @@ def test_the_run_of_a_finding_stays_while_one_has_it(demi: Demi) -> None:
     assert not list((demi.folder / file).parent.iterdir())
 
 
+@pytest.mark.slow
 def test_again_tells_what_is_mended_from_what_is_not(demi: Demi) -> None:
     change(demi, *FIXED)
     done = demi("again", "--json")
@@ -174,6 +177,7 @@ def test_again_checks_several_findings_at_a_time(demi: Demi) -> None:
     assert (done.code, verdicts) == (1, [(1, "gone"), (2, "still")])
 
 
+@pytest.mark.slow
 def test_again_asks_for_other_orders(demi: Demi) -> None:
     """With another name of a message, half of the recorded run cannot happen, but the bug is there."""
     change(demi, '"want"', '"need"')

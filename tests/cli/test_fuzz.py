@@ -74,6 +74,7 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     assert done.next[0] == "demi view 1"
 
 
+@pytest.mark.slow
 def test_the_commands_it_ends_with_work(demi: Demi) -> None:
     view, replay, debug = demi(*HUNT).next
     assert demi(*view.split()[1:]).code == 0
@@ -138,6 +139,7 @@ def test_an_operation_that_was_always_refused(
     assert asked == ([] if well else [f"close never succeeded: {refused} x refused: no"])
 
 
+@pytest.mark.slow
 def test_the_answer_does_not_depend_on_workers(demi: Demi) -> None:
     for workers in (1, 2, 3):
         assert demi(*HUNT, "-j", workers, "--out", f"out{workers}").code == 1
@@ -148,6 +150,7 @@ def test_the_answer_does_not_depend_on_workers(demi: Demi) -> None:
     assert len(one) == 2
 
 
+@pytest.mark.slow
 def test_traces_are_equal_bytes_whatever_the_hash_seed(demi: Demi) -> None:
     for hash_seed in ("1", "424242"):
         done = demi(*HUNT, "--out", hash_seed, "-j", 1, PYTHONHASHSEED=hash_seed)
@@ -184,6 +187,7 @@ def test_expect_passes_over_other_violations(demi: Demi) -> None:
     assert other.startswith("crash/KeyError@on_message:")
 
 
+@pytest.mark.slow
 def test_min_events_and_steps_are_kept(demi: Demi) -> None:
     done = demi(*HUNT, "--min-events", 25, "--steps", 60, "--no-minimize", "--json")
     assert done.code == 1
@@ -249,6 +253,7 @@ def endless(demi: Demi, workers: int) -> subprocess.Popen[str]:
     return hunt
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workers", "number"),
     one_in(3, product([1, 2], [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])),
@@ -268,6 +273,7 @@ def test_interrupt_keeps_what_was_found(demi: Demi, workers: int, number: int) -
         assert load(path).violation is not None
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the parent's death is told by Linux alone")
 def test_workers_do_not_outlive_a_hunt_that_is_killed(demi: Demi) -> None:
     hunt = endless(demi, 2)
@@ -279,6 +285,7 @@ def test_workers_do_not_outlive_a_hunt_that_is_killed(demi: Demi) -> None:
     assert alive == []
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_said_and_nothing_is_half_written(demi: Demi) -> None:
     (demi.folder / "traces").write_text("a file is in the way")
     done = demi(*HUNT)
@@ -410,6 +417,7 @@ def lower(view):
 """
 
 
+@pytest.mark.slow
 def test_invariants_that_are_ignored_end_no_run_and_replays_know_it(demi: Demi) -> None:
     target = demi.write("two.py", TWO)
     words = ("fuzz", target, "-n", 200, "--seed", 1, "-j", 1)
@@ -430,6 +438,7 @@ def test_invariants_that_are_ignored_end_no_run_and_replays_know_it(demi: Demi) 
     assert explored.last("violation")["fingerprint"] == "lower"
 
 
+@pytest.mark.slow
 def test_one_violation_of_each_fingerprint(demi: Demi) -> None:
     words = ("fuzz", "toy.py", "--set", "forgetful=true", "--set", "fragile=true", "--seed", 1)
     done = demi(*words, "-n", 200, "--each", "--no-minimize", "--json")
@@ -566,6 +575,7 @@ def small(view): return "large" if any(node.seen > 3 for node in view) else None
 """
 
 
+@pytest.mark.slow
 def test_one_invariant_that_was_asked_for_is_not_hidden_by_crashes(demi: Demi) -> None:
     target = demi.write("crashing.py", CRASHING)
     hunt = ("fuzz", target, "--seed", 1, "--no-minimize")

@@ -24,6 +24,7 @@ def test_spans_are_imported_viewed_and_made_into_a_target(demi: Demi) -> None:
     assert refused.code == 2 and "another tool recorded this run" in refused.text
 
 
+@pytest.mark.slow
 def test_a_recording_leads_to_its_bug(demi: Demi) -> None:
     """The recorded `orders` repeats a charge that had failed, so its skeleton does."""
     pytest.importorskip("aiohttp")

@@ -26,6 +26,7 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Demi:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", mostly_slow(KINDS, "actor", "asyncio", "threads"))
 def test_each_skeleton_finds_its_bug_and_is_clean_when_repaired(installed: Demi, kind: str) -> None:
     if importlib.util.find_spec(NEEDS.get(kind, "demi")) is None:

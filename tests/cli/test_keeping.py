@@ -5,6 +5,8 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
+
 from demi.trace.codec import load
 from demi.trace.model import Trace
 
@@ -16,6 +18,7 @@ def entries(trace: Trace) -> list[str]:
     return [entry.id for entry in trace]
 
 
+@pytest.mark.slow
 def test_a_kill_before_the_old_result_is_beaten_leaves_both(demi: Demi, recorded: Path) -> None:
     demi.write("deadly.py", DEADLY)
     assert demi("minimize", recorded, "--target", "toy.py", "-o", "small.jsonl").code == 0
@@ -34,6 +37,7 @@ def test_a_kill_before_the_old_result_is_beaten_leaves_both(demi: Demi, recorded
     assert entries(load(demi.folder / "small.partial.jsonl")) == entries(beside)
 
 
+@pytest.mark.slow
 def test_what_is_better_replaces_it_at_once(demi: Demi, recorded: Path) -> None:
     demi.write("deadly.py", DEADLY)
     _, small = signalled(demi, recorded, signal.SIGKILL, MOMENTS[0], "small.jsonl")
@@ -57,6 +61,7 @@ def test_a_stopped_minimization_says_where_its_result_is(demi: Demi, recorded: P
     assert not (demi.folder / "small.partial.jsonl").exists()
 
 
+@pytest.mark.slow
 def test_a_run_of_something_else_stays_until_the_end(demi: Demi, recorded: Path) -> None:
     other = demi.folder / "other.jsonl"
     demi.write("deadly.py", DEADLY)

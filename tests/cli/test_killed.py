@@ -59,6 +59,7 @@ def signalled(demi: Demi, trace: Path, number: int, at: int, out: str) -> tuple[
     return done.returncode, demi.folder / out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", MOMENTS)
 def test_a_killed_process_leaves_the_best_so_far(demi: Demi, recorded: Path, at: int) -> None:
     demi.write("deadly.py", DEADLY)
@@ -79,6 +80,7 @@ def test_a_killed_process_leaves_the_best_so_far(demi: Demi, recorded: Path, at:
     )
 
 
+@pytest.mark.slow
 def test_a_kill_from_outside_between_two_of_its_files(tmp_path: Path) -> None:
     """No moment is chosen: whatever the process is doing when the file has changed again."""
     out = tmp_path / "raft.jsonl"

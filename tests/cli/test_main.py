@@ -43,6 +43,7 @@ def test_every_command_has_help_of_80_columns(demi: Demi, name: str) -> None:
     assert max(map(len, done.out.splitlines())) <= 80
 
 
+@pytest.mark.slow
 def test_everything_fits_80_columns(demi: Demi) -> None:
     for words in (("targets",), ("targets", "toy.py"), ("fuzz", "toy.py", "--bug", "fragile")):
         done = demi(*words)
@@ -97,6 +98,7 @@ def test_start_up_loads_only_what_is_needed() -> None:
         assert name not in loaded
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(importlib.util.find_spec("pysyncobj") is None, reason="needs pysyncobj")
 def test_the_demo(demi: Demi) -> None:
     done = demi("demo")
@@ -189,6 +191,7 @@ def test_small_things() -> None:
     assert DEFAULTS.runs == 1000
 
 
+@pytest.mark.slow
 def test_a_reader_that_has_seen_enough_is_no_violation() -> None:
     """`demi view TRACE | head -1`: exit code 1 would read as a bug found."""
     trace = str(Path(__file__).parents[2] / "traces" / "raft" / "raft-45.jsonl.gz")

@@ -38,6 +38,7 @@ def talk(folder: Path, asked: Asked) -> None:
     asyncio.run(asyncio.wait_for(session(), 100))
 
 
+@pytest.mark.slow
 def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
     told: list[str] = []
 

@@ -111,6 +111,7 @@ def test_a_violation_that_slips_is_a_trace_of_its_own(demi: Demi) -> None:
         assert demi(*words).code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hangs",
     ["while True: pass", pytest.param("import time; time.sleep(3600)", marks=pytest.mark.slow)],

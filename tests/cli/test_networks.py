@@ -8,6 +8,7 @@ import pytest
 from .conftest import Demi
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "said"),
     [

@@ -83,6 +83,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_what_could_show_nothing_is_said_first(demi: Demi, name: str) -> None:
     text, why, following = CASES[name]
@@ -96,6 +97,7 @@ def test_what_could_show_nothing_is_said_first(demi: Demi, name: str) -> None:
     assert "not a proof" not in said and following in last["next"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -167,6 +169,7 @@ def test_the_plain_search_tries_a_timeout_that_the_default_timers_exclude(demi: 
     assert "only if a timer of client overtakes a message by more than 1 s" in said
 
 
+@pytest.mark.slow
 def test_a_timeout_that_the_timers_exclude_is_proposed_and_then_a_hint(demi: Demi) -> None:
     Path(demi.folder, "t.py").write_text(PATIENT)
     done = demi("fuzz", "t.py", "--seed", 1, "-n", 60, "--strategy", "random")

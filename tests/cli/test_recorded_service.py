@@ -28,6 +28,7 @@ def place(demi: Demi) -> Demi:
     return demi
 
 
+@pytest.mark.slow
 def test_a_lost_deposit_is_told(place: Demi) -> None:
     done = place("check-history", "lost.har", *SERVICE)
     lines = done.out.splitlines()
@@ -44,6 +45,7 @@ def test_a_lost_deposit_is_told(place: Demi) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_deposits_after_each_other_are_explained(place: Demi) -> None:
     done = place("--json", "check-history", "kept.har", *SERVICE)
     assert done.code == 0
@@ -51,6 +53,7 @@ def test_deposits_after_each_other_are_explained(place: Demi) -> None:
     assert (summary["verdict"], summary["operations"]) == ("holds", 6)
 
 
+@pytest.mark.slow
 def test_requests_go_to_the_recorded_host(place: Demi) -> None:
     program = (place.folder / "accounts.py").read_text()
     program += "from starlette.routing import Host\n"
@@ -99,6 +102,7 @@ def test_what_cannot_be_judged_is_one_line(place: Demi, change, said) -> None:
     assert (done.code, done.err.splitlines()[0]) == (2, f"error     {said}")
 
 
+@pytest.mark.slow
 def test_an_application_that_does_not_start_is_one_line(place: Demi) -> None:
     place.write("accounts.py", "import os\napp = os.environ['NO_SUCH_PLACE']\n")
     done = place("check-history", "lost.har", *SERVICE)
@@ -106,6 +110,7 @@ def test_an_application_that_does_not_start_is_one_line(place: Demi) -> None:
     assert "cannot import the target: KeyError: 'NO_SUCH_PLACE'" in done.err
 
 
+@pytest.mark.slow
 def test_other_data_at_the_beginning_are_no_violation(place: Demi) -> None:
     done = place("check-history", changed(place, lambda entries: entries.pop(0)), *SERVICE)
     assert done.code == 5
@@ -114,6 +119,7 @@ def test_other_data_at_the_beginning_are_no_violation(place: Demi) -> None:
     )
 
 
+@pytest.mark.slow
 def test_what_was_never_answered_ends_the_recording(place: Demi) -> None:
     def cut(entries):
         entries[-1]["response"]["status"] = 0

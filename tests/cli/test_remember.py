@@ -49,6 +49,7 @@ TARGET = toy.TARGET
 '''
 
 
+@pytest.mark.slow
 def test_a_finding_is_new_once(demi: Demi) -> None:
     first = demi(*HUNT, "--seed", 1)
     second = demi(*HUNT, "--seed", 1)
@@ -58,6 +59,7 @@ def test_a_finding_is_new_once(demi: Demi) -> None:
     assert (demi.folder / ".demi" / ".gitignore").read_text() == "*\n"
 
 
+@pytest.mark.slow
 def test_new_only_passes_over_what_is_known(demi: Demi) -> None:
     assert demi(*HUNT, "--seed", 1, "-n", 60).code == 1
     files = demi.traces()
@@ -86,6 +88,7 @@ def test_known_findings_end_a_hunt_for_new_ones_unless_its_time_is_limited(demi:
     assert "not found in 100 runs" in whole.out
 
 
+@pytest.mark.slow
 def test_seeds_that_failed_come_first(demi: Demi) -> None:
     found = demi(*HUNT, "--seed", 1, "--json").last("violation")
     again = demi(*HUNT, "-j", 1, "--json")
@@ -95,6 +98,7 @@ def test_seeds_that_failed_come_first(demi: Demi) -> None:
     assert not [one for one in mended.json if one["type"] == "first"]
 
 
+@pytest.mark.slow
 def test_a_minimized_run_shows_a_bug_that_its_seed_no_longer_does(demi: Demi) -> None:
     assert demi(*HUNT, "--seed", 1).code == 1
     toy = (demi.folder / "toy.py").read_text("utf-8")
@@ -111,6 +115,7 @@ def test_a_minimized_run_shows_a_bug_that_its_seed_no_longer_does(demi: Demi) ->
     assert "\nfirst     retried 2 runs that failed before: no violation now\n" in mended.out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [100, 160, 220])
 def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
     demi.write("sudden.py", SUDDEN)
@@ -156,6 +161,7 @@ def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
     assert "code has changed since that search" in done.err
 
 
+@pytest.mark.slow
 def test_two_hunts_at_once_lose_nothing(demi: Demi) -> None:
     words = demi.argv(*HUNT, "--seed", 1, "-j", 1)
     both = [
@@ -209,6 +215,7 @@ def test_a_database_that_cannot_be_used_costs_no_violation(demi: Demi, prepare: 
     assert len(demi.traces()) == 2
 
 
+@pytest.mark.slow
 def test_a_database_with_other_contents_costs_no_violation(demi: Demi) -> None:
     assert demi(*HUNT, "--seed", 1).code == 1
     with open_store(demi.folder / ".demi") as store, store.change() as change:
@@ -258,6 +265,7 @@ def test_what_cannot_be_compared_is_refused(demi: Demi) -> None:
     assert "findings are not stored" in refused.err
 
 
+@pytest.mark.slow
 def test_nothing_is_written_where_nothing_is_found(demi: Demi) -> None:
     assert demi("fuzz", "toy.py", "-n", 20).code == 0
     assert not (demi.folder / ".demi").exists()

@@ -223,6 +223,7 @@ def test_minimize_within_a_budget(demi: Demi, recorded: Path) -> None:
     assert demi("replay", "small.jsonl", *TOY).code == 1
 
 
+@pytest.mark.slow
 def test_view_fits_and_is_plain(demi: Demi, recorded: Path) -> None:
     for width in (80, 200):
         done = demi("view", recorded, "--plain", "--width", width)
@@ -281,6 +282,7 @@ def test_minimize_explains_every_event(demi: Demi, recorded: Path) -> None:
     assert "verdict   not established" in short
 
 
+@pytest.mark.slow
 def test_an_emitted_test_fails_until_the_bug_is_gone(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY, "--emit-test", "tests/test_lock.py")
     assert done.code == 0, done.text

@@ -23,6 +23,7 @@ def test_groups_are_printed_and_written(demi: Demi) -> None:
     assert len(rows) == 7
 
 
+@pytest.mark.slow
 def test_a_certificate_is_data(demi: Demi) -> None:
     done = demi("--json", "resilience", "cube:3", "--to", "h1")
     summary = json.loads(done.out.splitlines()[-1])

@@ -160,6 +160,7 @@ def test_one_target_is_described_without_running_it(demi: Demi) -> None:
 NONDETERMINISTIC = {"state left in a module": "next(COUNT)", "hash of a string": "hash(ctx.name)"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", one_in(2, NONDETERMINISTIC))
 def test_the_check_finds_what_does_not_repeat(demi: Demi, case: str) -> None:
     code = (
@@ -187,6 +188,7 @@ def test_fuzzing_what_does_not_repeat_says_diverged(demi: Demi) -> None:
     assert done.next
 
 
+@pytest.mark.slow
 def test_a_target_is_found_by_the_folder_of_its_package(demi: Demi) -> None:
     inner = demi.folder / "mine" / "inner"
     inner.mkdir(parents=True)

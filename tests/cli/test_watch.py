@@ -6,8 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes.launch import missing
-
 from .conftest import ROOT, Demi
 
 RAFT = ROOT / "traces/raft/raft-45.min.jsonl"
@@ -105,7 +103,7 @@ def test_a_line_is_told_whenever_it_is_reached(demi: Demi, words, rows) -> None:
         pytest.param(
             (ROOT / "traces/processes/etcd.min.jsonl.gz", "len(n1.x)"),
             "etcd runs processes",
-            marks=pytest.mark.skipif(bool(missing()[0]), reason="processes cannot run here"),
+            marks=pytest.mark.needs("ptrace"),
         ),
     ],
 )

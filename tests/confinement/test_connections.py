@@ -86,6 +86,7 @@ def write_application(site: Site, when: str) -> None:
 QUICK = {("psycopg", "at_import", "tcp", USERS[0]), ("ctypes", "at_import", "tcp", USERS[1])}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("client", "when", "transport", "site"),
     [
@@ -254,6 +255,7 @@ assert answer.events and not answer.problem, answer
 """
 
 
+@pytest.mark.slow
 def test_a_what_if_question_of_the_dashboard_is_confined(site):
     server = write_client(site, "ctypes")
     (site.project / "app.py").write_text(RACY)

@@ -16,13 +16,12 @@ from marks import one_in
 from demi.confinement import landlock, shadow
 from demi.core.errors import EnvironmentFailure
 from demi.interpose.processes import copy_on_write
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 
 from .conftest import USERS, snapshot
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 OPERATIONS = str(Path(__file__).with_name("file_operations.py"))
 
 
@@ -45,6 +44,7 @@ def run_node(*arguments: str, private_files: bool = True) -> tuple[list[str], tu
         world.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", one_in(24, range(24)))
 def test_a_program_sees_what_it_would_see_on_real_files(tmp_path, seed):
     real = [sys.executable, "-S", OPERATIONS, fill(tmp_path / "real"), str(seed)]

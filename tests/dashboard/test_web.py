@@ -191,6 +191,7 @@ def test_other_machines_need_the_token_once(site: Site) -> None:
 # ---- hunts
 
 
+@pytest.mark.slow
 def test_a_hunt_is_started_seen_and_found(tmp_path: Path, site: Site, web: TestClient) -> None:
     in_folder(tmp_path)
     (site.store / FOLDER).mkdir()

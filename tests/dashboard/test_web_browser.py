@@ -8,12 +8,11 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from browser import AXE, CHROMIUM, Page
+from browser import AXE, Page
 from cli.conftest import ENVIRONMENT, Demi, in_folder
 
 pytestmark = [
-    pytest.mark.browser,
-    pytest.mark.skipif(CHROMIUM is None, reason="no chromium here: apt-get install chromium"),
+    pytest.mark.needs("browser"),
 ]
 HEAD = "document.querySelector('h1').textContent"
 

@@ -25,6 +25,7 @@ from demi.trace.codec import digest, load, save
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trace", "target", "said"),
     [

@@ -95,6 +95,7 @@ def said(text: str) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 @needs_gdb
 @pytest.mark.parametrize(
     ("lines", "at", "commands", "expected"),
@@ -215,6 +216,7 @@ def test_gdb(
     assert said(text) == expected
 
 
+@pytest.mark.slow
 @needs_gdb
 def test_going_back_continues_from_checkpoints(folder: Path) -> None:
     with make(folder, "accounts") as subject:
@@ -354,6 +356,7 @@ def test_gdb_is_missing(subject: Subject, monkeypatch: pytest.MonkeyPatch) -> No
         native.debug(subject, recorded(subject, ("g 1",)), Visit(1, "n"))
 
 
+@pytest.mark.slow
 @needs_gdb
 def test_the_commands(folder: Path, tmp_path: Path) -> None:
     """A hunt names the line of a crash, and the command that stops there."""

@@ -15,12 +15,11 @@ from demi.core.target import as_target
 from demi.debugger import python_process
 from demi.debugger.native import last_stack
 from demi.debugger.visits import Visit
-from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, replay
 from demi.trace.locations import locations_in
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 
 STORE = """\
 import _socket
@@ -149,6 +148,7 @@ def test_messages_name_their_lines_and_pdb_stops_there(project, version):
         assert replay(subject, trace, exact=True).divergence is None
 
 
+@pytest.mark.slow
 def test_going_back_repeats_the_run_and_a_blocking_expression_is_undone(project):
     with system(project) as subject:
         trace = recorded(subject, "a", "b")
@@ -174,6 +174,7 @@ def test_going_back_repeats_the_run_and_a_blocking_expression_is_undone(project)
         assert not session(subject, trace, unreached)[0].stopped
 
 
+@pytest.mark.slow
 def test_going_back_continues_from_a_checkpoint(project):
     with system(project) as subject:
         trace = recorded(subject, "a", "b", "c")
@@ -196,7 +197,7 @@ def test_a_crash_is_shown_in_python(project):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("go"), reason="Go is not installed")
+@pytest.mark.needs("go")
 def test_a_stripped_go_program_names_its_lines(project):
     (project / "main.go").write_text(GO_CLIENT)
     subprocess.run(["go", "build", "-ldflags=-s", "-o", "client", "main.go"], check=True)

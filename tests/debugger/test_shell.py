@@ -72,6 +72,7 @@ def trace(subject: Subject) -> Trace:
     return driver.trace()
 
 
+@pytest.mark.slow
 def test_files_and_answers_are_those_of_the_step(
     subject: Subject, trace: Trace, tmp_path: Path
 ) -> None:
@@ -89,6 +90,7 @@ def test_files_and_answers_are_those_of_the_step(
     assert replay(subject, trace).divergence is None  # the recorded run is as it was
 
 
+@pytest.mark.slow
 def test_the_command(trace: Trace, tmp_path: Path) -> None:
     save(trace, tmp_path / "notes.jsonl")
     (tmp_path / "target.py").write_text(
@@ -110,6 +112,7 @@ def note(text):
     assert (asked["code"], asked["lines"], shell["text"]) == (0, ["10.0.0.1"], "a\n")
 
 
+@pytest.mark.slow
 def test_a_question_that_ends_a_node_says_so(tmp_path: Path) -> None:
     why, _ = missing()
     if why:
@@ -141,6 +144,7 @@ def note(text):
     assert crashed == "crashed   web has exited with SIGABRT: no output"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("gdb") is None, reason="gdb is not installed")
 def test_gdb_reads_the_threads_of_a_core_file(
     subject: Subject, trace: Trace, tmp_path: Path

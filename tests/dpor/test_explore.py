@@ -84,6 +84,7 @@ def test_exhausted_and_complete() -> None:
     assert result.model == "fifo, timers free"
 
 
+@pytest.mark.slow
 def test_auto_moves_to_optimal() -> None:
     target, program = subject(lastzero(7))
     result = explore(target, program)

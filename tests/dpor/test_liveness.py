@@ -208,6 +208,7 @@ def test_a_livelock_is_found_at_the_same_step_while_inputs_wait(seed: int) -> No
 DUTIES = [(0, 0, 1, "x"), (0, 1, 0, "y"), (1, 0, 0, "")]
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(st.data())
 def test_a_loop_is_found_exactly_where_a_fair_one_exists(data: st.DataObject) -> None:

@@ -46,6 +46,7 @@ def test_two_processes_explore_what_one_does(made: Made) -> None:
     same(made)
 
 
+@pytest.mark.slow
 def test_the_answer_is_the_same_for_any_number_of_processes() -> None:
     """Counts, classes in order, and what is left: nothing follows from who was quicker."""
     answers = []

@@ -45,6 +45,7 @@ def compare(made: Made, network: str, bounds: Bounds | None = None) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 @settings(max_examples=5)  # `test_many_random_programs` tries 400
 @given(seed=st.integers(0, 2**32))

@@ -23,6 +23,7 @@ def right(seeds: range) -> int:
     return asked
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(3))
 def test_random_questions(part: int) -> None:
     assert right(range(part * 60, part * 60 + 60)) > 45

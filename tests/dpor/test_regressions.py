@@ -109,6 +109,7 @@ def test_what_a_step_disabled_may_also_come_late() -> None:
     assert agree(random_program(137, faults=True, externals=3)) == 11
 
 
+@pytest.mark.slow
 def test_a_mailbox_race_is_judged_by_what_the_step_sends_there() -> None:
     """Without the earlier step the racing one may send elsewhere: seed 100 lost two of 34."""
     from .random_programs import random_program

@@ -263,6 +263,7 @@ def interrupted_searches() -> int:
     return interrupted
 
 
+@pytest.mark.slow
 def test_an_interrupt_may_come_anywhere_between_states() -> None:
     """In a process of its own, where no earlier test has a say in how many lines a search takes."""
     with get_context("spawn").Pool(1) as pool:

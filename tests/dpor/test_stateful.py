@@ -264,6 +264,7 @@ def test_states_of_actors_end_where_executions_do(seed: int) -> None:
     assert final == ends
 
 
+@pytest.mark.slow
 def test_fewer_states_than_executions_and_the_other_way_round() -> None:
     target, program = subject(nsend_any(5))
     assert explore(target, program, algorithm="stateful").states == 2**5
@@ -312,6 +313,7 @@ def test_states_up_to_renaming_of_alike_nodes(n: int) -> None:
         assert any("interchangeable" in note for note in result.notes)
 
 
+@pytest.mark.slow
 def test_symmetry_of_raft_is_that_of_brute_force() -> None:
     """States of Raft found without symmetry, folded by trying all six renamings on their full text."""
     from itertools import permutations
@@ -397,6 +399,7 @@ def test_a_clock_that_is_read_is_part_of_the_state() -> None:
     assert final == ends
 
 
+@pytest.mark.slow
 def test_auto_takes_states_where_runs_are_cut_and_histories_merge() -> None:
     target, boots = raft_subject("none")
     result = explore(target, Program(), prefix=boots, bounds=Bounds(steps=9, timers=3))

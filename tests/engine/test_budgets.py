@@ -13,6 +13,7 @@ from demi.minimizer.oracles import Rate
 from .front_ends import run_json
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("project_folder")
 def test_again_reports_its_first_replay_before_it_tries_other_orders() -> None:
     run_json("fuzz", "toy.py", "--bug", "forgetful", "--seed", 37, "-j", 1)

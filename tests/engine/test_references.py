@@ -24,6 +24,7 @@ def service(project_folder: Path) -> None:
     Path("toy.py").write_text("raise SystemExit('the wrong file')", "utf-8")
 
 
+@pytest.mark.slow
 def test_every_command_takes_a_number_or_defaults_to_the_latest_finding() -> None:
     assert run_json(*FUZZ).code == 1
     commands = {

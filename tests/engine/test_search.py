@@ -51,6 +51,7 @@ def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], Hun
     return [kind for kind, _ in itertools.groupby(seen)], ended
 
 
+@pytest.mark.slow
 def test_a_hunt_tells_what_happens_in_order() -> None:
     seen, ended = happened(job(keep=2))
     assert seen == [SearchStarted, HuntProgress, SearchStopped, FindingReported]

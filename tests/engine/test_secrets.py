@@ -68,6 +68,7 @@ def secret_target(project_folder: Path):
     set_masking(True)
 
 
+@pytest.mark.slow
 def test_no_command_and_no_format_shows_a_secret() -> None:
     found = run_text(*FUZZ)
     assert found.code == 1 and "***" in found.text and not leaked(found.text)

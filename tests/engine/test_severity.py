@@ -71,6 +71,7 @@ def test_advice_is_printed_verbatim() -> None:
     assert "advice    [accept]\n          why = 1\n" in done.text
 
 
+@pytest.mark.slow
 def test_the_advisories_do_not_depend_on_the_number_of_workers() -> None:
     kinds = "fine,fine,note,possible,accepted"
     one, three = (fuzz(kinds, "-n", 300, "-j", jobs).summary["advisories"] for jobs in (1, 3))

@@ -18,7 +18,7 @@ from demi.trace.codec import digest, load
 from .conftest import TESTS
 from .front_ends import Output, run_json
 
-needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+needs_processes = pytest.mark.needs("ptrace")
 
 RUNS = 400
 BUG = {"forgetful": True}
@@ -54,6 +54,7 @@ def assert_same_result(folder: Path, name: str, settings: dict[str, object], bug
     assert digest(from_command) == digest(found.best.trace) == digest(from_test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["toy.py", "toy.py:TARGET", "toy:TARGET", "locks", "sub/toy.py"])
 def test_a_file_a_module_or_a_package(project_folder: Path, name: str) -> None:
     for folder, file in (("locks", "__init__.py"), ("sub", "toy.py")):
@@ -62,6 +63,7 @@ def test_a_file_a_module_or_a_package(project_folder: Path, name: str) -> None:
     assert_same_result(project_folder, name, BUG)
 
 
+@pytest.mark.slow
 def test_a_configured_name_with_its_settings(project_folder: Path) -> None:
     table = '[tool.demi.targets.mine]\npath = "toy.py"\nset = { forgetful = true }\n'
     (project_folder / "pyproject.toml").write_text(table, "utf-8")

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from browser import AXE, CHROMIUM, Page
+from browser import AXE, Page
 
 from demi.export import html
 from demi.export.registry import FORMATS
@@ -19,8 +19,7 @@ from .test_formats import enemy
 
 ROOT = Path(__file__).parent.parent.parent
 pytestmark = [
-    pytest.mark.browser,
-    pytest.mark.skipif(CHROMIUM is None, reason="no chromium here: apt-get install chromium"),
+    pytest.mark.needs("browser"),
 ]
 
 

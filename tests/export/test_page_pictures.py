@@ -14,7 +14,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from browser import CHROMIUM, Page
+from browser import Page
 from gallery import PICTURES, RAFT, ROOT, SEATS, WORKER, in_recorded_project
 
 from demi.export.registry import FORMATS
@@ -31,8 +31,7 @@ RUNS = {
 }
 NEAR = 2.0  # other fonts give less than that; another run gives more
 pytestmark = [
-    pytest.mark.browser,
-    pytest.mark.skipif(CHROMIUM is None, reason="no chromium here: apt-get install chromium"),
+    pytest.mark.needs("browser"),
 ]
 
 

@@ -40,6 +40,7 @@ def test_classes_are_the_runs_that_differ_at_some_node() -> None:
     assert states and coverage.take_new() == ([], [])
 
 
+@pytest.mark.slow
 def test_counts_do_not_depend_on_the_number_of_workers() -> None:
     seen = []
     for workers in (1, 2):

@@ -59,6 +59,7 @@ def test_episodes_are_the_default_unless_the_target_limits_its_runs(program):
     assert cluster(program, items=(1, 2)).profile({}).strategy == "deviate"
 
 
+@pytest.mark.slow
 def test_a_run_repeats_and_repairs_every_fault(program):
     target = cluster(program, fatal="", steps=300)
     plan = make_plan(target, {}, (), "", 3, 0, seed=1)
@@ -69,6 +70,7 @@ def test_a_run_repeats_and_repairs_every_fault(program):
     assert labels.count("pause") == labels.count("resume") > 0
 
 
+@pytest.mark.slow
 def test_a_long_run_is_reduced_to_the_inputs_that_matter(program):
     (found,) = demi.fuzz(cluster(program, steps=900), runs=7, seed=0).violations
     before, after = (

@@ -36,6 +36,7 @@ def outcome(run: FaultTrial) -> str:
     return run.violation.fingerprint if run.violation else " ".join(run.answers.values())
 
 
+@pytest.mark.slow
 def test_each_fault_at_each_call_has_the_outcome_that_the_code_says() -> None:
     runs, tally = tried(1, BUY)
     shop, bank = "bob > shop POST /buy/pen", "shop > bank POST /pay/1"
@@ -53,6 +54,7 @@ def test_each_fault_at_each_call_has_the_outcome_that_the_code_says() -> None:
     assert tally == FaultTally(0, 0)
 
 
+@pytest.mark.slow
 def test_a_retry_is_a_call_that_may_fail_again() -> None:
     runs, _ = tried(2, BUY, keyed=True)
     twice = [run for run in runs if [f.word for f in run.faults] == ["fail_before"] * 2]
@@ -62,6 +64,7 @@ def test_a_retry_is_a_call_that_may_fail_again() -> None:
     assert len({tuple((f.call.path, f.word) for f in run.faults) for run in runs}) == len(runs)
 
 
+@pytest.mark.slow
 def test_a_violation_is_a_schedule_that_can_be_recorded() -> None:
     (broken,) = [run for run in tried(1, BUY)[0] if run.violation]
     subject = Subject(target.target, configure(target.target))
@@ -104,6 +107,7 @@ def test_threaded_services_fail_in_the_same_ways() -> None:
     assert tally == FaultTally(0, 0)
 
 
+@pytest.mark.slow
 def test_a_fault_that_was_hidden_is_not_combined_with_later_ones_again() -> None:
     """Two purchases: a retry hides what happened to the first one, unless it left something behind."""
     pytest.importorskip("aiohttp")

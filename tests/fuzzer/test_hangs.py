@@ -175,6 +175,7 @@ def main():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "runtime", ["services", "programs", pytest.param("processes", marks=pytest.mark.slow)]
 )

@@ -121,6 +121,7 @@ def test_nothing_found_says_how_far_it_looked() -> None:
     assert hunt_parallel(lock, PLAN, runs=0, seconds=0).runs == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_spent_time_budget_stops_and_says_so(workers: int) -> None:
     got = hunt_parallel(
@@ -130,6 +131,7 @@ def test_a_spent_time_budget_stops_and_says_so(workers: int) -> None:
     assert got.runs > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_ctrl_c_keeps_what_was_found(workers: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(making, "BLOCK_RUNS", 40)
@@ -277,6 +279,7 @@ def what_happens(seed: int, workers: int, keep: int = 1) -> str:
     return f"{[one.number for one in result.found]} of {result.runs}, {refused}"
 
 
+@pytest.mark.slow
 def test_errors_before_the_answer_are_counted_and_do_not_end_the_hunt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -294,6 +297,7 @@ class Hopeless(Broken):
         ctx.send("nobody" if msg > 0 else ctx.name, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_hunt_is_given_up_after_many_errors_in_a_row(workers: int) -> None:
     plan = FuzzPlan(
@@ -338,6 +342,7 @@ def test_a_world_that_cannot_be_built_is_told_as_itself(workers: int) -> None:
 PARENT = os.getpid()
 
 
+@pytest.mark.slow
 def test_a_run_that_kills_its_process_each_time_is_found_with_its_seed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

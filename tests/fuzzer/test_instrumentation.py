@@ -139,6 +139,7 @@ def test_a_main_function_that_always_waits_is_no_hang(tmp_path):
     assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=8, strict=True)
 
 
+@pytest.mark.slow
 def test_a_finalizer_runs_in_a_thread_that_holds_its_lock(tmp_path):
     source = """
 import queue
@@ -180,6 +181,7 @@ def spinning(folder, source):
     return demi.programs("spin", {"app": f"{folder}/spinning.py:main"}, wall=0.2)
 
 
+@pytest.mark.slow
 def test_threads_that_never_wait_get_time_slices(tmp_path):
     assert not demi.fuzz(spinning(tmp_path, SPINNING % "table.pop(1, 0)"), runs=5, strict=True)
     assert possible(spinning(tmp_path, SPINNING % "del table[1]")).violation.detail.key.startswith(
@@ -187,6 +189,7 @@ def test_threads_that_never_wait_get_time_slices(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_a_thread_that_loops_for_ever_alone_still_fails(tmp_path):
     source = (
         "def loop():\n    while True: pass\ndef main():\n    t = threading.Thread(target=loop)\n"

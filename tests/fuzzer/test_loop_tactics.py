@@ -343,6 +343,7 @@ def main():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "options", "expected"),
     [

@@ -11,16 +11,14 @@ from demi.core.target import Target, configure
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.results import HuntResult
 from demi.fuzzer.run import drain_events, search
-from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.servers.installed import installed
 from demi.webapp.multiprocess.deployment import application, stack_of
 from demi.webapp.multiprocess.search import service_engine
 
 pytestmark = [
-    pytest.mark.skipif(bool(missing()[0]), reason=missing()[0]),
-    pytest.mark.skipif(installed("redis-server") is None, reason="redis-server is not installed"),
+    pytest.mark.needs("ptrace"),
+    pytest.mark.needs("redis"),
 ]
 HERE = Path(__file__).parent
 
@@ -37,6 +35,7 @@ def hunted(form: str, folder: Path, runs: int) -> tuple[Target, HuntResult]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "why"), [("closed", "401"), ("chance", "get other answers")])
 def test_where_nothing_can_be_judged_that_is_the_answer(
     form: str, why: str, tmp_path: Path
@@ -47,6 +46,7 @@ def test_where_nothing_can_be_judged_that_is_the_answer(
     assert result.blind is not None and why in result.blind.why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "found"), [("wrong", 1), ("right", 0)])
 def test_a_lost_update_is_found_and_a_right_form_is_not(
     form: str, found: int, tmp_path: Path

@@ -16,10 +16,9 @@ from demi.fuzzer.bounds import missing_settings
 from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 
-needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+needs_processes = pytest.mark.needs("ptrace")
 
 TOGETHER = """
 import threading
@@ -93,6 +92,7 @@ def test_a_race_behind_a_loop_is_found_at_its_place(tmp_path):
     assert any("racing.py:15" in line for entry in found.best.trace for line in entry.log)
 
 
+@pytest.mark.slow
 def test_any_number_of_threads_can_wait_at_one_place(tmp_path):
     target = program(tmp_path, FIVE_WRITERS, switches=("racing",))
     (found,) = demi.fuzz(target, runs=100).violations
@@ -104,6 +104,7 @@ def test_a_thread_is_preempted_after_releasing_a_lock_without_switches(tmp_path)
     assert interrupts(found.best) == [{"at": "racing.write+1 release"}]
 
 
+@pytest.mark.slow
 def test_an_augmented_assignment_is_divided_only_on_request(tmp_path):
     target = program(tmp_path, AUGMENTED)
     assert not demi.fuzz(target, runs=60, settings={"switches": "racing"})
@@ -159,6 +160,7 @@ def echo(runtime, folder, **options):
     return demi.processes("echo", nodes, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "runtime", ["programs", pytest.param("processes", marks=[needs_processes, pytest.mark.slow])]
 )
@@ -318,6 +320,7 @@ def test_a_cancellation_meets_a_waiter_that_has_just_been_woken():
     assert demi.fuzz(target, seed=1, runs=192, minimize=False)
 
 
+@pytest.mark.slow
 def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
     async def server(host):
         host.state = state = SimpleNamespace(open=0)
@@ -368,6 +371,7 @@ def test_a_hang_up_meets_the_timer_that_frees_a_waiter():
     assert finds >= 6  # Blind interruptions find it once in about 1,000 runs.
 
 
+@pytest.mark.slow
 def test_an_event_loop_is_also_interrupted_after_many_harmless_opportunities():
     async def server(host):
         host.state = state = SimpleNamespace(is_busy=False, overlaps=0)

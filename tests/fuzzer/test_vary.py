@@ -105,6 +105,7 @@ def counters() -> TargetBuilder:
     return made
 
 
+@pytest.mark.slow
 def test_states_of_one_kind_are_counted_once() -> None:
     """Two counters that only grow: one is ahead, the other, or none; and either may still be at 0."""
     hunt = demi.fuzz(counters(), runs=200, seed=1)

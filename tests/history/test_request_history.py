@@ -71,6 +71,7 @@ def some_order(history):
     return False
 
 
+@pytest.mark.slow
 def test_the_verdict_is_that_of_all_orders():
     verdicts = {True: 0, False: 0}
     for seed in range(400):

@@ -108,6 +108,7 @@ def test_the_verdict_is_that_of_a_model() -> None:
     assert 10 < sum(verdicts[0]) < 90
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "target",
     [counter(), counter(faults=["crash", "cut", "duplicate"]), counter(inputs=["lock", "read"])],
@@ -246,6 +247,7 @@ def processes(folder) -> TargetBuilder:
     return target
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [asyncio_services, threads, processes])
 def test_a_lost_addition_is_found_and_repeats(make, tmp_path) -> None:
     if make is processes and missing()[0]:

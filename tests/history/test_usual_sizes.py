@@ -34,10 +34,12 @@ def verdicts(seeds: range) -> dict[Judgement, int]:
     return found
 
 
+@pytest.mark.slow
 def test_histories_of_the_usual_size_get_a_verdict() -> None:
     assert verdicts(range(100)) == {Judgement.YES: 80, Judgement.NO: 20, Judgement.UNKNOWN: 0}
 
 
+@pytest.mark.slow
 def test_fifty_clients_that_never_rest() -> None:
     for seed in range(5):
         history = register_history(seed, operations=1000, clients=50, unknown=20, busy=True)
@@ -73,6 +75,7 @@ def test_a_thousand_of_them() -> None:
     assert found[Judgement.NO] > 100
 
 
+@pytest.mark.slow
 def test_both_checkers_give_the_same_answer_at_the_same_operation() -> None:
     both = 0
     for seed in range(1, 81, 2):

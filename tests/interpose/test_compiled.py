@@ -39,6 +39,7 @@ target = demi.programs("p", {"a": "program:main", "b": "program:main"})
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "place"), [(SERVICES, "main:7"), (PROGRAMS, "program.main:5")])
 def test_grpcio_is_refused_where_it_is_called(tmp_path: Path, text: str, place: str) -> None:
     """In a process of its own, since a refusal that comes too late ends it."""

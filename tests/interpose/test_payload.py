@@ -162,6 +162,7 @@ def test_canonical_text_is_the_same_for_an_equal_copy(value: Any) -> None:
     assert canonical(serialize(value, "").open()) == canonical(value)
 
 
+@pytest.mark.slow
 @given(values, values)
 def test_canonical_text_tells_values_apart(one: Any, two: Any) -> None:
     """Different text for different values; floats and ints that are equal may differ in text."""
@@ -248,6 +249,7 @@ print(world.digest().hex(), [world.node_digest(n) for n in range(4)])
 """
 
 
+@pytest.mark.slow
 def test_text_and_digests_are_the_same_under_every_hash_seed() -> None:
     first, *others = [in_process(CODE, seed) for seed in (0, 1, 4242)]
     assert first.count("\n") == 3 and "apple" in first

@@ -54,6 +54,7 @@ def by_processes() -> list[str]:
         world.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", [by_threads, by_processes])
 def test_random_calls_give_what_they_give_on_linux(
     run: Callable[[], list[str]], linux: list[str]

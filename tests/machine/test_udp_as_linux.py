@@ -12,6 +12,7 @@ import socket
 import time
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -141,6 +142,7 @@ CALLS = st.one_of(
 BOUND = [("make", 0), ("bind", 0, NEAR[0], 1), ("make", 0), ("connect", 1, NEAR[0], 1)]
 
 
+@pytest.mark.slow
 @settings(
     max_examples=int(os.environ.get("EXAMPLES", "150")),
     deadline=None,

@@ -184,6 +184,7 @@ def test_another_violation_is_named_with_its_fingerprint() -> None:
     pytest.fail("no seed gives the order")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replays", [1, 5, 20])
 def test_a_spent_budget_establishes_nothing(replays: int) -> None:
     original = max(lock_traces(False), key=len)

@@ -215,10 +215,12 @@ def test_an_input_that_undoes_a_timer_leaves_with_it() -> None:
     )
 
 
+@pytest.mark.slow
 def test_no_shorter_run_means_none() -> None:
     assert judged(range(60))[WITHIN_BOUND] > 20
 
 
+@pytest.mark.slow
 def test_a_proof_with_inputs_in_any_order_means_any_order() -> None:
     assert judged(range(1000, 1040), prove=20_000)[WITHIN_BOUND] > 10
 

@@ -63,6 +63,7 @@ def group_of(one: Chosen) -> str:
     return (one.external.group if one.external else "") or one.name
 
 
+@pytest.mark.slow
 def test_a_run_without_any_one_of_its_chosen_events_does_not_fail() -> None:
     """Each such run is made, for many originals on strict and on lossy channels."""
     for lossy in (False, True):

@@ -103,6 +103,7 @@ BOUNCE = [fault(Kind.CRASH, "server"), fault(Kind.RESTART, "server")]
 LOCK_MINIMUM = 8  # ask, Ask, Grant; crash, restart; ask, Ask, Grant
 
 
+@pytest.mark.slow
 def test_the_minimum_of_the_lock_service() -> None:
     subject = lock(clients=2)
     asks = [inject("c1", "ask"), inject("c2", "ask")]
@@ -132,6 +133,7 @@ def test_lock_traces_are_minimized_to_the_minimum(number: int, lossy: bool) -> N
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=12)
 @given(st.integers(0, 39), st.booleans())
 def test_minimizing_again_does_not_grow(number: int, lossy: bool) -> None:
@@ -396,6 +398,7 @@ def test_a_spent_budget_gives_the_best_so_far_verified(replays: int) -> None:
     assert (len(small) == LOCK_MINIMUM) or report.exhausted
 
 
+@pytest.mark.slow
 def test_more_budget_is_never_worse() -> None:
     subject = LOCKS[False]
     original = max(lock_traces(False), key=len)
@@ -453,6 +456,7 @@ def test_after_ctrl_c_the_system_runs_once_more(monkeypatch: pytest.MonkeyPatch)
     assert (len(runs), report.verified) == (1, 1)
 
 
+@pytest.mark.slow
 def test_the_same_schedule_is_not_tried_twice() -> None:
     subject = LOCKS[False]
     tries = [minimize(subject, original).replays for original in lock_traces(False)[:5]]

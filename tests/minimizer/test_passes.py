@@ -174,6 +174,7 @@ def test_inputs_go_where_they_matter_and_keep_their_order_at_a_node() -> None:
     assert moved.size == problem.first.size
 
 
+@pytest.mark.slow
 def test_inputs_leave_whatever_content_later_messages_then_have() -> None:
     trace = load(TRACES / "raft-58b.jsonl.gz")
     subject = Subject(RAFT, dict(trace.header.config))
@@ -301,6 +302,7 @@ def test_trees_in_a_row_leave_in_few_replays() -> None:
     assert problem.replays <= 8, "1, 2, 4, ..., 32 trees"
 
 
+@pytest.mark.slow
 def test_ranges_of_clocks_take_their_inputs_along() -> None:
     trace = load(TRACES / "raft-58a.jsonl.gz")
     subject = Subject(RAFT, dict(trace.header.config))
@@ -322,6 +324,7 @@ def test_a_search_from_the_beginning_proves_the_length() -> None:
     assert not problem.proven, "a search behind a fixed beginning may not end the rounds"
 
 
+@pytest.mark.slow
 def test_a_search_finds_the_shorter_run_that_deletion_left() -> None:
     """A plan with one event too many that is still a failing run: the search gives it back without."""
     trace = load(TRACES / "raft-58b.jsonl.gz")
@@ -359,6 +362,7 @@ def test_the_footer_tells_races_chains_and_bound() -> None:
     assert small.footer.extra["bound"]["anchor"] == 0
 
 
+@pytest.mark.slow
 def test_every_better_run_is_handed_over_before_the_end() -> None:
     trace = load(TRACES / "raft-58b.jsonl.gz")
     kept: list[Trace] = []

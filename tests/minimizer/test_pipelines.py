@@ -34,6 +34,7 @@ from .test_minimize import Term, check, lock_traces, recorded
 TRACES = Path(__file__).parent.parent.parent / "traces" / "raft"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BASELINES)
 @pytest.mark.parametrize("lossy", one_in(2, [False, True]))
 def test_every_result_fails_and_replays(name: str, lossy: bool) -> None:
@@ -61,6 +62,7 @@ def test_an_unknown_pipeline_is_refused_with_the_nearest() -> None:
     assert "demi-sts" in caught.value.remedy
 
 
+@pytest.mark.slow
 def test_plain_ddmin_leaves_nothing_that_can_go_by_content() -> None:
     subject = lock(lossy=False)
     for original in lock_traces(False)[:5]:
@@ -96,6 +98,7 @@ def test_only_tails_of_channels_and_timers_are_tried() -> None:
             assert all(c[:3] != found.choice[:3] for c in behind if isinstance(c, tuple))
 
 
+@pytest.mark.slow
 def test_wildcards_reach_what_content_alone_does_not() -> None:
     """Each vote carries a term that earlier timers have raised."""
     subject = subject_of(

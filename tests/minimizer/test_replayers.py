@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +48,7 @@ def outcome(pipeline: str, workers: int) -> tuple[Any, ...]:
     return digest(report.trace), report.replays, report.reached, stages, report.accepted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pipeline", ["default", "deviations"])
 def test_the_number_of_processes_changes_nothing(pipeline: str, elsewhere: list[bool]) -> None:
     alone = outcome(pipeline, 1)
@@ -69,7 +69,7 @@ def test_what_cannot_be_sent_is_replayed_here(
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(shutil.which("gcc") is None, reason="the server is written in C")
+@pytest.mark.needs("cc")
 def test_programs_are_minimized_alike_and_none_is_left_running(elsewhere: list[bool]) -> None:
     """Each process of the minimizer runs the programs of the target for itself."""
     target = seats.target

@@ -50,6 +50,7 @@ def matched(wanted: Sequence[RequestedEvent], match: Match) -> list[RequestedEve
     return [RequestedEvent(w.name, w.choice, w.label, w.content, match) for w in wanted]
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.integers(0, 10**6), st.sets(st.integers(0, 39)), st.booleans())
 def test_a_subsequence_gives_a_run_that_follows_itself(

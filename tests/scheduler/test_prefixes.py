@@ -78,6 +78,7 @@ def test_candidates_of_one_run(seed: int, lossy: bool) -> None:
         assert told(subject, ran[3], seed, shared) == told(subject, ran[3], seed, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", ["raft-46", "raft-66"])  # a lossy fifo network, and a bag
 def test_candidates_of_a_long_run(bug: str) -> None:
     trace = load(TRACES / f"{bug}.jsonl.gz")

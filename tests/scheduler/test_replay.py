@@ -49,6 +49,7 @@ MODELS = [("fifo", False), ("fifo", True), ("bag", False), ("causal", False), ("
 LOCKS = {(network, lossy): lock(network=network, lossy=lossy) for network, lossy in MODELS}
 
 
+@pytest.mark.slow
 @settings(max_examples=80, suppress_health_check=[HealthCheck.too_slow])
 @given(
     st.sampled_from(sorted(LOCKS)),
@@ -91,6 +92,7 @@ for seed in range(5):
 """
 
 
+@pytest.mark.slow
 def test_two_processes_write_the_same_bytes() -> None:
     first, second = in_process(CODE, 3), in_process(CODE, 77)
     assert first == second and len(first) > 5000

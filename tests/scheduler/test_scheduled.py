@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from systems import LOCK_PROFILE, lock, relays, subject_of
 
 from demi.fuzzer.plan import generate
@@ -24,6 +25,7 @@ def rerun(subject: Subject, events: list[Chosen], steps: int) -> list[Taken]:
     return again.taken
 
 
+@pytest.mark.slow
 def test_a_random_run_follows_from_its_chosen_events() -> None:
     """Strict and lossy channels, timers that may fire at any time: the same run, event by event."""
     for lossy in (False, True):

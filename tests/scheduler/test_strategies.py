@@ -110,6 +110,7 @@ for name in sorted(STRATEGIES):
 """
 
 
+@pytest.mark.slow
 def test_the_same_seed_makes_the_same_choices_under_every_hash_seed() -> None:
     first, second = in_process(CODE, 1), in_process(CODE, 99)
     assert first == second
@@ -355,6 +356,7 @@ def test_a_trace_names_the_weights_of_its_run(strategy: str) -> None:
     assert {name: told.get(name, 1.0) for name in expected} == dict(expected)
 
 
+@pytest.mark.slow
 def test_swarm_finds_what_needs_slow_classes_without_tuned_weights() -> None:
     """raft-42 wants rare clients and heartbeats; the target's strategy misses it in 4 of 10 hunts."""
     config = configure(RAFT, "raft-42")
@@ -484,6 +486,7 @@ def test_pct_of_depth_two_finds_what_needs_one_switch() -> None:
     assert walk < pct / 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["pct", "pos"])
 def test_priorities_find_bugs_in_runs_of_thousands_of_steps(name: str) -> None:
     """Drawn once for such a run, they let two nodes talk and the others starve: none in 100 runs."""

@@ -128,6 +128,7 @@ def parent_unless_three() -> Callable[[], Callable[[int], int]]:
     return lambda: work
 
 
+@pytest.mark.slow
 def test_a_spawned_process_outlives_the_forks_that_do_its_tasks() -> None:
     found = []
     with Workers(1, partial(forking, parent_unless_three), "spawn") as workers:

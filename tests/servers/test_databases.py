@@ -12,7 +12,6 @@ import pytest
 import demi
 from demi.core.events import External, Kind
 from demi.core.target import as_target, configure
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.project_files import copy_data
 from demi.scheduler.execute import Subject
 from demi.servers.data_folders import Data
@@ -20,7 +19,7 @@ from demi.servers.databases import DatabaseAddress, DatabaseKind, database_kind
 from demi.servers.installed import installed
 from demi.servers.rows.base import DONE, shown
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 
 
 def subject_of(target: object) -> Subject:
@@ -80,6 +79,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [database_kind(name) for name in CHANGES], ids=[*CHANGES])
 def test_rows_come_back_with_their_numbers(kind: DatabaseKind) -> None:
     if installed(kind.program) is None:

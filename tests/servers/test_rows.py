@@ -171,6 +171,7 @@ def connect():
         yield emptied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "case"), [(kind, case) for kind in CASES for case in CASES[kind]])
 def test_a_change_is_seen_and_undone(connect, kind, case):
     database = connect(kind)
@@ -188,6 +189,7 @@ def test_a_change_is_seen_and_undone(connect, kind, case):
     assert database.rows.limits == []
 
 
+@pytest.mark.slow
 def test_postgres_compares_and_empties_a_table_that_is_created_later(connect):
     database = connect("postgres")
     database.run("create table a(x int);")
@@ -200,6 +202,7 @@ def test_postgres_compares_and_empties_a_table_that_is_created_later(connect):
         assert database.read() == {"a": []}
 
 
+@pytest.mark.slow
 def test_postgres_restores_each_of_two_saved_copies(connect):
     database = connect("postgres")
     database.run("create table a(x int); insert into a values (1);")

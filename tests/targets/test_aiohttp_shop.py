@@ -102,6 +102,7 @@ def hunted(folder: Path, *words: str) -> Path:
     return minimal
 
 
+@pytest.mark.slow
 def test_the_oversell_is_found_shrunk_replayed_and_read_by_the_command(tmp_path: Path) -> None:
     (tmp_path / "pyproject.toml").write_text("[tool.demi]\nmax_replays = 120\n")
     minimal = hunted(tmp_path)

@@ -63,6 +63,7 @@ def test_traces_are_equal_over_six_hash_seeds_and_two_processes() -> None:
     assert len({digests(seed) for seed in (0, 1, 2, 3, 77, 12345) for _ in range(2)}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "bug", "off", "wanted"),
     [

@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes.launch import missing
 from demi.trace.codec import load
 from tests.starter import run_demi
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 TIMEOUT_SECONDS = 3600
 
 

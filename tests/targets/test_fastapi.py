@@ -52,6 +52,7 @@ def found(careful: bool, runs: int) -> list[str]:
         subject.world.close()
 
 
+@pytest.mark.slow
 def test_the_oversell_is_found_and_the_careful_stock_is_clean() -> None:
     assert found(False, 12)[0] == "NoOversell"
     assert found(True, 12) == []

@@ -76,6 +76,7 @@ def test_the_document_has_these_numbers() -> None:
         assert [*csv.reader(file)] == [papers.HEAD, *rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "bug"),
     [
@@ -100,6 +101,7 @@ def test_a_packet_that_was_given_away_cannot_be_changed() -> None:
     assert "count changed a message after sending it to log" in why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "snapshots", "states"),
     [
@@ -176,6 +178,7 @@ def test_tables_are_balanced_and_change_little() -> None:
 LOOP = "arrive/livelock"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "circle"),
     [("", 0), ("no-bounce", 15), pytest.param("no-sequence", 110, marks=pytest.mark.slow)],
@@ -206,12 +209,14 @@ def test_packets_do_not_disturb_each_other_unless_one_overtakes(
         assert all(end.startswith(("crash/Assert", LOOP)) for end in ends if end)
 
 
+@pytest.mark.slow
 def test_with_full_reversal_packets_arrive_too() -> None:
     small = (case for case in cases(1) if case["graph"] in ("ring4", "diamond"))
     among = ({**case, "partial": False} for case in small)
     assert outcomes(among) == Counter({"": 83})
 
 
+@pytest.mark.slow
 def test_a_link_may_fail_at_any_time_and_its_ends_notice_one_after_the_other() -> None:
     """What was sent over it at that moment is lost; nothing else is, and nothing circles."""
     among = [

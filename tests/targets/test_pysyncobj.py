@@ -367,10 +367,12 @@ def test_a_small_search_finds_two_leaders() -> None:
     assert first_violation("ElectionSafety", 100) == ("ElectionSafety" if FORGETS_VOTES else "")
 
 
+@pytest.mark.slow
 def test_a_small_search_finds_a_commit_that_goes_back() -> None:
     assert first_violation("CommitMonotonic", 50) == ("CommitMonotonic" if COMMIT_GOES_BACK else "")
 
 
+@pytest.mark.slow
 def test_equal_seeds_do_equal_things_under_any_hash_seed() -> None:
     code = "from tests.targets.test_pysyncobj import fingerprint_of_runs as f; print(f())"
     seen = {

@@ -97,6 +97,7 @@ def test_settings_that_make_no_sense_are_refused() -> None:
         TARGET.make({"nodes": 0, "tick": 0.1})
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not HAS_84, reason="the defect is fixed in releases after 0.3.15")
 def test_the_forgotten_vote_is_found_and_replayed(tmp_path: Path) -> None:
     def demi(*words: str) -> tuple[int, str]:

@@ -161,6 +161,7 @@ def hunt(bug: str, seeds: range, strategy: str = "", **settings: Any) -> list[st
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [pytest.param(bug, marks=[pytest.mark.slow] * (bug == "raft-56")) for bug in TARGET.bugs]
 )

@@ -49,6 +49,7 @@ def shrunk():
     return minimize(subject, record_run(subject, plan, number))
 
 
+@pytest.mark.slow
 def test_w1_is_shrunk_within_150_replays(shrunk) -> None:
     assert shrunk.replays <= 150  # all of them, those of the certificate too
 

@@ -29,6 +29,7 @@ def plan_of(bug: str, seed: int) -> tuple[Subject, FuzzPlan]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BY_HAND)
 @pytest.mark.parametrize("seed", [1, 1000])
 def test_each_bug_is_found_and_shrunk_to_the_optimum_or_below(bug: str, seed: int) -> None:
@@ -61,6 +62,7 @@ def test_jobs_come_to_their_end_in_spite_of_a_recovery() -> None:
     assert finished > 3
 
 
+@pytest.mark.slow
 def test_a_late_task_of_a_stage_that_had_a_choice_counts_in_the_next() -> None:
     found = demi.fuzz(TARGET, bug="late-duplicate", runs=20, seed=1).violations[0]
     assert found.violation.fingerprint.startswith("crash/IllegalStateException@_finished")
@@ -68,6 +70,7 @@ def test_a_late_task_of_a_stage_that_had_a_choice_counts_in_the_next() -> None:
     assert not demi.fuzz(TARGET, settings={"extra": 1, "jobs": 3, "workers": 4}, runs=60, seed=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "few", "many"),
     [

@@ -31,6 +31,7 @@ DOCTORS: dict[str, Any] = {
 }
 
 
+@pytest.mark.slow
 def test_write_skew_is_found_where_the_level_allows_it() -> None:
     target = postgres("doctors", **DOCTORS).target
     found = {}
@@ -79,6 +80,7 @@ def test_a_typo_in_never_is_an_error_in_the_target() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_missing_server_is_named_with_the_command_that_installs_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -115,6 +117,7 @@ def test_each_random_transaction_writes_what_it_has_read_and_no_value_twice() ->
     assert len(written) == 200
 
 
+@pytest.mark.slow
 def test_an_unknown_level_and_a_wrong_schema_are_named() -> None:
     with pytest.raises(TargetError, match="level called 'snapshot'"):
         postgres("t", schema="", transactions={}, level="snapshot")

@@ -83,6 +83,7 @@ def closure(edges: set[tuple[int, int]], count: int) -> set[tuple[int, int]]:
     return reach
 
 
+@pytest.mark.slow
 @given(traces())
 def test_every_answer_agrees_with_the_naive_closure(trace: Trace) -> None:
     causality, count = Causality(trace), len(trace)

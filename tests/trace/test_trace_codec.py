@@ -110,6 +110,7 @@ def small(steps: int = 3) -> Trace:
     return Trace(RunHeader("raft", {}, NODES), body, Footer(Verdict.NOT_FOUND, "quiescence", steps))
 
 
+@pytest.mark.slow
 @given(traces())
 def test_what_is_written_is_read_back(trace: Trace) -> None:
     data = encode(trace)
@@ -117,6 +118,7 @@ def test_what_is_written_is_read_back(trace: Trace) -> None:
     assert encode(loads(data)) == data
 
 
+@pytest.mark.slow
 @given(traces(), st.data())
 def test_any_prefix_is_refused_or_read_as_what_it_holds(trace: Trace, data: st.DataObject) -> None:
     whole = encode(trace)

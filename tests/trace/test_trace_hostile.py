@@ -146,6 +146,7 @@ def test_an_endless_line() -> None:
     assert "too large" in refused(b" " * (LINE_BYTES_MAX + 1)).what
 
 
+@pytest.mark.slow
 def test_a_gzip_bomb_is_not_unpacked(tmp_path: Path) -> None:
     zeros = b'{"id":"n1!t#%d","msg":"' + b"0" * (4 << 20) + b'"}\n'
     body = b"".join(zeros % nth for nth in range(1, GZIP_FREE_BYTES // len(zeros) + 3))

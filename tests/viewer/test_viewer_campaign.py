@@ -118,6 +118,7 @@ def fuzz(tmp_path: Path, *words: object) -> Terminal:
     return Terminal("fuzz", TOY, "--out", tmp_path, "--seed", 1, *words, "--ui")
 
 
+@pytest.mark.slow
 def test_a_hunt_is_watched_left_and_goes_on(tmp_path: Path) -> None:
     terminal = fuzz(tmp_path, "--bug", "none", "-n", 10_000_000, "-j", 1)
     terminal.wait_for("violations so far: 0")
@@ -129,6 +130,7 @@ def test_a_hunt_is_watched_left_and_goes_on(tmp_path: Path) -> None:
     assert b"interrupted after" in terminal.said
 
 
+@pytest.mark.slow
 def test_ctrl_c_on_the_screen_stops_the_work(tmp_path: Path) -> None:
     terminal = fuzz(tmp_path, "--bug", "none", "-n", 10_000_000, "-j", 2)
     terminal.wait_for("violations so far: 0")
@@ -138,6 +140,7 @@ def test_ctrl_c_on_the_screen_stops_the_work(tmp_path: Path) -> None:
     assert b"interrupted after" in terminal.said
 
 
+@pytest.mark.slow
 def test_a_screen_that_is_killed_costs_nothing_but_itself(tmp_path: Path) -> None:
     terminal = fuzz(tmp_path, "--bug", "none", "-n", 10_000_000, "-j", 1)
     terminal.wait_for("violations so far: 0")
@@ -163,6 +166,7 @@ def test_a_campaign_that_dies_takes_its_screen_along(tmp_path: Path) -> None:
     assert terminal.end() == -signal.SIGKILL
 
 
+@pytest.mark.slow
 def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
     words = ("raft", "--set", "nodes=3", "--bound", "timers=4", "--bound", "steps=40")
     # `auto` may have moved on to a search without a tree by the time that the screen appears.
@@ -179,6 +183,7 @@ def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
     )  # the numbers before it wrap it or not
 
 
+@pytest.mark.slow
 def test_without_a_terminal_a_line_says_so(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "fuzz", TOY, "-n", "3", "--bug", "none", "--ui"],

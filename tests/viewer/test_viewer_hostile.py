@@ -33,6 +33,7 @@ def enemy() -> Trace:
     return Trace(header, entries, Footer(Verdict.VIOLATED, NASTY, len(entries), violation))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "plain"),
     [
@@ -60,6 +61,7 @@ def test_no_screen_obeys_the_enemy(tmp_path: Path, size: tuple[int, int], plain:
     drive(path, play, size, ViewRequest(plain=plain))
 
 
+@pytest.mark.slow
 def test_a_body_of_a_megabyte_can_be_passed_and_read(tmp_path: Path) -> None:
     body = "".join(f"line {n} of a body;" for n in range(60_000))
     assert len(body) > 1_000_000

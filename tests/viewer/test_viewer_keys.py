@@ -197,6 +197,7 @@ def test_the_mouse_selects_scrolls_and_presses_the_bottom_line() -> None:
     drive(MCS, play)
 
 
+@pytest.mark.slow
 def test_themes_change_colours_and_never_the_text() -> None:
     async def play(session: Session) -> None:
         before = session.text()
@@ -221,6 +222,7 @@ def test_without_colour_the_marks_say_it_all(monkeypatch: pytest.MonkeyPatch) ->
     drive(MCS, play)
 
 
+@pytest.mark.slow
 def test_resizing_while_it_is_drawn_keeps_the_selected_step_in_sight() -> None:
     async def play(session: Session) -> None:
         await session.press("g", "J", "J")

@@ -153,6 +153,7 @@ async def until(session: Session, holds: Callable[[], bool]) -> None:
         await session.pilot.pause(0.01)
 
 
+@pytest.mark.slow
 def test_choosing_another_event_compares_and_can_be_saved(tmp_path: Path) -> None:
     path = tmp_path / "found.min.jsonl"
     save(load(MCS), path)
@@ -199,6 +200,7 @@ def test_a_directory_that_cannot_be_written_is_said(tmp_path: Path) -> None:
         drive(MCS, play, (100, 30), live=live)
 
 
+@pytest.mark.slow
 def test_the_run_that_passes_is_shown_beside_the_one_that_fails() -> None:
     async def play(session: Session) -> None:
         await session.press("p")

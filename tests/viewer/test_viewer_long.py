@@ -68,6 +68,7 @@ def test_opening_reads_few_lines(longer: Path, decoded: list[int]) -> None:
     assert len(decoded) < ENOUGH
 
 
+@pytest.mark.slow
 def test_what_is_kept_of_decoded_lines_is_bounded(longer: Path) -> None:
     source = TraceFile(longer)
     for at in range(len(source)):

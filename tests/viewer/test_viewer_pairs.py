@@ -99,6 +99,7 @@ def test_runs_of_one_trace_are_folded_and_a_jump_unfolds() -> None:
     assert model.step == 1691, "a search looks into folds"
 
 
+@pytest.mark.slow
 def test_all_rows_of_both_are_drawn_within_the_width() -> None:
     model = make_comparison_model(open_trace(ORIGINAL), open_trace(MCS), False)
     model.fold()
@@ -185,6 +186,7 @@ def test_traces_that_have_nothing_in_common_are_refused(tmp_path: Path) -> None:
         make_comparison_model(open_trace(MCS), open_trace(tmp_path / "o"), False)
 
 
+@pytest.mark.slow
 def test_two_traces_are_printed_where_there_is_no_terminal() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "view", ORIGINAL, MCS],

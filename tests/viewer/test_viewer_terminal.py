@@ -16,6 +16,7 @@ from viewing import RAFT, ROOT
 MCS = RAFT / "raft-45.min.jsonl"
 
 
+@pytest.mark.slow
 def test_it_opens_answers_and_gives_the_terminal_back() -> None:
     terminal = Terminal("view", MCS)
     terminal.wait_for("both leader of term 2")
@@ -28,6 +29,7 @@ def test_it_opens_answers_and_gives_the_terminal_back() -> None:
     assert terminal.restored
 
 
+@pytest.mark.slow
 def test_a_key_stops_in_a_debugger_and_comes_back() -> None:
     terminal = Terminal("view", MCS, "--at", "20")
     terminal.wait_for("step 20/22")
@@ -42,6 +44,7 @@ def test_a_key_stops_in_a_debugger_and_comes_back() -> None:
     assert terminal.restored
 
 
+@pytest.mark.slow
 def test_a_pinned_trace_is_pinned_before_the_screen_opens(tmp_path: Path) -> None:
     """The target, asked in a child of the viewer, runs under the recorded hash seed and opens no viewer."""
     pinned = tmp_path / "pinned.jsonl"
@@ -57,6 +60,7 @@ def test_a_pinned_trace_is_pinned_before_the_screen_opens(tmp_path: Path) -> Non
     assert terminal.restored
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_killed_viewer_gives_the_terminal_back(number: int) -> None:
     terminal = Terminal("view", MCS)
@@ -66,6 +70,7 @@ def test_a_killed_viewer_gives_the_terminal_back(number: int) -> None:
     assert terminal.restored
 
 
+@pytest.mark.slow
 def test_a_terminal_that_goes_away_ends_it() -> None:
     terminal = Terminal("view", MCS)
     terminal.wait_for("both leader of term 2")
@@ -117,6 +122,7 @@ def test_what_cannot_be_shown_is_said_before_the_screen_changes(
     assert said in terminal.said.decode()
 
 
+@pytest.mark.slow
 def test_no_colour_is_asked_for() -> None:
     terminal = Terminal("--color", "never", "view", MCS)
     terminal.wait_for("both leader of term 2")
@@ -126,6 +132,7 @@ def test_no_colour_is_asked_for() -> None:
     assert all(len(set(shade)) == 1 for shade in shades), "only greys"
 
 
+@pytest.mark.slow
 def test_an_error_inside_gives_the_terminal_back_and_is_reported() -> None:
     program = (
         "import sys\nfrom demi.cli.main import perform\nfrom demi.viewer.model import ViewerModel\n"

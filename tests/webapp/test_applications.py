@@ -246,6 +246,7 @@ def first_violation(subject, plan, runs):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "key", "last"),
     [
@@ -298,6 +299,7 @@ def test_a_planted_race_is_found_and_repeats(source, key, last, tmp_path, monkey
     assert not list(tmp_path.glob("*.db"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [20, pytest.param(200, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     "source",
@@ -317,6 +319,7 @@ def test_the_right_form_is_clean(source, runs, tmp_path, monkeypatch):
         assert first_violation(subject, plan, runs) is None
 
 
+@pytest.mark.slow
 def test_a_locked_database_can_be_opened(tmp_path, monkeypatch):
     alone = """
 @app.post("/items")
@@ -329,6 +332,7 @@ def add(item: Item):
         assert len(subject.target.scope.before(subject.config)) == 1  # it succeeds
 
 
+@pytest.mark.slow
 def test_a_run_begins_with_the_tables_of_the_project_and_leaves_them(tmp_path, monkeypatch):
     with sqlite3.connect(tmp_path / "bank.db") as real:
         real.execute("CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER)")
@@ -341,6 +345,7 @@ def test_a_run_begins_with_the_tables_of_the_project_and_leaves_them(tmp_path, m
     assert (tmp_path / "bank.db").read_bytes() == before
 
 
+@pytest.mark.slow
 def test_a_client_that_waits_for_an_answer_asks_on_another_connection(tmp_path, monkeypatch):
     item = {"operation": "POST /items", "method": "POST", "path": "/items", "body": {"name": "ann"}}
     with subject_of(SHOP.replace("LOCK:", "gate:"), tmp_path, monkeypatch) as (subject, _):
@@ -407,6 +412,7 @@ async def news(socket): pass
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "said"),
     [
@@ -445,6 +451,7 @@ class Open:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("right", "key"), [(False, "wrong state: memory market_app.items"), (True, "")]
 )

@@ -10,12 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes.launch import missing
-from demi.servers.databases import installed
-
 pytestmark = pytest.mark.slow
-needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
-needs_redis = pytest.mark.skipif(installed("redis-server") is None, reason="no redis-server")
+needs_processes = pytest.mark.needs("ptrace")
+needs_redis = pytest.mark.needs("redis")
 
 
 def demi(folder: Path, *arguments: str, python: str = sys.executable, **variables: str):

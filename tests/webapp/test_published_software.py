@@ -16,7 +16,7 @@ from demi.core.errors import ExitCode
 
 from .test_first_contact import demi, needs_processes, needs_redis
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.needs("install")
 REPOSITORY = Path(__file__).parents[2]
 WORKERS = Path(__file__).with_name("workers")
 

@@ -54,6 +54,7 @@ app = Starlette(
 """
 
 
+@pytest.mark.slow
 def test_a_starlette_application_with_hosts_and_parsed_bodies(tmp_path, monkeypatch) -> None:
     (tmp_path / "notes_app.py").write_text(NOTES)
     monkeypatch.chdir(tmp_path)

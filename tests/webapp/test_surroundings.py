@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from demi.interpose.processes.program import Server
-from demi.servers.installed import installed
 from demi.webapp.exceptions import find_variable_in
 from demi.webapp.multiprocess.command import served_application
 from demi.webapp.multiprocess.deployment import Deployment
@@ -68,7 +67,7 @@ def test_only_variables_that_the_project_names_are_passed_on(
     assert found.addresses == ["postgres://real.example.com/shop"]
 
 
-@pytest.mark.skipif(installed("redis-server") is None, reason="redis-server is not installed")
+@pytest.mark.needs("redis")
 def test_the_env_file_above_the_project_names_its_servers(tmp_path: Path) -> None:
     (tmp_path / "backend").mkdir()
     (tmp_path / "backend/shop.py").write_text(CODE, "utf-8")

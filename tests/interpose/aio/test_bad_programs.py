@@ -83,6 +83,7 @@ async def raises(host: Host) -> None:
     raise ValueError("no")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("main", "error", "place", "said"),
     [
@@ -392,6 +393,7 @@ def target_of(main: Any) -> Target:
     return Target("bad", "a program", make, lambda config: (), lambda config: profile)
 
 
+@pytest.mark.slow
 def test_a_campaign_goes_on_after_a_program_that_blocks() -> None:
     subject = Subject(target_of(blocks), {})
     try:

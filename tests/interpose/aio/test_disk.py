@@ -169,6 +169,7 @@ CALLS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None, derandomize=True, database=None, max_examples=150)
 @given(ops=CALLS, power=st.booleans())
 def test_a_node_finds_again_what_its_crash_leaves(

@@ -210,6 +210,7 @@ def compared(seeds: range) -> int:
     return done
 
 
+@pytest.mark.slow
 def test_what_a_program_does_as_the_run_ends_is_no_part_of_the_last_step() -> None:
     """A client still waits for its connection; it is told of the end, and would say goodbye."""
     assert compared(range(115, 116)) == 1

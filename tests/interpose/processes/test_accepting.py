@@ -11,11 +11,10 @@ import pytest
 
 import demi
 from demi.authoring.programs import processes_in
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 HERE = Path(__file__).parent
 SERVER = f"{sys.executable} -I -S forked.py"
 CLIENT = "bash -c 'exec 3<>/dev/tcp/{s}/700; echo >&3; cat <&3'"
@@ -46,6 +45,7 @@ def test_the_next_connection_passes_over_workers(way: str, ordinary: str, passed
     world.close()
 
 
+@pytest.mark.slow
 def test_a_hunt_tries_other_workers_and_an_exploration_says_that_it_does_not() -> None:
     nodes: Any = {"s": f"{SERVER} epoll", "c": None}
     options: Any = {"items": (3, 3), "spacing": (30, 30), "steps": 100}  # They do not overlap.

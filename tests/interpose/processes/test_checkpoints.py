@@ -27,14 +27,13 @@ from demi.interpose.processes.checkpoints import branching
 from demi.interpose.processes.checkpoints.branching import MEMORY_VARIABLE, BranchingWorld
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.trace.codec import load, save
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 HERE = Path(__file__).parent
 PYTHON = [sys.executable, "-S", "-u"]
 COMMANDS = ["write", "sync", "signal_itself", "delete", "end_child", "show"]
@@ -180,6 +179,7 @@ def traced_by(pid: int) -> list[int]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "close"])
 def test_no_frozen_process_outlives_its_world(how: str) -> None:
     script = (

@@ -53,6 +53,7 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_services_run_with_the_files_of_their_folder(programs: Path, file: Path) -> None:
     shutil.copy(programs / "counter", file.parent / "app")
     made, left_out = read_compose(file)

@@ -10,11 +10,10 @@ from pathlib import Path
 import pytest
 
 from demi.core.errors import TargetError
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 
 
 def write(folder: Path, files: dict[str, str]) -> None:

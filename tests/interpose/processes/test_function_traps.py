@@ -63,6 +63,7 @@ def compile_go(source: Path, folder: Path, mode: str = "exe") -> Path:
     return program
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["exe", pytest.param("pie", marks=pytest.mark.slow)])
 def test_a_goroutine_waits_while_the_others_go_on(programs, tmp_path, mode):
     program = compile_go(Path(__file__).with_name("two_steps.go"), tmp_path, mode)

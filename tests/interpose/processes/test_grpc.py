@@ -78,6 +78,7 @@ PAIR = ("ann", "bank")
 AGAIN = ("ann/2", 1, 200, 200)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "calls"),
     [
@@ -99,6 +100,7 @@ def test_a_retry_pays_twice_where_only_the_answer_was_lost(
     assert run(fault) == calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [demi.duplicate(*PAIR), demi.wrong_status(*PAIR, status=503)])
 def test_what_http2_cannot_do_is_refused_by_name(programs: Path, fault: External) -> None:
     with pytest.raises(

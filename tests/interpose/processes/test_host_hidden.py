@@ -13,11 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 
 
 def last_line(command, beside=Path(), seed=0):
@@ -72,6 +71,7 @@ result = dict(same=same, new=os.stat(".").st_ino != first, names=names[:20], cou
 """
 
 
+@pytest.mark.slow
 def test_inode_numbers_and_directory_order_are_the_same_on_another_file_system(monkeypatch):
     on_disk = evaluate(FILE_NUMBERS)
     assert on_disk["same"] and on_disk["new"] and on_disk["count"] == 1500 and on_disk["left"] == []

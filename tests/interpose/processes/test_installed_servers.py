@@ -147,6 +147,7 @@ def place() -> Iterator[Path]:
         yield Path(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SERVERS)
 def test_an_installed_server_answers_and_repeats(name: str, place: Path) -> None:
     one = SERVERS[name]

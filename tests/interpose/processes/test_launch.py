@@ -7,8 +7,6 @@ import sys
 
 import pytest
 
-from demi.interpose.processes.launch import missing
-
 IN_A_TERMINAL = """
 import fcntl, os, termios
 from demi.interpose.processes.launch import Command, launch
@@ -26,7 +24,7 @@ os._exit(0)
 """
 
 
-@pytest.mark.skipif(bool(missing()[0]), reason="programs cannot be traced here")
+@pytest.mark.needs("ptrace")
 def test_a_program_has_no_terminal_and_its_own_group_in_the_same_session():
     command = [sys.executable, "-u", "-c", IN_A_TERMINAL]
     done = subprocess.run(

@@ -19,11 +19,10 @@ from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 PYTHON = f"{sys.executable} -I -S"
 
 
@@ -120,6 +119,7 @@ def test_a_crash_that_is_aimed_inside_a_request_waits_for_it(world: ProcessWorld
     assert world.allowed(crash)
 
 
+@pytest.mark.slow
 def test_a_hunt_interrupts_requests_by_itself_and_an_exploration_when_it_is_asked_to() -> None:
     target = counter()
     subject = Subject(target, configure(target))

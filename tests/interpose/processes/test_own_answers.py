@@ -57,6 +57,7 @@ def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPat
     assert "b 66" in str(with_them)
 
 
+@pytest.mark.slow
 def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also at their times; and the standard input is none of the streams that have nothing."""
     command = [sys.executable, "-S", "talking.py"]

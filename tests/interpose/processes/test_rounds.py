@@ -48,6 +48,7 @@ def test_the_same_with_and_without(
     assert _run(programs) == (shipped, 0)
 
 
+@pytest.mark.slow
 def test_what_is_written_in_a_round_ends_its_event(monkeypatch: pytest.MonkeyPatch) -> None:
     command = [sys.executable, "-S", "beating.py"]
     servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}

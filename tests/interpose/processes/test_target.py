@@ -228,6 +228,7 @@ def test_errors_and_files_are_no_part_of_an_answer(world: ProcessWorld) -> None:
     assert world.speech[world.index["shell"]].lines == ["wrong", "right", "lost"]
 
 
+@pytest.mark.slow
 def test_the_system_call_where_two_runs_part_is_named_with_its_stack(world: ProcessWorld) -> None:
     count = itertools.count()
 

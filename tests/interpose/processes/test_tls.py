@@ -16,7 +16,6 @@ import demi
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
 from demi.interpose.framing import tls
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.start_date import choose_date, find_certificates, parse_date
 from demi.interpose.processes.world import ProcessWorld
@@ -24,7 +23,7 @@ from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.tcp import WINDOW
 from demi.scheduler.execute import Subject, record
 
-pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+pytestmark = pytest.mark.needs("ptrace")
 PYTHON = [sys.executable, "-S"]
 ISSUED = datetime(2031, 5, 6, tzinfo=UTC)
 
@@ -66,6 +65,7 @@ def get(world: ProcessWorld, size: int, fault: str = "") -> tuple[list[str], str
     return labels, world.speech[1].lines[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "ciphers"),
     [
@@ -92,6 +92,7 @@ def test_a_response_may_be_larger_than_the_window() -> None:
         assert get(world, 2 * WINDOW)[1] == f"200 {2 * WINDOW}"
 
 
+@pytest.mark.slow
 def test_records_pass_unchanged_if_their_cipher_is_unknown() -> None:
     with closing(https_world("TLSv1_2", "ECDHE-ECDSA-AES128-SHA")) as world:
         labels, printed = get(world, 5)

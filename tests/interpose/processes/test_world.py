@@ -172,6 +172,7 @@ def test_a_schedule_of_processes_can_be_recorded_twice_with_the_same_bytes(progr
         subject.world.close()
 
 
+@pytest.mark.slow
 def test_a_thread_that_spins_lets_another_one_go_on(
     programs: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -227,6 +228,7 @@ def test_time_passes_while_a_program_only_runs(
     assert not (tmp_path / "loops.txt").exists()
 
 
+@pytest.mark.slow
 def test_a_program_that_never_rests_is_named(
     programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

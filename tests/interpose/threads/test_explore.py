@@ -129,6 +129,7 @@ CASES: dict[str, tuple[Sequence[str], Sequence[External]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", one_in(2, CASES))
 def test_every_final_state_is_reached(case: str, tmp_path: Path) -> None:
     mains, externals = CASES[case]

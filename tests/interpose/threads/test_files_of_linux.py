@@ -187,6 +187,7 @@ def by_hand(program: Path) -> dict[str, Any]:
     return module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["calls", "descriptors", "locks"])
 def test_random_calls_answer_as_on_linux(
     kind: str, program: Path, world: Any, tmp_path: Path

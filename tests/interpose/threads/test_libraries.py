@@ -147,6 +147,7 @@ def go(): OUT.append(urllib.request.urlopen("http://shop:5000/left/tea").read())
 """
 
 
+@pytest.mark.slow
 def test_flask_serves_with_its_own_server(tmp_path: Path) -> None:
     world = world_of(tmp_path, FLASK, "flask", {"shop": "serve", "client": "idle"})
     assert play(world, 1) == play(world, 2) == [b'{"tea":3}\n']
@@ -278,6 +279,7 @@ def serve():
 """
 
 
+@pytest.mark.slow
 def test_two_nodes_have_fastapi_each(tmp_path: Path) -> None:
     """Their models are of two copies of pydantic, over one core; httpx imports httpcore in the first run."""
     for name in ("fastapi", "uvicorn", "httpx"):

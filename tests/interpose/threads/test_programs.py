@@ -95,6 +95,7 @@ def test_http_is_recognized(monkeypatch: pytest.MonkeyPatch) -> None:
     world.close()
 
 
+@pytest.mark.slow
 def test_what_a_real_client_says_is_recognized() -> None:
     pytest.importorskip("redis", reason="redis-py is not installed")
     programs = PROGRAMS.with_name("redis_programs.py")

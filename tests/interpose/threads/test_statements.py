@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import demi
 from demi.core.events import External, Kind, number
 from demi.fuzzer.plan import FuzzPlan
@@ -156,6 +158,7 @@ def call():
 """
 
 
+@pytest.mark.slow
 def test_a_check_in_front_of_a_lock_is_found_though_no_module_is_named(tmp_path: Path) -> None:
     path = tmp_path / "readers.py"
     path.write_text(READERS)

@@ -267,6 +267,7 @@ def walk(world: ThreadsWorld, seed: int, faults: bool = True) -> list[tuple[str,
     return record
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timers", ["ordered", "free", "bounded(0.25)"])
 def test_the_same_seed_gives_the_same_run(timers: str, tmp_path: Path) -> None:
     world = make(tmp_path, timers=timers)
@@ -278,6 +279,7 @@ def test_the_same_seed_gives_the_same_run(timers: str, tmp_path: Path) -> None:
     assert len({name for run in runs for name, _, _ in run}) >= 15
 
 
+@pytest.mark.slow
 def test_the_hash_seed_does_not_matter(tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from tests.interpose.threads.test_world import make, walk;"
@@ -397,6 +399,7 @@ def test_what_a_node_sent_before_its_crash_arrives(world: ThreadsWorld) -> None:
     assert world.observe().state(0) == (("ok a", ""), ())
 
 
+@pytest.mark.slow
 def test_what_arrived_too_late_for_a_crashed_node_is_lost(world: ThreadsWorld) -> None:
     world.reset(1)
     faults = [External(kind, ("n2",)) for kind in (Kind.CRASH, Kind.RESTART)]
@@ -655,6 +658,7 @@ def test_what_the_outside_cannot_do_is_refused(world: ThreadsWorld) -> None:
         ThreadsWorld({"1": Program("x:y")})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("locks", "finds"), [("none", "MoneyKept"), ("held", "NoDeadlock")])
 def test_the_example_is_found_shrunk_and_replayed(locks: str, finds: str, tmp_path: Path) -> None:
     def demi(*words: str) -> tuple[int, str]:

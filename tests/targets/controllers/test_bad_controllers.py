@@ -134,6 +134,7 @@ def test_one_that_writes_without_end_is_stopped(tmp_path: Path, hold: Hold) -> N
     world.close()
 
 
+@pytest.mark.slow
 @BOTH
 def test_one_that_spins_on_the_clock_is_stopped(tmp_path: Path, hold: Hold) -> None:
     world = world_of(tmp_path, "\n    while True: time.time()", hold)
@@ -151,6 +152,7 @@ def test_one_that_spins_on_the_clock_is_stopped(tmp_path: Path, hold: Hold) -> N
 ENDLESS_CHAT = "\n    while c.sendall(ECHO) is None and c.recv(4096): pass"
 
 
+@pytest.mark.slow
 @BOTH
 def test_one_that_answers_every_answer_is_a_storm(tmp_path: Path, hold: Hold) -> None:
     with pytest.raises(TargetError, match="has not finished its handshake after 20000 messages"):

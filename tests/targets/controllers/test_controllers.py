@@ -36,6 +36,7 @@ def handshake(controller: Controller, dpid: int) -> list[int]:
     return [kind for _, kind, _ in [*first, *messages(controller.collect())]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hold", [in_process, black_box])
 def test_an_application_talks_to_a_switch(hold, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     controller = hold("c1", [app(tmp_path, "barrier_app", BARRIER.format(packet="pass"))])
@@ -83,6 +84,7 @@ def test_the_same_calls_give_the_same_bytes(tmp_path: Path) -> None:
     assert runs[0][1] == 7.0
 
 
+@pytest.mark.slow
 def test_an_exception_of_a_handler_surfaces_with_its_place(tmp_path: Path) -> None:
     controller = in_process(
         "c1", [app(tmp_path, "raises_app", BARRIER.format(packet="event.msg.nothing"))]
@@ -99,6 +101,7 @@ def test_an_exception_of_a_handler_surfaces_with_its_place(tmp_path: Path) -> No
     assert trouble.where.startswith("Barrier.packet:")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "kind", "text"),
     [
@@ -126,6 +129,7 @@ def test_what_escapes_is_named(body: str, kind: str, text: str, tmp_path: Path) 
         assert found == []
 
 
+@pytest.mark.slow
 def test_a_handler_that_never_ends_is_set_aside(tmp_path: Path) -> None:
     text = BARRIER.format(packet="\n        while True: pass")
     controller = in_process("c1", [app(tmp_path, "loops_app", text)])
@@ -150,6 +154,7 @@ def test_a_wait_with_a_timeout_of_the_native_hub_never_ends(tmp_path: Path) -> N
     assert controller.apps()["Barrier"].woken == 0
 
 
+@pytest.mark.slow
 def test_applications_that_do_not_start_are_refused(tmp_path: Path) -> None:
     with pytest.raises(TargetError, match=r"application file .* does not exist"):
         in_process("c1", [tmp_path / "nothing.py"])
@@ -276,6 +281,7 @@ def test_a_child_that_dies_is_reported_and_its_tree_is_gone() -> None:
     assert gone(pid)
 
 
+@pytest.mark.slow
 def test_a_child_that_never_rests_is_ended_by_its_wall_budget() -> None:
     controller = child("c1", LISTEN + "\nwhile True: pass", wall=0.5)
     controller.start(0)

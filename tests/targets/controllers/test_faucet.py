@@ -31,6 +31,7 @@ def config(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hold", [in_process, pytest.param(black_box, marks=pytest.mark.slow)], ids=["held", "child"]
 )
@@ -52,6 +53,7 @@ def test_a_switch_is_provisioned(hold, config: Path) -> None:  # type: ignore[no
         controller.close()
 
 
+@pytest.mark.slow
 def test_runs_begin_anew_and_repeat(config: Path) -> None:
     controller = in_process("c1", config)
     runs = []

@@ -34,6 +34,7 @@ def arrives(world: NetworkWorld, src: str, dst: str) -> bool:
     return world.wiring.hosts[dst].heard == before + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["line:3", *(pytest.param(one, marks=pytest.mark.slow) for one in ("ring:3", "mesh:3"))]
 )

@@ -74,6 +74,7 @@ def test_the_second_firewall_matters_only_after_the_failure() -> None:
     assert decision.proposals == ()
 
 
+@pytest.mark.slow
 def test_without_a_solver_the_proposal_stays_and_the_missing_package_is_named(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -103,6 +104,7 @@ def test_a_lost_flow_is_renewed_by_asking_again() -> None:
     assert trace is not None and trace.externals == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "fewest"), [(0, 0), (1, 1), (3, 2), pytest.param(4, 2, marks=pytest.mark.slow)]
 )
@@ -143,6 +145,7 @@ def test_a_question_after_a_ban_does_not_arrive(tmp_path: Path) -> None:
     assert confirm_proposal(subject, proposal) is not None
 
 
+@pytest.mark.slow
 def test_a_cache_answers_in_place_of_the_server() -> None:
     """So the question of a second member is served, though it never reaches the server."""
     asked = [External(Kind.INJECT, (host,), "send", {"to": "db"}) for host in ("h1", "h3")]

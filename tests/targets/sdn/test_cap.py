@@ -34,6 +34,7 @@ def test_an_application_loses_what_it_chose_and_no_more(where: str) -> None:
         assert outcome(rule, where) == (*broken, COURSES[where])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", mostly_slow(RULES, "forward"))
 def test_two_events_show_the_choice(rule: str) -> None:
     pytest.importorskip("os_ken", reason="os-ken is an extra")
@@ -41,6 +42,7 @@ def test_two_events_show_the_choice(rule: str) -> None:
     assert outcome(rule, "cut by itself", 2) == (*broken, 11)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("domains", "said"), [("s1 s9", "no switch 's9'"), ("s1", "1 domains for 2 controllers")]
 )

@@ -93,6 +93,7 @@ def found(bug: str, runs: int = 300) -> tuple[Subject, Trace]:
     raise AssertionError(f"{bug} not found in {runs} runs")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", CASES)
 def test_a_case_is_found_shrunk_and_replayed(bug: str) -> None:
     subject, trace = found(bug)
@@ -114,6 +115,7 @@ def test_controllers_that_never_rest_are_minimized_in_few_replays() -> None:
     assert len([name for name in chosen if not name.startswith("ext:")]) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", CLEAN)
 def test_without_the_defect_nothing_breaks(bug: str) -> None:
     settings: dict[str, object] = {"variant": "mended" if bug in OS_KEN else "", "flaw": ""}
@@ -130,6 +132,7 @@ def test_without_the_defect_nothing_breaks(bug: str) -> None:
     assert [one_run(subject, plan, number).violation for number in range(2)] == [None, None]
 
 
+@pytest.mark.slow
 def test_of_a_storm_only_the_inputs_are_left_out() -> None:
     """Each of its hundreds of hops is needed; to say so of one after the other took half an hour."""
     settings = {"topology": "mesh:3", "count": 4, "storm": 100}
@@ -235,6 +238,7 @@ def test_a_network_from_a_file(tmp_path: Path) -> None:
     assert tuple(subject.world.names) == ("c1", "s1", "s2", "h1", "h2")
 
 
+@pytest.mark.slow
 def test_primary_and_backup_leave_no_folder_behind() -> None:
     code = (
         "from demi.targets.sdn import TARGET; from demi.target import configure; "

@@ -194,6 +194,7 @@ def heard(world: NetworkWorld) -> list[list[tuple[str, str]]]:
     return [controller.apps()["Beats"].heard for controller in world.controllers]
 
 
+@pytest.mark.slow
 def test_unmodified_controllers_send_each_other_datagrams(tmp_path: Path) -> None:
     world = beating(tmp_path)
     wait = External(Kind.INJECT, ("c1",), "wait", {"seconds": 1})

@@ -47,6 +47,7 @@ def drawn(made: NetworkWorld, invariant: str) -> list[str]:
     return draw(config, made, Violation(invariant, Detail((), "wrong"), 0))
 
 
+@pytest.mark.slow
 def test_a_black_hole_on_a_line() -> None:
     made = world("line:3")
     for switch, port in (("s1", 2), ("s2", 3), ("s3", 1)):

@@ -33,6 +33,7 @@ def recorded(topology: str, *inputs: External) -> Trace:
     return record(subject(topology), number(inputs), 1, strategy="test")
 
 
+@pytest.mark.slow
 def test_a_link_that_is_cut_changes_both_ends() -> None:
     (entry,) = recorded("line:2", CUT).entries
     assert entry.delta == {"port 2": "down"}

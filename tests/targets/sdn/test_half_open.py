@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from demi.core.events import External, Kind
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
@@ -63,10 +65,12 @@ def found(under: Subject, runs: int) -> set[str]:
     return {one.fingerprint.partition(":")[0] for one in seen if one}
 
 
+@pytest.mark.slow
 def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path) -> None:
     assert found(subject(tmp_path), 8) == {"crash/KeyError@packet"}
 
 
+@pytest.mark.slow
 def test_on_the_native_hub_the_application_is_not_told_of_it(tmp_path: Path) -> None:
     assert found(subject(tmp_path, hub_kill=False), 8) == set()
 

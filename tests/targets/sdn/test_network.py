@@ -467,6 +467,7 @@ def toy_target() -> Target:
     )
 
 
+@pytest.mark.slow
 def test_sixty_inputs_shrink_to_three_and_replay() -> None:
     target = toy_target()
     subject = Subject(target, {})

@@ -11,6 +11,7 @@ from demi.targets.sdn import TARGET
 pytest.importorskip("os_ken", reason="os-ken is an extra")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("order", "found"), [("heard", True), ("sorted", False)])
 def test_an_application_that_depends_on_the_order_is_found_without_any_input(
     order: str, found: bool

@@ -70,6 +70,7 @@ def test_which_graphs_any_tables_survive(
     assert decided(graph_of(given, to), Tables, most).possible is possible
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "cases"), [("ring:6", 119), ("grid:3", 13_831), ("cube:3", 0)])
 def test_what_groups_of_openflow_survive(name: str, cases: int) -> None:
     graph, most = question(find_topology(name), "h1", None)
@@ -175,6 +176,7 @@ def test_what_no_link_connects_is_not_lost() -> None:
     assert smallest(wiring, [pair for pair, _ in fates.known()], Policy(), 1) is None
 
 
+@pytest.mark.slow
 def test_the_groups_work_under_a_controller(tmp_path: Path) -> None:
     """os-ken installs what `demi resilience --out` wrote; `failures` walks its real groups."""
     pytest.importorskip("os_ken", reason="os-ken is an extra")

@@ -99,6 +99,7 @@ def change(wiring: Wiring, draw: random.Random) -> None:
     switch.message(messages.encode_flow_mod(mod), 0, 0.0)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(["line:3", "ring:3", "mesh:3"]), st.integers(0, 2**32))
 @settings(max_examples=60, deadline=None)
 def test_remembered_fates_are_those_by_definition(name: str, seed: int) -> None:

@@ -116,6 +116,7 @@ def copies_on(client):
     )
 
 
+@pytest.mark.slow
 def test_a_function_races_and_the_database_and_files_stay_as_without_demi(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = str(server.getsockname()[1])
@@ -158,6 +159,7 @@ def test_only_a_session_that_raced_something_passes(tmp_path, test, code):
     assert not project.traces()
 
 
+@pytest.mark.slow
 def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_the_fix(tmp_path):
     project = Project("quota", tmp_path)
     assert project.race().returncode == ExitCode.VIOLATION
@@ -174,6 +176,7 @@ def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_
     assert project.race().returncode == ExitCode.OK
 
 
+@pytest.mark.slow
 def test_what_a_worker_remembers_neither_hides_a_race_nor_makes_one(tmp_path):
     project = Project("tasks", tmp_path)
     done = project.race("--demi-strict", "-k", "remembering or rate_limit")
@@ -222,6 +225,7 @@ def test_other_platforms(tmp_path, platform):
     assert key == "account in charge" and "FOR UPDATE" in rows(trace, "caveat")[0]
 
 
+@pytest.mark.slow
 def test_httpx_with_a_rolled_back_fixture_under_pytest_asyncio(tmp_path):
     pytest.importorskip("pytest_asyncio")
     project = Project("wallet", tmp_path, "-p pytest_asyncio.plugin -o asyncio_mode=auto")
@@ -295,6 +299,7 @@ def test_redis(tmp_path):
     assert "3 of 3" in done.stdout
 
 
+@pytest.mark.slow
 def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     project = library(tmp_path)
     assert "5 passed" in project.race().stdout
