@@ -16,6 +16,8 @@ import struct
 from collections.abc import Callable
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
+from demi.core.open_flags import O_PATH
+
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 
@@ -59,7 +61,7 @@ class Channel:
         try:
             # The message is opened last and closed first: while it is there, so is its pipe.
             for number in reversed(numbers):
-                opened.append(os.open(f"/proc/{pid}/fd/{number}", os.O_PATH))
+                opened.append(os.open(f"/proc/{pid}/fd/{number}", O_PATH))
             if not os.readlink(f"/proc/self/fd/{opened[1]}").startswith(
                 f"/memfd:demi-request-{serial} "
             ):

@@ -50,7 +50,7 @@ _enforced: list[Enforcement] = []
 
 def available_enforcement() -> Enforcement:
     """Return what the kernel of this machine can enforce."""
-    if not IS_SUPPORTED or not hasattr(os, "O_PATH") or not os.path.isdir("/proc/self/fd"):
+    if not IS_SUPPORTED or not os.path.isdir("/proc/self/fd"):
         return Enforcement(reason="confinement needs Linux on x86-64 or arm64")
     if not seccomp.can_filter():
         return Enforcement(reason="this system does not allow seccomp filters")

@@ -12,6 +12,7 @@ import struct
 from collections.abc import Iterable
 
 from demi.confinement.syscalls import IS_SUPPORTED, syscall
+from demi.core.open_flags import O_PATH
 
 ABI_REFER = 2
 ABI_TRUNCATE = 3
@@ -68,7 +69,7 @@ class Ruleset:
     def _add(self, path: str, rights: int) -> None:
         """Add a Landlock rule that grants `rights` on a path, unless the path does not exist."""
         try:
-            descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+            descriptor = os.open(path, O_PATH | os.O_CLOEXEC)
         except OSError:
             return
         try:
