@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from demi.history.racing import read_tables, written_tables
-from demi.webapp.scenes.statements import parse_redis
-
-_CATALOG = re.compile(r"pg_|sqlite_|information_schema")
+from demi.databases.statements import ANY_TABLE, parse_redis, parse_sql
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +21,9 @@ class Access:
 
 def sql_accesses(sql: str, changed_rows: bool) -> list[Access]:
     """Return the accesses of an SQL statement."""
-    text = " ".join(re.sub(r"'(?:[^']|'')*'", "''", sql).lower().split())
-    if text.startswith(("create", "pragma", "alter", "drop")):
-        return []
-    found = [Access(table, False) for table in sorted(read_tables(text))]
-    found += [Access(table, True, changed_rows) for table in sorted(written_tables(text))]
-    return [access for access in found if not _CATALOG.match(access.table)]
+    statement = parse_sql(sql)
+    reads = [Access(table, False) for table in sorted(statement.reads - statement.writes)]
+    return [*reads, *(Access(table, True, changed_rows) for table in sorted(statement.writes))]
 
 
 def redis_accesses(words: Sequence[str]) -> list[Access]:
@@ -45,4 +38,8 @@ def count_conflicts(first: Sequence[Access], second: Sequence[Access]) -> int:
 
     An anomaly is a cycle of conflicts, so it takes at least two (Warszawski and Bailis, "ACIDRain", 2017).
     """
-    return sum(a.table == b.table and (a.writes or b.writes) for a in first for b in second)
+    return sum(
+        (a.table == b.table or ANY_TABLE in (a.table, b.table)) and (a.writes or b.writes)
+        for a in first
+        for b in second
+    )

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
+from demi.databases.statements import ANY_TABLE
 from demi.webapp.scenes.messages import Request, Response, SceneError, StartWorker
 from demi.webapp.scenes.racing_request import Access, RacingRequest
 from demi.webapp.scenes.scene import Scene, StartState, Tables
-from demi.webapp.scenes.statements import ANY_TABLE
 
 MAX_STATEMENTS = 6000
 

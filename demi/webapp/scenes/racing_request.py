@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
+from demi.databases.statements import Statement, parse_sql
 from demi.webapp.scenes.databases.base import Link, ProxyLink, wait_readable
 from demi.webapp.scenes.databases.sqlite import SqliteCopy, SqliteLink
 from demi.webapp.scenes.messages import (
@@ -20,7 +21,6 @@ from demi.webapp.scenes.messages import (
     WorkerFailure,
 )
 from demi.webapp.scenes.scene import Scene
-from demi.webapp.scenes.statements import Statement, parse_sql
 
 PATIENCE_SECONDS = 30.0
 """How long a request may be silent before its scene is given up. It never decides an order."""

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from demi.core.events import Event
 from demi.core.world import Step, World
+from demi.databases.statements import Statement
 from demi.webapp.scenes.messages import SQLITE
 from demi.webapp.scenes.racing_request import Access
-from demi.webapp.scenes.statements import Statement
 from demi.webapp.scenes.world import SceneWorld
 
 Preemption = tuple[int, int]

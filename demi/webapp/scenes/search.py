@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from demi.core.events import Event, Program
 from demi.core.invariant import Violation
+from demi.databases.statements import ANY_TABLE
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.trace.model import Trace
 from demi.webapp.scenes.messages import StaleWorkerError
@@ -20,7 +21,6 @@ from demi.webapp.scenes.schedules import (
     find_preemptions,
     rank_preemption_points,
 )
-from demi.webapp.scenes.statements import ANY_TABLE
 from demi.webapp.scenes.world import SceneWorld
 
 MAX_MINIMIZING_RUNS = 30

@@ -10,41 +10,6 @@ from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import is_local
 from demi.webapp.scenes.databases.sqlite import WHOLE_FILE, SqliteCopy
 from demi.webapp.scenes.messages import POSTGRES, SQLITE, Address, Snapshot
-from demi.webapp.scenes.statements import ANY_TABLE, parse_redis, parse_sql
-
-
-@pytest.mark.parametrize(
-    ("sql", "reads", "writes", "locks"),
-    [
-        ('SELECT "a"."x" FROM "a" INNER JOIN public.b ON 1', "a b", "", ""),
-        ("select * from a, b as c where x = 'update d set'", "a b", "", ""),
-        ("SELECT x FROM `a` WHERE id = 1 FOR UPDATE OF a", "a", "", "a"),
-        ("INSERT INTO a VALUES (1) ON CONFLICT (id) DO UPDATE SET x = 2", "", "a", "a"),
-        ("INSERT INTO a VALUES (1) ON DUPLICATE KEY UPDATE x = 2", "", "a", "a"),
-        ("/* it's a tag */ WITH n AS (UPDATE a SET x = 1) SELECT 1 FROM b", "b", "a", "a"),
-        ("DELETE FROM a WHERE id IN (SELECT id FROM b)", "a b", "a", "a"),
-        ("SELECT pg_advisory_xact_lock(7)", "", "", ANY_TABLE),
-        ("BEGIN IMMEDIATE", "", "", ANY_TABLE),
-        ("ROLLBACK TO SAVEPOINT s1", "", "", ""),
-    ],
-)
-def test_the_tables_of_a_statement(sql, reads, writes, locks):
-    statement = parse_sql(sql)
-    found = statement.reads, statement.writes, statement.locks
-    assert found == tuple(set(names.split()) for names in (reads, writes, locks))
-    assert not statement.ends_transaction
-
-
-def test_the_text_of_a_statement_does_not_depend_on_its_values():
-    first = parse_sql("UPDATE t1 SET at = '2031-01-01', n = 12 WHERE id IN (1, 2)")
-    assert first == parse_sql("UPDATE t1 SET at = 'it''s', n = 3.5 WHERE id IN (7, 8, 9)")
-    assert first.table == "t1"
-
-
-def test_redis_keys_of_one_pattern_conflict():
-    block = parse_redis([["MULTI"], ["INCR", "cart:17"], ["EXEC"]])
-    assert block.conflicts_with(parse_redis([["GET", "cart:4"]]))
-    assert not block.conflicts_with(parse_redis([["SET", "user:17", "x"]]))
 
 
 def test_routes_are_learned_from_path_parameters():

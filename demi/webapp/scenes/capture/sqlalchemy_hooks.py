@@ -14,10 +14,10 @@ import weakref
 from collections.abc import Container
 from typing import Any
 
+from demi.databases.statements import parse_sql
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
 from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, Snapshot
-from demi.webapp.scenes.statements import parse_sql
 
 _ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306), "mariadb": (MYSQL, 3306)}
 _connections: weakref.WeakSet[Any] = weakref.WeakSet()

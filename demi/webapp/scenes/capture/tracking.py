@@ -16,8 +16,8 @@ from ipaddress import ip_address
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from demi.databases.statements import Statement, parse_sql
 from demi.webapp.scenes.messages import POSTGRES, Address, Observation, Snapshot
-from demi.webapp.scenes.statements import Statement, parse_sql
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.capture.gate import Gate

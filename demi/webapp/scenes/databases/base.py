@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any
 
+from demi.databases.statements import ANY_TABLE, Statement
 from demi.webapp.scenes.messages import Address, Snapshot
-from demi.webapp.scenes.statements import ANY_TABLE, Statement
 
 Row = dict[str, Any]
 Query = Callable[[str], list[tuple[Any, ...]]]

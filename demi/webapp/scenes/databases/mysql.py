@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 
 from msgspec.structs import replace
 
+from demi.databases.statements import parse_sql
 from demi.interpose.framing.mysql import MySql
 from demi.webapp.scenes.databases.base import (
     COPY_PREFIX,
@@ -27,7 +28,6 @@ from demi.webapp.scenes.databases.base import (
 from demi.webapp.scenes.databases.drivers import OwnConnection
 from demi.webapp.scenes.databases.janitor import Janitor
 from demi.webapp.scenes.messages import Address, SceneError, Snapshot
-from demi.webapp.scenes.statements import parse_sql
 
 _COLUMNS = """
 select c.table_name, c.column_name, c.data_type from information_schema.columns c

@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 
 from msgspec.structs import replace
 
+from demi.databases.statements import parse_sql
 from demi.interpose.framing.databases import CANCEL, GSS, TLS, postgres_messages
 from demi.webapp.scenes.databases.base import (
     COPY_PREFIX,
@@ -31,7 +32,6 @@ from demi.webapp.scenes.databases.postgres_snapshot import (
     dump_tables,
 )
 from demi.webapp.scenes.messages import Address, SceneError, Snapshot
-from demi.webapp.scenes.statements import parse_sql
 
 _ABANDONED_COPIES = f"""
 select datname from pg_database d where datname ~ '^{COPY_PREFIX}[0-9a-f]{{16}}$'

@@ -14,12 +14,12 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from demi.databases.statements import parse_redis, redis_table
 from demi.interpose.framing.databases import Resp, read
 from demi.servers.installed import installed
 from demi.webapp.scenes.databases.base import ProxyLink, Row, ServerCopy, connect_socket
 from demi.webapp.scenes.databases.janitor import Janitor
 from demi.webapp.scenes.messages import Address, SceneError, Snapshot
-from demi.webapp.scenes.statements import parse_redis, redis_table
 
 MAX_KEYS = 10_000
 MIN_LIFETIME_MS = 600_000

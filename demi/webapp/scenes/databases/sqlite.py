@@ -6,9 +6,9 @@ import sqlite3
 from collections.abc import Collection
 from pathlib import Path
 
+from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.base import DatabaseCopy, Link, Row, quote_name
 from demi.webapp.scenes.messages import Channel, Proceed, Snapshot, SqliteOutcome
-from demi.webapp.scenes.statements import Statement
 
 WHOLE_FILE = ""
 """The key of `Snapshot.tables` under which the serialized database is."""
