@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any, cast
 from demi.confinement.scope import ChildNeeded, confinable, own_process, refusing_to_fork
 from demi.console.messages import command, command_lines
 from demi.console.writer import HumanWriter, Line, format_lines
-from demi.core.errors import DemiError, NothingTested, TargetError, UsageError
+from demi.core.errors import DemiError, InconclusiveError, NothingTested, TargetError, UsageError
+from demi.core.exercise import Gap
 from demi.core.invariant import Invariant, same_bug
 from demi.core.secrets import Masker
 from demi.core.target import Target, configure, configure_recorded
@@ -213,14 +214,16 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
 
     result = finished.result
     if not result.runs and result.timed_out:
-        raise UsageError("the time ran out during the first run", remedy="raise max_time=")
+        raise InconclusiveError("the time ran out during the first run", remedy="raise max_time=")
     if not result.runs:
-        raise UsageError("nothing ran, because the budget allows no run", remedy="raise runs=")
+        raise InconclusiveError(
+            "nothing ran, because the budget allows no run", remedy="raise runs="
+        )
     if result.refused:
         raise result.refused[0].error
-    # If the scheduler never had a choice, a single run may be all that the test wants.
-    if result.blind is not None and result.activity.runs_with_choice:
-        raise UsageError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
+    # A test may want no more than that its single possible run passes, or that nothing crashes.
+    if result.blind is not None and result.blind.gap not in (Gap.NO_CHOICE, Gap.NO_INVARIANT):
+        raise InconclusiveError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
     notes = [activity_in_one_line(result)]
     paths = {found.violation.fingerprint: found.path for found in finished.advisories}
     for advisory in result.advisories:

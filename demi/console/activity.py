@@ -8,18 +8,19 @@ from collections import Counter
 from demi.console.writer import Line
 from demi.core.calls import status_of
 from demi.core.errors import nearest
-from demi.core.formatting import count, plural
-from demi.core.target import LATE
-from demi.fuzzer.diagnostics import (
+from demi.core.exercise import (
     ASSERTION,
     BAD_STATUS,
     EXCHANGE,
     FUNCTION,
-    NO_RESPONSE_PREFIX,
     RECENT,
     TIMER,
-    RunStats,
+    Exercise,
+    Inconclusive,
 )
+from demi.core.formatting import count, plural
+from demi.core.target import LATE
+from demi.fuzzer.diagnostics import NO_RESPONSE_PREFIX
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntResult
 from demi.scheduler.outcome import ExitReason
@@ -50,6 +51,13 @@ def was_cut_off(result: HuntResult) -> bool:
         ExitReason.STEPS.value,
         ExitReason.REPETITION.value,
     }
+
+
+def inconclusive_data(inconclusive: Inconclusive | None) -> dict[str, str] | None:
+    """Return the value of the JSON key `inconclusive`."""
+    if inconclusive is None:
+        return None
+    return {"gap": inconclusive.gap.value, "why": inconclusive.why, "remedy": inconclusive.remedy}
 
 
 def activity_lines(result: HuntResult) -> list[Line]:
@@ -136,7 +144,7 @@ def _describe_sample(result: HuntResult) -> str:
     return "any run" if sampled == result.runs else f"the {plural(sampled, 'sampled run')}"
 
 
-def _describe_states(stats: RunStats, runs: int) -> str:
+def _describe_states(stats: Exercise, runs: int) -> str:
     """Say how many abstract states were seen, and whether more runs are likely to add any."""
     sampled, with_new_state = stats.recent_new_states(runs)
     sample = plural(sampled, "run" if sampled == runs else "sampled run")
@@ -147,7 +155,7 @@ def _describe_states(stats: RunStats, runs: int) -> str:
     return f"{text}; {how_many} of the last {RECENT} runs reached a new state"
 
 
-def _untested_operations(stats: RunStats) -> list[str]:
+def _untested_operations(stats: Exercise) -> list[str]:
     """List the operations that never succeeded, as in `POST /items: 58 x 500`."""
     statuses: dict[str, Counter[int]] = {}
     for response, times in stats.response_counts.items():
@@ -175,7 +183,7 @@ def _untested_operations(stats: RunStats) -> list[str]:
     return texts if hidden <= 0 else [*texts[:MAX_NAMES], f"and {plural(hidden, 'more operation')}"]
 
 
-def _describe_unseen_events(stats: RunStats, where: str = "") -> list[str]:
+def _describe_unseen_events(stats: Exercise, where: str = "") -> list[str]:
     """List the events that never happened, and the invariants that never had anything to check."""
     events = list(stats.never)
     if len(events) > MAX_NAMES:
@@ -190,7 +198,7 @@ def _describe_unseen_events(stats: RunStats, where: str = "") -> list[str]:
     return [f"{verb}{where}: {', '.join(names)}" for verb, names in groups.items() if names]
 
 
-def _describe_unreached_code(stats: RunStats) -> list[str]:
+def _describe_unreached_code(stats: Exercise) -> list[str]:
     """List the program's assertions that were never met, and its functions that never ran."""
     texts = [f"reached or true: the assertion '{name}'" for name in stats.never_reached(ASSERTION)]
     if functions := stats.never_reached(FUNCTION):
@@ -202,7 +210,7 @@ def _describe_unreached_code(stats: RunStats) -> list[str]:
     return texts
 
 
-def _notable_log_lines(stats: RunStats) -> list[str]:
+def _notable_log_lines(stats: Exercise) -> list[str]:
     """List the program's log lines, complaints first: if every request fails, little is tested."""
     notable = [
         (line, times)

@@ -10,10 +10,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from demi.console.activity import activity_lines, unused_weight_lines, was_cut_off
+from demi.console.activity import (
+    activity_lines,
+    inconclusive_data,
+    unused_weight_lines,
+    was_cut_off,
+)
 from demi.console.messages import command, summary
 from demi.console.violation import MAY_DIFFER, next_commands
 from demi.console.writer import Line, Message
+from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Gap, Inconclusive
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, Severity
 from demi.core.world import CALLS, LOOP, Capabilities
@@ -24,14 +30,12 @@ from demi.engine.hunt import (
     HuntVerdict,
     classify_result,
     eligible_runs,
-    missing_invariant_warning,
     verdict_of,
     why_inconclusive,
 )
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
-from demi.fuzzer.diagnostics import TIMER, Inconclusive
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
 from demi.scheduler.outcome import ExitReason
@@ -48,9 +52,6 @@ KNOWN_IS_APPROXIMATE = (
     "a different bug is also treated as known if it violates the same invariant with the same"
     " types of events"
 )
-STEPS_FACTOR = 4
-"""If every run was cut off, the summary suggests this many times the steps."""
-
 _SHARED_CLOCK = ("processes", "black box")
 """The runtimes whose timers cannot be free."""
 
@@ -64,9 +65,10 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     """Return the summary of a finished search."""
     result, plan, verdict = finished.result, finished.job.plan, verdict_of(finished)
     uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
+    inconclusive = why_inconclusive(finished)
     lines = [
         *_known_lines(finished.known, finished.too_many_known and not result.interrupted),
-        *verdict_lines(plan, result, why_inconclusive(finished), uses_seed),
+        *verdict_lines(plan, result, inconclusive, uses_seed),
     ]
     can = prepared.subject.world.capabilities
     if not can.exact and not result.found:
@@ -93,6 +95,9 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
         seconds=round(finished.seconds, 3),
         ends=result.ends,
         activity=result.activity.as_data(),
+        inconclusive=inconclusive_data(inconclusive)
+        if verdict is HuntVerdict.NOTHING_TESTED
+        else None,
         advisories=[
             {
                 "fingerprint": advisory.first.violation.fingerprint,
@@ -140,14 +145,8 @@ def verdict_lines(
         text = f"{name} could not be tested, because every run ended in another violation first"
         lines = [Line("result", text, "bad")]
     elif inconclusive is not None:
-        remedy = inconclusive.remedy
-        if inconclusive.server_may_be_slow and was_cut_off(result):
-            remedy = (
-                f"try --steps {STEPS_FACTOR * plan.steps}, because every run reached its step limit"
-                " before the server responded"
-            )
         text = f"inconclusive after {runs}: {inconclusive.why}."
-        lines = [Line("result", text, "bad"), Line("remedy", remedy)]
+        lines = [Line("result", text, "bad"), Line("remedy", inconclusive.remedy)]
     else:
         lines = [Line("result", f"{text}. This is not a proof.", "good")]
     return [
@@ -302,7 +301,7 @@ def _suggest_follow_ups(
     elif finished.too_many_known and not result.interrupted:
         yield [*base, *same, "-n", runs, "--max-time", "10m"]
     elif verdict is HuntVerdict.NOTHING_TESTED:
-        yield _suggest_inspection(prepared, plan)
+        yield _close_gap(prepared, finished, base, same)
     elif verdict is HuntVerdict.NOTHING_RAN and result.timed_out:
         yield [*base, *same, "-n", runs, "--max-time", f"{10 * prepared.settings.max_time:g}s"]
     elif verdict is HuntVerdict.NOTHING_RAN:
@@ -333,9 +332,7 @@ def _wider_searches(
     if not missing and can_be_free and has_timeouts and _is_setting_unset(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
     if was_cut_off(result):
-        index = base.index("--steps") if "--steps" in base else len(base)
-        steps = STEPS_FACTOR * plan.steps
-        yield [*base[:index], "--steps", steps, *base[index + 2 :], *same, "-n", runs]
+        yield [*_with_steps(base, STEPS_FACTOR * plan.steps), *same, "-n", runs]
     if not missing:
         yield [*base, *same, "-n", 10 * runs, "--seed", plan.seed + result.runs]
 
@@ -350,11 +347,26 @@ def _missing_options(prepared: PreparedHunt, finished: HuntFinished) -> list[str
     ]
 
 
-def _suggest_inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:
-    """Return the command after an inconclusive search: look only for crashes, or view one run."""
-    spec, options = prepared.loaded.spec, prepared.options
-    if missing_invariant_warning(prepared.subject, plan) is not None:
+def _with_steps(base: Sequence[str], steps: int) -> list[object]:
+    """Return the arguments of a search with another step limit."""
+    index = base.index("--steps") if "--steps" in base else len(base)
+    return [*base[:index], "--steps", steps, *base[index + 2 :]]
+
+
+def _close_gap(
+    prepared: PreparedHunt, finished: HuntFinished, base: Sequence[str], same: Sequence[str]
+) -> list[object]:
+    """Return the command after an inconclusive search: one that can reach more, or else a look at a run."""
+    spec, options, plan = prepared.loaded.spec, prepared.options, finished.job.plan
+    inconclusive, runs = why_inconclusive(finished), prepared.settings.runs
+    assert inconclusive is not None
+    if inconclusive.steps:
+        return [*_with_steps(base, inconclusive.steps), *same, "-n", runs]
+    if inconclusive.gap is Gap.NO_INVARIANT:
         return ["fuzz", spec, *options, "--expect", CRASH]
+    may_be_chance = inconclusive.gap in (Gap.NO_INPUT, Gap.NO_FAULT, Gap.NO_PAIR, Gap.NO_WRITE)
+    if may_be_chance and finished.result.runs < LOOK_RUNS:
+        return [*base, *same, "-n", max(runs, 10 * LOOK_RUNS)]
     settings = [
         word for pair in pairwise(options) if pair[0] in ("--bug", "--set") for word in pair
     ]

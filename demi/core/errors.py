@@ -128,6 +128,12 @@ class UsageError(DemiError):
     exit_code = ExitCode.USAGE
 
 
+class InconclusiveError(UsageError):
+    """A test's search has ended without a finding, but has not exercised what it should."""
+
+    exit_code = ExitCode.NOTHING
+
+
 class EngineGone(DemiError):
     """The machines that ran a search have stopped responding. What it had found so far is kept."""
 

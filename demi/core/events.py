@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import EnumMeta, IntEnum
+from functools import lru_cache
 from typing import Any, NoReturn, TypeVar
 
 from demi.core.errors import TraceError, UsageError
@@ -84,6 +85,7 @@ _NODE = rf"[^{_NON_NAME_ASCII}0-9.\-][^{_NON_NAME_ASCII}]*"
 _RECORDED_NAME = re.compile(_NODE)
 _INPUT = r"[A-Za-z_][\w.\-]*"
 _INPUT_NAME = re.compile(_INPUT)
+_THREAD_NUMBER = re.compile(r"\.\d+(?=:|$)")
 _NTH = r"#([1-9][0-9]{0,8})"
 _EXTERNAL_ID = re.compile(rf"ext:({_INPUT})\(({_NODE}(?:[,>]{_NODE})*)?\){_NTH}")
 _DELIVERY_ID = re.compile(rf"({_NODE})>({_NODE}):([^#]+){_NTH}")
@@ -97,6 +99,12 @@ def remove_sorted(events: list[Event], event: Event) -> bool:
         del events[index]
         return True
     return False
+
+
+@lru_cache(maxsize=10_000)
+def without_thread_number(label: str) -> str:
+    """Return a timer's name without the number that distinguishes identical threads."""
+    return _THREAD_NUMBER.sub("", label)
 
 
 def valid_node_name(name: str) -> bool:

@@ -226,7 +226,7 @@ class RunDiagnostics:
     """The packages from which several threads have imported, with the bytes of the source that is loaded
     only inside functions."""
     finished_programs: Sequence[str] = ()
-    """The running nodes whose main function has returned."""
+    """The running nodes whose main function has returned, or whose program has exited as it should."""
     interrupted_threads: Collection[tuple[int, int]] = ()
     """The node and identity of each thread that has got a signal, or an exception from another thread."""
     has_finalized: bool = False
@@ -237,6 +237,10 @@ class RunDiagnostics:
     """A thread never waited, and so kept another thread of its node from running."""
     starts_event_loop: bool = False
     """A threaded program has run an event loop before the first event."""
+    unfinished_programs: Sequence[str] = ()
+    """The nodes whose program is meant to exit, but is still running and has a timer pending."""
+    listening_nodes: Sequence[str] = ()
+    """The nodes that wait for messages, or that another node has tried to connect to."""
 
 
 # ---- optional protocols

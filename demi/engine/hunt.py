@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
 from demi.core.errors import ExitCode
+from demi.core.exercise import Inconclusive
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -30,17 +31,19 @@ from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
 from demi.engine.project import load_entry_point
 from demi.engine.search import HuntFinished, hunt
 from demi.engine.settings import RANDOM
-from demi.fuzzer.diagnostics import Inconclusive
+from demi.fuzzer.completion import lacks_invariant
 from demi.fuzzer.run import drain_events
 from demi.interpose.notices import take_notices
 
 if TYPE_CHECKING:
-    from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.results import HuntResult
-    from demi.scheduler.execute import Subject
 
 MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
+NO_INVARIANT = (
+    "the target has no invariant, so only a crash can be detected: add an invariant with"
+    " @target.invariant, or look only for crashes with --expect crash"
+)
 
 
 class HuntVerdict(StrEnum):
@@ -84,8 +87,8 @@ def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntF
         listener(Notice(text))
     for text in driver_for(prepared.loaded.target).describe_plan(prepared.config):
         listener(Notice(text))
-    if warning := missing_invariant_warning(prepared.subject, prepared.plan, finished=False):
-        listener(Notice(f"{warning.why}: {warning.remedy}"))
+    if lacks_invariant(prepared.subject, prepared.plan):
+        listener(Notice(NO_INVARIANT))
     if before is not None:
         text = f"continuing after {plural(before.runs, 'run')}"
         listener(Notice(text, "resumed", data={"runs": before.runs}))
@@ -160,25 +163,8 @@ def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
 
 def why_inconclusive(finished: HuntFinished) -> Inconclusive | None:
     """Return why the runs of a search could not have shown a violation, or None if they could."""
-    job = finished.job
-    return (
-        finished.result.blind  # `--expect crash` would not help with these.
-        or missing_invariant_warning(job.subject, job.plan)
-        or driver_for(job.subject.target).why_inconclusive(finished.result)
-    )
-
-
-def missing_invariant_warning(
-    subject: Subject, plan: FuzzPlan, *, finished: bool = True
-) -> Inconclusive | None:
-    """Return a warning if the target checks nothing, unless the search looks only for crashes."""
-    if subject.invariants or plan.wanted or subject.world.capabilities.fatal_lines:
-        return None
-    detected = "could have been detected" if finished else "can be detected"
-    return Inconclusive(
-        f"the target has no invariant, so only a crash {detected}",
-        "add an invariant with @target.invariant, or look only for crashes with --expect crash",
-    )
+    driver = driver_for(finished.job.subject.target)
+    return finished.result.blind or driver.why_inconclusive(finished.result)
 
 
 def eligible_runs(result: HuntResult) -> int:

@@ -15,8 +15,8 @@ from demi.core.target import Target
 from demi.trace.model import Trace
 
 if TYPE_CHECKING:
+    from demi.core.exercise import Exercise
     from demi.dpor.result import Result
-    from demi.fuzzer.diagnostics import RunStats
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class Hunt:
     interrupted: bool
     timed_out: bool
     ends: Mapping[str, int]
-    activity: RunStats
+    activity: Exercise
     unrepeatable: tuple[str, ...] = ()
     blind: str = ""
     advisories: tuple[Found, ...] = ()

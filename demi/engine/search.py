@@ -32,6 +32,7 @@ from demi.engine.events import (
     SearchStopped,
 )
 from demi.engine.prepare import HuntJob
+from demi.fuzzer.completion import complete_record
 from demi.fuzzer.plan import counts
 from demi.fuzzer.results import NOTHING, Advisory, Block, FoundRun, HuntResult, merge_advisories
 from demi.fuzzer.run import RunSpan, ends_process, search
@@ -139,6 +140,13 @@ def hunt(
         rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0, began=None)
         result = yield from _make_runs(rest, memory, result)
     yield from collector.report_advisories(result)
+    if not (result.found or collector.errors or collector.interrupted):
+        try:
+            result = replace(
+                result, activity=complete_record(job.subject, job.plan, result.activity)
+            )
+        except KeyboardInterrupt:
+            collector.interrupted = True
     return HuntFinished(
         job,
         replace(result, interrupted=collector.interrupted),

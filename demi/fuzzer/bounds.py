@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 
+from demi.core.exercise import TIMER, Exercise
 from demi.core.formatting import plural
 from demi.core.target import HANG_LIMIT
 from demi.core.world import CALLS, LOOP, STATEMENTS
-from demi.fuzzer.diagnostics import TIMER, RunStats
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
 from demi.fuzzer.instrumentation import (
     build_variant,
@@ -90,7 +90,7 @@ def races_timers(subject: Subject, plan: FuzzPlan) -> bool:
     return plan.profile.race_timers and plan.profile.interruptions > 0
 
 
-def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[str, str]:
+def missing_settings(subject: Subject, plan: FuzzPlan, stats: Exercise) -> dict[str, str]:
     """Return the values of `switches` and `timers` to suggest when the current settings leave code or
     timers out of the search's reach.
     """

@@ -6,18 +6,18 @@ from collections.abc import Mapping
 from typing import Any
 
 from demi.core.errors import ContractError, UsageError
+from demi.core.exercise import FAULT, INPUT, Exercise
 from demi.core.invariant import violation_from_json, violation_to_json
 from demi.core.world import Reply
-from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.results import Advisory, FoundRun, HuntResult, RefusedRuns
 from demi.interpose.python.call_sites import EscapeError, MissingError
+from demi.scheduler.run_log import fault_labels
 
 _ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingError)}
 
 
 def to_data(result: HuntResult) -> dict[str, object]:
     """Convert the result of the finished runs of a search to JSON data."""
-    activity = result.activity
     return {
         "runs": result.runs,
         "steps": result.steps,
@@ -40,34 +40,13 @@ def to_data(result: HuntResult) -> dict[str, object]:
             }
             for refused in result.refused
         ],
-        "activity": {
-            "runs": activity.runs,
-            "logged": activity.logged,
-            "vacuous": activity.vacuous,
-            "silent": activity.unobserved_nodes,
-            "owed": activity.open_obligations,
-            "possible": [[*what, count] for what, count in activity.possible.items()],
-            "happened": [[*what, count] for what, count in activity.happened.items()],
-            "states": [[*pair] for pair in activity.states.items()],
-            "ways": [[*pair] for pair in activity.run_digests.items()],
-            "answers": activity.response_counts,
-            "restless": activity.never_quiescent_runs,
-            "chose": activity.runs_with_choice,
-            "failed": activity.failed_inputs,
-            "empty": activity.inconclusive_reasons,
-            "words": activity.last_log_lines,
-            "waited": activity.startup_wait_seconds,
-            "replies": [[*reply, count] for reply, count in activity.replies.items()],
-            "out_of_reach": activity.loopback_only_listeners,
-            "funnel": activity.funnel,
-        },
+        "exercise": result.activity.to_saved(),
     }
 
 
 def from_data(data: Mapping[str, Any]) -> HuntResult:
     """Rebuild a search result from `to_data`'s output. Raises UsageError if the data is malformed."""
     try:
-        activity = data["activity"]
         return HuntResult(
             int(data["runs"]),
             int(data["steps"]),
@@ -80,33 +59,47 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
                 Advisory(_read_found_run(entry), int(entry["count"]))
                 for entry in data.get("advisories", ())
             ),
-            activity=RunStats(
-                int(activity["runs"]),
-                {(kind, name): int(count) for kind, name, count in activity["possible"]},
-                {(kind, name): int(count) for kind, name, count in activity["happened"]},
-                dict(activity["logged"]),
-                dict(activity["vacuous"]),
-                {int(state): int(first) for state, first in activity["states"]},
-                dict(activity.get("silent", {})),
-                dict(activity.get("owed", {})),
-                int(activity.get("restless", 0)),
-                int(activity.get("chose", 1)),
-                {int(way): int(count) for way, count in activity.get("ways", ())},
-                dict(activity.get("answers", {})),
-                int(activity.get("failed", 0)),
-                dict(activity.get("empty", {})),
-                dict(activity.get("words", {})),
-                {Reply(*fields): int(count) for *fields, count in activity.get("replies", ())},
-                dict(activity.get("out_of_reach", {})),
-                float(activity.get("waited", 0)),
-                funnel=dict(activity.get("funnel", {})),
-            ),
+            activity=Exercise.from_saved(data["exercise"])
+            if "exercise" in data
+            else _read_former_activity(data["activity"]),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise UsageError(
             f"the saved state of the search is damaged: {type(error).__name__}",
             remedy="start it anew",
         ) from None
+
+
+def _read_former_activity(activity: Mapping[str, Any]) -> Exercise:
+    """Read the statistics of a search that an earlier release has interrupted."""
+    record = Exercise(
+        int(activity["runs"]),
+        {(kind, name): int(count) for kind, name, count in activity["possible"]},
+        {(kind, name): int(count) for kind, name, count in activity["happened"]},
+        dict(activity["logged"]),
+        dict(activity["vacuous"]),
+        {int(state): int(first) for state, first in activity["states"]},
+        dict(activity.get("silent", {})),
+        dict(activity.get("owed", {})),
+        int(activity.get("restless", 0)),
+        int(activity.get("chose", 1)),
+        {int(way): int(count) for way, count in activity.get("ways", ())},
+        dict(activity.get("answers", {})),
+        int(activity.get("failed", 0)),
+        dict(activity.get("empty", {})),
+        dict(activity.get("words", {})),
+        {Reply(*fields): int(count) for *fields, count in activity.get("replies", ())},
+        dict(activity.get("out_of_reach", {})),
+        float(activity.get("waited", 0)),
+        funnel=dict(activity.get("funnel", {})),
+    )
+    faults = fault_labels()
+    record.injected = {
+        name: count
+        for (kind, name), count in record.happened.items()
+        if kind == FAULT or (kind == INPUT and name in faults)
+    }
+    return record
 
 
 def _found_to_data(found: FoundRun) -> dict[str, object]:

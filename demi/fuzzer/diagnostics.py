@@ -1,90 +1,94 @@
-"""Record what happened in the runs of a search, and what never did.
+"""Observe the runs of a search, and fill the record of what they exercise (`demi/core/exercise.py`).
 
-"Not found" is only worth what the runs did, so a sample of them is observed closely. The sample is
-chosen by run number, which makes it the same for any number of workers. It holds the first 16 runs,
-and then 8 runs of each doubling.
+Observing costs time, so counts are taken from a sample. It is chosen by run number, which makes it the
+same for any number of workers, and holds the first 16 runs and then 8 runs of each doubling.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
 from zlib import crc32
 
-from demi.core.calls import status_of
 from demi.core.events import (
     FIRST_EXTERNAL,
     INPUT_RAISED_PREFIX,
     INTERRUPT,
     THREAD_STOPPED_PREFIX,
-    TIME_PASSES,
     Event,
     External,
     Item,
     Kind,
     Program,
     Wait,
+    number,
+)
+from demi.core.exercise import (
+    ANY_FAULT,
+    ANY_INPUT,
+    ANY_MESSAGE,
+    ASSERTION,
+    BAD_STATUS,
+    CONTACT,
+    END,
+    EXCHANGE,
+    FAULT,
+    FINAL_READS,
+    FUNCTION,
+    INPUT,
+    MESSAGE,
+    NONDETERMINISTIC_RESPONSES,
+    PATTERN,
+    REFUSED,
+    SPARSE_BITS,
+    TIMER,
+    Exercise,
+    Inconclusive,
+    What,
+    add_counts,
+    is_success,
 )
 from demi.core.invariant import Conditional, View
+from demi.core.log_lines import LogLineCounter
+from demi.core.target import Profile, offer
+from demi.core.world import FUNCTION as STALLED_FUNCTION
 from demi.core.world import (
-    BY_INPUT,
-    BY_STATE,
-    Reply,
+    STALL,
     RunDiagnostics,
     Step,
     World,
     calls_of,
     diagnostics_of,
+    node_time_of,
 )
 from demi.fuzzer.coverage import AbstractStates
+from demi.fuzzer.plan import is_request
 from demi.history.invariants import history_of
-from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
+from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, pair
 from demi.interpose.network.model import is_continuation
-from demi.scheduler.candidate import without_thread_number
+from demi.machine import tcp
 from demi.scheduler.execute import Subject
-from demi.scheduler.run_log import fault_labels
+from demi.scheduler.run_log import is_fault, is_repair
+
+__all__ = [
+    "BAD_STATUS",
+    "INPUT",
+    "NONDETERMINISTIC_RESPONSES",
+    "REFUSED",
+    "Inconclusive",
+    "RunStats",
+]
+RunStats = Exercise
 
 DENSE_BITS = 4  # Runs 0 to 15 are all in the sample.
-
-SPARSE_BITS = 2  # Abstract states are counted in runs 0 to 3, then in 2 runs of each doubling.
-
-RECENT = 5  # The last sampled runs, which span the last 80 % of a search of over 100 runs.
-
-LINES_MAX = 1000
-
-MIN_RUNS_FOR_VERDICT = 8  # Fewer runs are not called inconclusive for being alike.
-
-MIN_REJECTIONS = 8  # Fewer rejections of an operation that depends on the state may be chance.
-
-START_SECONDS = 30  # The wait that is suggested for a server that is slow to start.
-
 MAX_RESPONSE_KINDS = 20
-
 SAID_MAX = 200
-
-BAD_STATUS = 400
-
-INPUT, FAULT, MESSAGE, TIMER = "input", "fault", "message", "timer"
-PATTERN = "output for"
-"""The kind of a pattern of `Server.shows`, which happens when a line matches it."""
-
-ASSERTION, FUNCTION = "assertion", "function"
-"""The kinds of a program's assertions and functions, which happen when they are met or entered."""
-
-EXCHANGE = "exchange"
-"""The kind under which a run is counted that two nodes fill with their messages."""
 MIN_EXCHANGE_STEPS, EXCHANGE_SHARE = 500, 2 / 3
-
 _BITS = 0xFFFFFFFF
-
-_NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
-
-What = tuple[str, str]
-
-"""The kind of an event (input, fault, message or timer) and its name."""
+_NO_CONTACT = tcp.CONNECT, tcp.REFUSED
+"""The labels of the messages of a connection that nobody has accepted."""
 
 
 def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
@@ -94,388 +98,66 @@ def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
     return number % (1 << max(0, number.bit_length() - bits)) == 0
 
 
-class Inconclusive(NamedTuple):
-    """The reason why a search cannot find a bug, such as all requests being rejected, and its remedy."""
-
-    why: str
-    remedy: str
-    server_may_be_slow: bool = False
-    """True if a server never responded, so that longer runs could help."""
-
-
-HINT_INSPECT_RUN = "inspect one run, and fix the inputs or the services first"
-
-HINT_QUERY_SERVER = "start the server as the target does, and send it a request by hand"
-
-HINT_WAIT = (
-    f"if the server needs time to start, add prefix=[demi.Wait(seconds={START_SECONDS})] to "
-    "the target"
-)
-
-HINT_LISTEN = "let it listen at 0.0.0.0"
-
-HINT_FIX_INPUT = "fix this input, or create the data that it needs"
-
-HINT_LOG_IN = "pass --login NAME:PASSWORD for a user who is allowed to do this"
-
-REFUSED = "no request succeeded"
-
-NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
+def goals_of(profile: Profile, names: Sequence[str]) -> set[What]:
+    """Return what the runs of a profile are meant to contain: inputs, faults and final reads."""
+    if profile.program is not None:
+        return set()  # Such a target draws its runs itself, and its search knows their goals.
+    externals = [item for item in (*profile.prefix, *profile.postfix) if isinstance(item, External)]
+    for choice in profile.choices if profile.items[1] else ():
+        externals += offer(choice, lambda bound: 0, names, 0) if choice.weight > 0 else ()
+    goals = {goal for external in externals if (goal := goal_of(external)) is not None}
+    return goals | {FINAL_READS} if _final_reads(profile.postfix) else goals
 
 
-_FORMER_NAMES = {
-    "restless": "never_quiescent_runs",
-    "owed": "open_obligations",
-    "ways": "run_digests",
-    "words": "last_log_lines",
-    "chose": "runs_with_choice",
-    "silent": "unobserved_nodes",
-    "empty": "inconclusive_reasons",
-    "answers": "response_counts",
-    "out_of_reach": "loopback_only_listeners",
-    "blind": "inconclusive",
-    "mistaken": "always_rejected",
-    "fresh": "recent_new_states",
-    "failed": "failed_inputs",
-    "waited": "startup_wait_seconds",
-}
+def goal_of(external: External) -> What | None:
+    """Return the goal that an external event reaches: `ANY_INPUT`, `ANY_FAULT` or none."""
+    if is_request(external):
+        return ANY_INPUT
+    if external.label == INTERRUPT:  # A search interrupts by itself, but only a target has stalls.
+        is_stall = isinstance(external.args, dict) and STALLED_FUNCTION in external.args
+        return ANY_FAULT if is_stall else None
+    return ANY_FAULT if is_fault(external) and not is_repair(external) else None
 
 
-@dataclass(slots=True)
-class RunStats:
-    """Statistics of a set of runs: which events were possible and happened, and how requests were answered.
-
-    `Hunt.activity` is one of these.
-    """
-
-    runs: int = 0
-    possible: dict[What, int] = field(default_factory=dict)
-    """How often an input or fault was offered, a message sent, or a timer armed."""
-    happened: dict[What, int] = field(default_factory=dict)
-    """How often each of those then happened."""
-    logged: dict[str, int] = field(default_factory=dict)
-    """How often each line was logged. Lines that differ only in numbers count as one."""
-    vacuous: dict[str, int] = field(default_factory=dict)
-    """For each invariant with a premise: the runs in which that premise was never true."""
-    states: dict[int, int] = field(default_factory=dict)
-    """For each abstract state: the number of the first run that reached it."""
-    unobserved_nodes: dict[str, int] = field(default_factory=dict)
-    """For each service: the runs in which it had no state to show."""
-    open_obligations: dict[str, int] = field(default_factory=dict)
-    """For each obligation: the runs that ended without a violation while it was unmet."""
-    never_quiescent_runs: int = 0
-    """Runs that checked nothing: every invariant needs quiescence, which never came."""
-    runs_with_choice: int = 0
-    """Runs in which more than one event was enabled at some step."""
-    run_digests: dict[int, int] = field(default_factory=dict)
-    """Run count by digest, for runs without a choice. At most two digests are kept, which suffices
-    to tell whether all runs were identical."""
-    response_counts: dict[str, int] = field(default_factory=dict)
-    """How often external clients got each response, such as `404 GET /items`; "" stands for none."""
-    failed_inputs: int = 0
-    """How many inputs raised an exception."""
-    inconclusive_reasons: dict[str, int] = field(default_factory=dict)
-    """For each reason: the runs that tried all orders of their requests and still showed nothing."""
-    last_log_lines: dict[str, int] = field(default_factory=dict)
-    """What the servers logged last in runs without a successful request, and in how many."""
-    replies: dict[Reply, int] = field(default_factory=dict)
-    """How often programs gave each reply to an operation."""
-    loopback_only_listeners: dict[str, int] = field(default_factory=dict)
-    """For each port that listens only on loopback: the runs in which another node dialled it."""
-    startup_wait_seconds: float = 0
-    """How long the prefix waited, in runs that have `last_log_lines`."""
-    funnel: dict[str, int] = field(default_factory=dict)
-    """How far the operations of a web application came; see `demi/webapp/funnel.py` for the keys."""
-
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name: str) -> Any:
-            """Resolve the names that members had in earlier releases."""
-            return object.__getattribute__(self, _FORMER_NAMES.get(name, name))
-
-    @property
-    def inconclusive(self) -> Inconclusive | None:
-        """The reason why more runs like these cannot find a bug, or None if they can."""
-        if self.inconclusive_reasons and sum(self.inconclusive_reasons.values()) == self.runs:
-            if NONDETERMINISTIC_RESPONSES in self.inconclusive_reasons:
-                return Inconclusive(
-                    NONDETERMINISTIC_RESPONSES,
-                    "make the responses depend only on the requests, not on randomness or time",
-                )
-            unknown = all(status_of(label) in (401, 403) for label in self.response_counts)
-            return Inconclusive(self.unanswered, HINT_LOG_IN if unknown else HINT_INSPECT_RUN)
-        if self.always_rejected:
-            return Inconclusive(self.always_rejected, HINT_FIX_INPUT)
-        if self.loopback_only_listeners and self.unanswered:
-            return Inconclusive(self.unanswered, HINT_LISTEN)
-        if self.loopback_only_listeners and self._all_failed():
-            return Inconclusive(
-                f"{_commonest(self.loopback_only_listeners)}, and every input failed", HINT_LISTEN
-            )
-        if self.last_log_lines and self.unanswered:
-            tried = f"a wait of {self.startup_wait_seconds:g} s at the beginning did not help"
-            has_waited = self.startup_wait_seconds >= START_SECONDS
-            remedy = f"{HINT_QUERY_SERVER}; {tried if has_waited else HINT_WAIT}"
-            return Inconclusive(self.unanswered, remedy, server_may_be_slow=True)
-        if self.runs < MIN_RUNS_FOR_VERDICT:
-            return None
-        if not self.runs_with_choice and len(self.run_digests) == 1:
-            why = (
-                "all runs are identical: there is never a choice of events, and no input is random"
-            )
-            return Inconclusive(
-                why, "give the target inputs (@target.input), faults=[...] or more nodes"
-            )
-        if self.never_quiescent_runs == self.runs:
-            timer = self._describe_busiest_timer()
-            why = f"no invariant was checked, because the system never becomes quiescent{timer}"
-            remedy = "check after every step instead (@target.invariant); more steps do not help"
-            return Inconclusive(why, remedy)
-        if self.unanswered:
-            return Inconclusive(self.unanswered, HINT_INSPECT_RUN)
-        if self._all_failed():
-            return Inconclusive(
-                f"every input failed: {_commonest(self.logged, INPUT_RAISED_PREFIX)}",
-                HINT_INSPECT_RUN,
-            )
-        return None
-
-    def _all_failed(self) -> bool:
-        """Return whether every input raised an exception."""
-        return (
-            bool(self.failed_inputs)
-            and not self.response_counts
-            and self.failed_inputs >= self.requests()
-        )
-
-    @property
-    def refusals(self) -> dict[str, tuple[int, Reply]]:
-        """For each operation that never succeeded: its number of rejections, and the most telling one."""
-        well = {reply.operation for reply in self.replies if reply.well}
-        found: dict[str, tuple[int, Reply]] = {}
-        for reply in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
-            if reply.operation not in well:
-                before, _ = found.get(reply.operation, (0, reply))
-                found[reply.operation] = before + self.replies[reply], reply
-        return dict(sorted(found.items()))
-
-    @property
-    def always_rejected(self) -> str:
-        """A sentence about an operation that should succeed but was always rejected, or an empty one."""
-        found = [
-            (reply.cause != BY_INPUT, f"{name} never succeeded, so it was not tested: {reply.why}")
-            for name, (often, reply) in self.refusals.items()
-            if reply.cause == BY_INPUT or (reply.cause == BY_STATE and often >= MIN_REJECTIONS)
-        ]
-        return min(found)[1] if found else ""
-
-    @property
-    def unanswered(self) -> str:
-        """A sentence about the responses that clients got if no request succeeded, or an empty one."""
-        asked, bad = (
-            sum(self.response_counts.values()),
-            [label for label in self.response_counts if not _is_success(label)],
-        )
-        if not bad or len(bad) < len(self.response_counts):
-            return ""
-        most = max(bad, key=lambda response: (self.response_counts[response], response))
-        often = f"{self.response_counts[most]} of {asked} got {most or 'no answer at all'}"
-        if self.loopback_only_listeners:
-            return f"{_commonest(self.loopback_only_listeners)}, and no request was answered well: {often}"
-        said = _commonest(self.last_log_lines)
-        return f"no request was answered well: {often}{'; ' * bool(said)}{said}"
-
-    def requests(self) -> int:
-        """Return how many inputs of the program happened, not counting faults."""
-        faults = {*fault_labels(), INTERRUPT, TIME_PASSES}
-        return sum(
-            count
-            for (kind, name), count in self.happened.items()
-            if kind == INPUT and name not in faults
-        )
-
-    def faults(self) -> int:
-        """Return how many faults and repairs happened. An interruption is no fault."""
-        return self.inputs - self.requests() - self.happened.get((INPUT, INTERRUPT), 0)
-
-    def _describe_busiest_timer(self) -> str:
-        """Name the timer that keeps the system from becoming quiescent."""
-        fired = {name: count for (kind, name), count in self.happened.items() if kind == TIMER}
-        most = max(fired, key=lambda name: (fired[name], name), default="")
-        return f": {most} fires {fired[most] // self.runs} times in a run" if most else ""
-
-    @property
-    def newest(self) -> int:
-        """The number of the last run that reached a new abstract state, or -1 if none did."""
-        return max(self.states.values(), default=-1)
-
-    def recent_new_states(self, runs: int) -> tuple[int, int]:
-        """Return how many of the first `runs` runs were sampled for abstract states, and how many of the
-        last `RECENT` sampled ones reached a new state.
-
-        The last new one alone says nothing of the runs to come: few are counted, and far apart.
-        """
-        counted = [0]
-        while (last := counted[-1]) < runs:
-            counted.append(last + (1 << max(0, last.bit_length() - SPARSE_BITS)))
-        counted.pop()
-        return len(counted), len({*counted[-RECENT:]} & {*self.states.values()})
-
-    @property
-    def inputs(self) -> int:
-        """The number of inputs and faults that happened."""
-        return sum(count for (kind, _), count in self.happened.items() if kind in (INPUT, FAULT))
-
-    @property
-    def never(self) -> tuple[str, ...]:
-        """The events that were possible but happened in no run, such as `message Vote` or `timer lease`.
-
-        A numbered thread such as `worker.2` is left out if `worker` was possible too.
-        """
-        return tuple(
-            f"{kind} {label}"
-            for kind, label in sorted(self.possible)
-            if (kind, label) not in self.happened
-            and kind not in (ASSERTION, FUNCTION)
-            and (
-                (first := without_thread_number(label)) == label
-                or (kind, first) not in self.possible
-            )
-        )
-
-    def never_reached(self, kind: str) -> list[str]:
-        """Return the assertions or functions that no run has reached, whether it was sampled or not."""
-        return sorted(
-            what[1] for what in self.possible if what[0] == kind and what not in self.happened
-        )
-
-    @property
-    def never_applied(self) -> tuple[str, ...]:
-        """The names of the invariants whose premise never held in any run."""
-        return tuple(sorted(name for name, runs in self.vacuous.items() if runs == self.runs))
-
-    @property
-    def never_shown(self) -> tuple[str, ...]:
-        """The names of the services that exposed no state to the invariants in any run."""
-        return tuple(
-            sorted(name for name, runs in self.unobserved_nodes.items() if runs == self.runs)
-        )
-
-    def add(self, other: RunStats) -> None:
-        """Add the runs of another instance to this one."""
-        self.runs += other.runs
-        self.never_quiescent_runs += other.never_quiescent_runs
-        self.runs_with_choice += other.runs_with_choice
-        self.failed_inputs += other.failed_inputs
-        self.startup_wait_seconds = max(self.startup_wait_seconds, other.startup_wait_seconds)
-        for way, count in other.run_digests.items():
-            if way in self.run_digests or len(self.run_digests) < 2:
-                self.run_digests[way] = self.run_digests.get(way, 0) + count
-        for mine, theirs in (
-            (self.possible, other.possible),
-            (self.happened, other.happened),
-            (self.vacuous, other.vacuous),
-            (self.unobserved_nodes, other.unobserved_nodes),
-            (self.open_obligations, other.open_obligations),
-            (self.response_counts, other.response_counts),
-            (self.inconclusive_reasons, other.inconclusive_reasons),
-            (self.last_log_lines, other.last_log_lines),
-            (self.replies, other.replies),
-            (self.loopback_only_listeners, other.loopback_only_listeners),
-            (self.funnel, other.funnel),
-        ):
-            _add(mine, theirs)
-        for state, first in other.states.items():
-            self.states[state] = min(first, self.states.get(state, first))
-        said = LogLineCounter(self.logged)
-        for line, count in other.logged.items():
-            said.add(line, count)
-
-    def as_data(self) -> dict[str, object]:
-        """Return the form for `--json`, whose keys must stay as they are."""
-
-        def join_keys(counts: dict[What, int]) -> dict[str, int]:
-            """Return the counts sorted, with each tuple key joined into one string."""
-            return {" ".join(what): counts[what] for what in sorted(counts)}
-
-        return {
-            "runs": self.runs,
-            "inputs": self.inputs,
-            "possible": join_keys(self.possible),
-            "happened": join_keys(self.happened),
-            "never": list(self.never),
-            "never_reached": self.never_reached(ASSERTION),
-            "never_entered": self.never_reached(FUNCTION),
-            "never_applied": list(self.never_applied),
-            "never_shown": list(self.never_shown),
-            "owed": self.open_obligations,
-            "logged": self.logged,
-            "states": len(self.states),
-            "newest": self.newest,
-        }
-
-
-class LogLineCounter:
-    """Counts log lines in `counts`. Lines that differ only in numbers are merged, with # for those."""
-
-    def __init__(self, counts: dict[str, int]) -> None:
-        """Continue counting in `counts`, which is updated in place."""
-        self._counts = counts
-        self._known = {_NUMBER.sub("0", line): line for line in counts}
-
-    def add(self, line: str, count: int = 1) -> None:
-        """Count further occurrences of a line."""
-        same = self._known.get(kind := _NUMBER.sub("0", line))
-        if same is None:
-            if len(self._counts) >= LINES_MAX:
-                return
-            same = self._known[kind] = line
-        elif same != line:
-            numbers = iter(_NUMBER.findall(line))
-            both = _NUMBER.sub(lambda match: match[0] if match[0] == next(numbers) else "#", same)
-            count += self._counts.pop(same)
-            same = self._known[kind] = both
-        self._counts[same] = self._counts.get(same, 0) + count
-
-
-def _is_success(answer: str) -> bool:
-    """Return whether a response reports success."""
-    return 0 < status_of(answer) < BAD_STATUS
-
-
-def _commonest(logged: Mapping[str, int], beginning: str = "") -> str:
-    """Return the most frequent line with a prefix."""
-    lines = [line for line in logged if line.startswith(beginning)]
-    return max(lines, key=lambda line: (logged[line], line), default=beginning.strip())
-
-
-def _add(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
-    """Add the counts of `theirs` to `mine`."""
-    for key, count in theirs.items():
-        mine[key] = mine.get(key, 0) + count
-
-
-def sum_stats(runs: Iterable[RunStats]) -> RunStats:
-    """Return the sum of the statistics of several runs."""
-    whole = RunStats()
-    for run in runs:
-        whole.add(run)
-    return whole
+def _final_reads(items: Sequence[Item]) -> list[External]:
+    """Return the last inputs among some items that no wait separates."""
+    reads: list[External] = []
+    for item in reversed(items):
+        if isinstance(item, External) and is_request(item):
+            reads.append(item)
+        elif isinstance(item, Wait) and reads:
+            break
+    return reads
 
 
 class ActivityWatch:
     """Observes the run with a given number, and collects its statistics in `activity`."""
 
-    def __init__(self, subject: Subject, program: Program, number: int = 0) -> None:
-        """Prepare to observe the run with this number in its search."""
+    def __init__(
+        self, subject: Subject, program: Program, run: int = 0, profile: Profile | None = None
+    ) -> None:
+        """Prepare to observe a run. Its goals are those of `profile`, or else of its own `program`."""
         self._world, self._label = subject.world, subject.world.label
-        self._subject, self._number = subject, number
+        self._subject, self._number = subject, run
         self._abstract = subject.target.abstract
         self._kinds: AbstractStates | None = None
-        self.activity = RunStats(runs=1)
+        self.activity = Exercise(runs=1)
         self._log_lines = LogLineCounter(self.activity.logged)
         for external in program.externals():
-            _add(self.activity.possible, {_describe_external(external): 1})
+            add_counts(self.activity.possible, {_describe_external(external): 1})
+        self._final_reads: set[str] = set()  # their ids
+        self._readers: set[int] = set()  # the nodes at which one was made
+        if profile is None:
+            self.activity.goals = set(filter(None, map(goal_of, program.externals())))
+        else:
+            self.activity.goals = goals_of(profile, self._world.names)
+            if FINAL_READS in self.activity.goals:
+                # A run in episodes has no program, and numbers its fixed items before all others.
+                items = program.items or number((*profile.prefix, *profile.postfix))
+                count = len(_final_reads(profile.postfix))
+                self._final_reads = {read.id for read in _final_reads(items)[:count]}
+        self._sent_on, self._arrived_on = Counter[tuple[int, int]](), Counter[tuple[int, int]]()
+        self._has_sockets = calls_of(self._world) is not None
         self._premises = {
             invariant.name: premise
             for invariant in subject.invariants
@@ -515,19 +197,40 @@ class ActivityWatch:
         if event[0] >= FIRST_EXTERNAL:
             external = self._world.external(event)
             self._order = crc32(repr((external.id, external.args)).encode(), self._order & _BITS)
-            _add(self.activity.happened, {_describe_external(external): 1})
+            self._note_external(external, event[1])
             return
         if not event[0]:
             self._exchanged[min(event[1:3]), max(event[1:3])] += 1
         counts = self._fired if event[0] else self._arrived
         label = self._pending.pop(event, None) or self._label(event)
         counts[label] = counts.get(label, 0) + 1
+        if not event[0] and self._is_contact(label):
+            self._arrived_on[event[2], event[1]] += 1
+
+    def _note_external(self, external: External, node: int) -> None:
+        """Count an input or fault, and note the goals that it reaches."""
+        seen, what = self.activity, _describe_external(external)
+        add_counts(seen.happened, {what: 1})
+        goal = goal_of(external)
+        if goal == ANY_FAULT or is_repair(external):
+            add_counts(seen.injected, {STALL if external.label == INTERRUPT else what[1]: 1})
+        if goal is not None:
+            seen.reached.add(goal)
+        if goal == ANY_INPUT and external.nodes and not self._has_sockets:
+            seen.reached.add((CONTACT, external.nodes[0]))  # An actor gets its inputs as messages.
+        if external.id in self._final_reads:
+            self._readers.add(node)
+
+    def _is_contact(self, label: str) -> bool:
+        """Return whether a message with this label shows that two nodes have reached each other."""
+        return not (self._has_sockets and label in _NO_CONTACT)
 
     def after(self, step: Step) -> None:
         """Count a step's messages, timers and log lines, and update the abstract state and obligations."""
         for event in step.sent:
             label = self._pending[event] = self._label(event)
             self._sent[label] = self._sent.get(label, 0) + 1
+            self._sent_on[event[2], event[1]] += self._is_contact(label)
         for event in step.armed:
             label = self._pending[event] = self._label(event)
             if not is_continuation(event):
@@ -546,7 +249,7 @@ class ActivityWatch:
             for name in [name for name, premise in self._premises.items() if premise(self._view)]:
                 del self._premises[name]
 
-    def ended(self) -> RunStats:
+    def ended(self) -> Exercise:
         """Return the statistics of the run, which has just ended."""
         seen = self.activity
         for whole, kind, counts in (
@@ -555,13 +258,14 @@ class ActivityWatch:
             (seen.happened, MESSAGE, self._arrived),
             (seen.happened, TIMER, self._fired),
         ):
-            _add(whole, {(kind, label): count for label, count in counts.items()})
+            add_counts(whole, {(kind, label): count for label, count in counts.items()})
         diagnostics = diagnostics_of(self._world)
         for name, has_matched in diagnostics.matched_patterns.items():
             seen.possible[PATTERN, name] = 1
             if has_matched:
                 seen.happened[PATTERN, name] = 1
         seen.add(coverage_of(diagnostics))
+        self._note_progress(diagnostics)
         for nodes, messages in self._exchanged.most_common(1) if len(self._world.names) > 2 else ():
             if messages > EXCHANGE_SHARE * max(self._steps, MIN_EXCHANGE_STEPS):
                 seen.happened[EXCHANGE, " and ".join(self._world.names[node] for node in nodes)] = 1
@@ -585,10 +289,43 @@ class ActivityWatch:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)
         return seen
 
+    def _note_progress(self, diagnostics: RunDiagnostics) -> None:
+        """Note how far the finished run has come: its messages, time, programs and final reads."""
+        seen, world, names = self.activity, self._world, self._world.names
+        for counts, links in ((seen.sent, self._sent_on), (seen.delivered, self._arrived_on)):
+            for (sender, receiver), count in links.items():
+                if count and sender >= 0:
+                    counts[f"{names[sender]}>{names[receiver]}"] = count
+        seen.seconds = max((node_time_of(world, node) for node in range(len(names))), default=0)
+        if len(names) > 1:
+            seen.goals |= {(CONTACT, name) for name in diagnostics.listening_nodes}
+        seen.goals |= {(END, name) for name in diagnostics.unfinished_programs}
+        if world.capabilities.how != "in process":  # Only of a process is it declared that it ends.
+            seen.goals |= {(END, name) for name in diagnostics.finished_programs}
+        seen.reached |= {(END, name) for name in diagnostics.finished_programs}
+        if seen.sent:
+            seen.reached.add(ANY_MESSAGE)
+        if not all(_awaits_response(world, node) for node in self._readers):
+            seen.reached.add(FINAL_READS)
 
-def coverage_of(diagnostics: RunDiagnostics) -> RunStats:
+
+def _awaits_response(world: World, node: int) -> bool:
+    """Return whether the last operation or call of a client is known to be still under way."""
+    events = history_of(world.observe().state(node))
+    if isinstance(events, tuple) and events and isinstance(events[-1], ClientEvent):
+        return events[-1].type == INVOKE
+    calls = calls_of(world)
+    made = [
+        call
+        for call in (calls.now().at_the_edge() if calls is not None else ())
+        if call.caller == world.names[node]
+    ]
+    return bool(made) and not (made[-1].status or made[-1].broken)
+
+
+def coverage_of(diagnostics: RunDiagnostics) -> Exercise:
     """Return which assertions and functions a run has reached, as statistics that count no run."""
-    stats = RunStats()
+    stats = Exercise()
     for kind, reached in (
         (ASSERTION, diagnostics.reached_assertions),
         (FUNCTION, diagnostics.entered_functions),
@@ -603,14 +340,14 @@ def _startup_wait(prefix: Sequence[Item]) -> float:
     return sum(item.seconds for item in prefix if isinstance(item, Wait))
 
 
-def _note_responses(seen: RunStats, world: World, diagnostics: RunDiagnostics) -> None:
+def _note_responses(seen: Exercise, world: World, diagnostics: RunDiagnostics) -> None:
     """Note the responses of a finished run, and the log lines that may explain failures."""
     seen.response_counts = _http_responses(world) or _operation_results(world.observe())
     seen.replies = dict(
         Counter(reply._replace(why=reply.why[:SAID_MAX]) for reply in diagnostics.replies)
     )
     seen.loopback_only_listeners = dict.fromkeys(diagnostics.loopback_only_listeners, 1)
-    if any(map(_is_success, seen.response_counts)):
+    if any(map(is_success, seen.response_counts)):
         return
     said = [
         f"{name} said {f'last: {line.strip()[:SAID_MAX]}' if line else 'nothing'}"
@@ -623,7 +360,7 @@ def unanswered_in(world: World, prefix: Sequence[Item]) -> Inconclusive | None:
     """Return why a finished run could not have found a bug, judging by the responses to its requests, or
     None if it could.
     """
-    seen = RunStats(1, startup_wait_seconds=_startup_wait(prefix))
+    seen = Exercise(1, startup_wait_seconds=_startup_wait(prefix))
     _note_responses(seen, world, diagnostics_of(world))
     return seen.inconclusive
 

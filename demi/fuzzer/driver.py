@@ -18,7 +18,7 @@ from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import make_strategy
 
 if TYPE_CHECKING:
-    from demi.fuzzer.diagnostics import Inconclusive
+    from demi.core.exercise import Inconclusive
     from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.results import Block, HuntResult
     from demi.fuzzer.run import RunSpan

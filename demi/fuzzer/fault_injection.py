@@ -26,9 +26,10 @@ from typing import Any
 from demi.core.calls import REQUEST, RESPONSE, CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, Program
+from demi.core.exercise import Exercise
 from demi.core.invariant import Violation
 from demi.core.world import LOOP, Step, SupportsCalls, World, calls_of, due_of, supports
-from demi.fuzzer.diagnostics import ActivityWatch, RunStats
+from demi.fuzzer.diagnostics import ActivityWatch
 from demi.interpose.payload import to_json
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.record import Taken
@@ -268,12 +269,12 @@ def _next_faults(run: FaultTrial) -> Iterator[Fault]:
             yield Fault(call, word)
 
 
-def fault_free_stats(subject: Subject, program: Program, seed: int) -> RunStats:
+def fault_free_stats(subject: Subject, program: Program, seed: int) -> Exercise:
     """Return the statistics of one fault-free run in the default schedule; empty if the world has
     no calls.
     """
     if calls_of(subject.world) is None:
-        return RunStats()
+        return Exercise()
     watch = ActivityWatch(subject, program)
     execute(subject, _FaultInjector(()), seed, program=program, steps=STEPS, observer=watch)
     return watch.ended()

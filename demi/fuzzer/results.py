@@ -7,12 +7,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from demi.core.errors import ContractError, DemiError
+from demi.core.exercise import FIRST_LOOK_RUNS, LOOK_RUNS, Exercise, Inconclusive, merge_exercises
 from demi.core.invariant import Severity, Violation, worst_first
-from demi.fuzzer.diagnostics import Inconclusive, RunStats, sum_stats
 from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
-
-LOOK_RUNS = 32  # behind these, a hunt that cannot find anything ends
 
 REFUSED_MAX = 20  # runs in a row that end in an error: the target does not work, more will not help
 
@@ -82,7 +80,7 @@ class Block:
     done: int
     sizes: list[int] = field(default_factory=list)
     ends: list[ExitReason | None] = field(default_factory=list)
-    activity: list[tuple[int, RunStats]] = field(default_factory=list)
+    activity: list[tuple[int, Exercise]] = field(default_factory=list)
     found: list[FoundRun] = field(default_factory=list)
     others: list[tuple[int, str]] = field(default_factory=list)
     refused: list[tuple[int, ContractError]] = field(default_factory=list)
@@ -92,7 +90,7 @@ class Block:
     states: list[int] = field(default_factory=list)
     seconds: float = 0.0
     whole: int = 0
-    unfinished: RunStats | None = None
+    unfinished: Exercise | None = None
     advisories: dict[tuple[str, Severity], tuple[FoundRun, list[int]]] = field(default_factory=dict)
 
     def add_advisory(self, found: FoundRun) -> None:
@@ -120,6 +118,8 @@ class HuntProgress:
     states: int = 0
     start_notices: tuple[str, ...] = ()
     """What workers have reported before their first run, such as the result of a login."""
+    first_run: Exercise | None = None
+    """What the first run has exercised, once it has ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,8 +147,7 @@ class HuntResult:
         error: The error that ended the search after something was found.
         notices: The notices of the worlds, sorted.
         ends: How many runs ended for each reason.
-        activity: The statistics of a sample of the runs.
-        blind: Why more runs like these cannot find anything, if that is so.
+        activity: The record of what the runs have exercised.
         advisories: Violations that do not fail the search, the most severe first.
     """
 
@@ -163,9 +162,13 @@ class HuntResult:
     error: DemiError | None = None
     notices: tuple[str, ...] = ()
     ends: dict[str, int] = field(default_factory=dict, compare=False)
-    activity: RunStats = field(default_factory=RunStats, compare=False)
-    blind: Inconclusive | None = field(default=None, compare=False)
+    activity: Exercise = field(default_factory=Exercise, compare=False)
     advisories: tuple[Advisory, ...] = ()
+
+    @property
+    def blind(self) -> Inconclusive | None:
+        """Why these runs do not justify "not found", or None if they do."""
+        return self.activity.inconclusive
 
     @property
     def lost(self) -> int:
@@ -180,8 +183,9 @@ class BlockTally:
     """Merges the results of batches of runs into one search result that does not depend on the order in
     which they arrive.
 
-    `before` is the result of runs made earlier. With `look`, the search ends after `LOOK_RUNS` runs if
-    they show that it cannot find anything. `late` is set if time ran out before all runs were made.
+    `before` is the result of runs made earlier. With `look`, the search ends after its first runs if
+    they show that more cannot help. `step_limit` is that of the runs.
+    `late` is set if time ran out before all runs were made.
     """
 
     def __init__(
@@ -191,11 +195,14 @@ class BlockTally:
         each: bool = False,
         before: HuntResult = NOTHING,
         look: bool = False,
+        step_limit: int = 0,
     ) -> None:
         """Prepare for a search of `runs` runs that collects `keep` violations, continuing from `before`."""
         self.runs = runs
-        self._look = look and not before.runs
-        self._blind = False
+        self._looks = [FIRST_LOOK_RUNS, LOOK_RUNS] if look and not before.runs else []
+        self._hopeless_after: list[int] = []
+        self._step_limit = step_limit
+        self._first_run: Exercise | None = None
         self.keep = keep
         self.late = False
         self._each = each
@@ -221,24 +228,31 @@ class BlockTally:
             self._limit = min(self._limit, block.whole)
         self._classes.update(block.classes)
         self._states.update(block.states)
-        if self._look and self._end() >= LOOK_RUNS:
-            self._look = False
-            self._blind = self._activity(LOOK_RUNS).inconclusive is not None
-            self._limit = min(self._limit, LOOK_RUNS) if self._blind else self._limit
+        if block.first == 0 < block.done and self._first_run is None:
+            self._first_run = self._activity(1)
+        while self._looks and self._end() >= self._looks[0]:
+            runs = self._looks.pop(0)
+            gap = self._activity(runs).inconclusive
+            # A run that ends in a violation stops short of its goals.
+            has_violation = any(found.number < runs for found in self._found())
+            if gap and not has_violation and (gap.hopeless_after or runs + 1) <= runs:
+                self._looks, self._hopeless_after = [], [runs]
+                self._limit = min(self._limit, runs)
         if block.found or block.error is not None or block.refused:
             found = self._found()
             enough = [found[self.keep - 1].number + 1] if len(found) >= self.keep else []
             failed = [b.done for b in self.blocks if b.error]
             self._row = row_end([number for number, _ in self._refused()])
-            early = [LOOK_RUNS] if self._blind else []
             row = [self._row] if self._row else []
-            self._limit = min([self.runs, *early, *enough, *failed, *row])
+            self._limit = min([self.runs, *self._hopeless_after, *enough, *failed, *row])
 
     def so_far(self) -> HuntProgress:
         """Return the progress so far."""
         found = tuple(self._found()[: self.keep])
         classes, states = len(self._classes), len(self._states)
-        return HuntProgress(self.ran, self.steps, found, classes, states, self._start_notices)
+        return HuntProgress(
+            self.ran, self.steps, found, classes, states, self._start_notices, self._first_run
+        )
 
     def limit(self) -> int:
         """Return the first run number that can no longer change the result."""
@@ -308,7 +322,6 @@ class BlockTally:
             notices=tuple(sorted(told)),
             ends=dict(sorted(ends.items())),
             activity=activity,
-            blind=activity.inconclusive,
             advisories=self._advisories(limit),
         )
         return join_results(self._before, later) if self._before.runs else later
@@ -322,10 +335,13 @@ class BlockTally:
             if first.number < limit
         )
 
-    def _activity(self, limit: int) -> RunStats:
-        """Return the combined statistics of the sampled runs below `limit`."""
+    def _activity(self, limit: int) -> Exercise:
+        """Return the record of the runs below `limit`."""
         seen = [pair for block in self.blocks for pair in block.activity if pair[0] < limit]
-        return sum_stats(activity for _, activity in sorted(seen, key=_number))
+        record = merge_exercises(activity for _, activity in sorted(seen, key=_number))
+        ends = {end for block in self.blocks for end in block.ends[: max(0, limit - block.first)]}
+        record.step_limit = self._step_limit if ends == {ExitReason.STEPS} else 0
+        return record
 
     def _refused(self) -> list[tuple[int, ContractError]]:
         """Return the number and error of each run that broke the runtime's rules, in order."""
@@ -343,7 +359,7 @@ class BlockTally:
         return list(first.values())
 
 
-def _number(pair: tuple[int, RunStats]) -> int:
+def _number(pair: tuple[int, Exercise]) -> int:
     """Return the run number of a pair, as a sort key."""
     return pair[0]
 
@@ -370,10 +386,11 @@ def join_results(before: HuntResult, later: HuntResult) -> HuntResult:
         key = type(group.error).__name__, group.error.where
         first = refused.get(key, replace(group, count=0))
         refused[key] = replace(first, count=first.count + group.count)
-    activity = sum_stats([before.activity, later.activity])
+    activity = merge_exercises([before.activity, later.activity])
+    if {*before.ends, *later.ends} != {ExitReason.STEPS.value}:
+        activity.step_limit = 0
     return replace(
         later,
-        blind=activity.inconclusive,
         steps=before.steps + later.steps,
         others=add_counts(before.others, later.others),
         refused=tuple(refused.values()),

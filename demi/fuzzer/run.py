@@ -21,6 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event, Program
+from demi.core.exercise import ANY_MESSAGE, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
@@ -138,7 +139,7 @@ def search(
             `before`.
         look: End early if the first runs show that more of them cannot find anything.
     """
-    campaign = BlockTally(runs, keep, plan.each, before, look)
+    campaign = BlockTally(runs, keep, plan.each, before, look, plan.steps)
     interrupted = False
     died: DemiError | None = None
     saved = time.monotonic()
@@ -276,6 +277,8 @@ def fill_block(
     deadline = _Deadline(started + longest) if longest < math.inf else None
     block.notices = [(0, text) for text in take_notices(subject.world)]  # of building the world
     row = 0
+    # Goals are followed from the start of each block, so that the result does not depend on who made it.
+    goals = Exercise()
     try:
         for number in range(block.first, block.last):
             if len(block.found) >= keep or row >= REFUSED_MAX:
@@ -283,9 +286,8 @@ def fill_block(
             if number > block.first and time.monotonic() - started > seconds:
                 break
             with drawn(subject, plan, number, deadline) as (own, its):
-                row = (
-                    0 if _add_run_to_block(own, its, block, number, coverage, deadline) else row + 1
-                )
+                was_made = _add_run_to_block(own, its, block, number, coverage, deadline, goals)
+                row = 0 if was_made else row + 1
                 block.notices += [(number, text) for text in take_notices(own.world)]
             block.done = number + 1
     except _TimeUp:
@@ -329,12 +331,17 @@ def _add_run_to_block(
     number: int,
     coverage: Coverage | None,
     deadline: Observer | None,
+    goals: Exercise,
 ) -> bool:
-    """Execute a run and add it to its block. Return False if the program broke the runtime's rules."""
+    """Execute a run and add it to its block. Return False if the program broke the runtime's rules.
+
+    `goals` holds what the block's runs have reached. Until that is everything, every run is observed.
+    """
     program = program_of(subject, plan, number)
     if not runs_in_episodes(subject, plan, number):
         shape_for_run(subject, plan, number, program, deadline)  # The deadline applies to a survey.
-    watch = ActivityWatch(subject, program, number) if in_sample(number) else None
+    is_observed = in_sample(number) or number == block.first or goals.open_goals
+    watch = ActivityWatch(subject, program, number, plan.profile) if is_observed else None
     if coverage is not None:
         coverage.world = subject.world
     try:
@@ -352,10 +359,7 @@ def _add_run_to_block(
         block.ends.append(None)
         return False
     finally:
-        if watch is not None:
-            block.activity.append((number, watch.ended()))
-        elif subject.world.capabilities.turns == CALLS:  # A rare assertion counts in any run.
-            block.activity.append((number, coverage_of(diagnostics_of(subject.world))))
+        _add_record(subject, block, number, watch, goals)
     if watch is not None and outcome.violation is not None:
         watch.activity.open_obligations.clear()
     if coverage is not None:
@@ -368,6 +372,24 @@ def _add_run_to_block(
     )
     block.ends.append(ExitReason.TIME if late else outcome.reason)
     return True
+
+
+def _add_record(
+    subject: Subject, block: Block, number: int, watch: ActivityWatch | None, goals: Exercise
+) -> None:
+    """Add to a block what a run has exercised: all of it if the run is in the sample."""
+    record = watch.ended() if watch is not None else None
+    news = (record.reached & {*record.goals, ANY_MESSAGE}) - goals.reached if record else set()
+    if record is not None:
+        goals.goals |= record.goals
+        goals.reached |= record.reached
+    if record is not None and in_sample(number):
+        block.activity.append((number, record))
+        return
+    if subject.world.capabilities.turns == CALLS:  # A rare assertion counts in any run.
+        block.activity.append((number, coverage_of(diagnostics_of(subject.world))))
+    if news:
+        block.activity.append((number, Exercise(reached=news)))
 
 
 def _combine_observers(observer: Observer | None, other: Observer | None) -> Observer | None:

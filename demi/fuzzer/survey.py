@@ -79,10 +79,10 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         max_runs, patience = MAX_ORDINARY_RUNS if _has_inputs(plan, subject) else 1, 1
     last_discovery, is_cut_short = 0, False
     for seed in range(max_runs):
-        program = _without_faults(generate(plan.profile, world.names, seed))
+        program = without_faults(generate(plan.profile, world.names, seed))
         if in_loops and seed % 2:  # What follows a fault can be interrupted, too.
             program = generate(without_spacing(plan.profile), world.names, seed, follow=True)
-        strategy: Strategy = Deviate(0, min(plan.steps, _INPUT_SPREAD_STEPS))
+        strategy: Strategy = Deviate(0, min(plan.steps, INPUT_SPREAD_STEPS))
         if is_atomic:
             strategy = RepetitionLimiter(strategy, MIN_PATIENCE_STEPS)
         if seed and not keeps_order:  # Some code runs only after a preemption.
@@ -129,7 +129,7 @@ def _steps_to_end(
         return 0
     for factor in STEP_LIMIT_FACTORS:
         session, steps = Session(subject.world, (), 0), factor * plan.steps
-        strategy, start = Deviate(0, _INPUT_SPREAD_STEPS), start_of(subject, observer)
+        strategy, start = Deviate(0, INPUT_SPREAD_STEPS), start_of(subject, observer)
         try:
             outcome = execute_from_start(
                 subject, start, strategy, session, program=Program(), steps=steps, observer=observer
@@ -147,17 +147,17 @@ def is_closed(profile: Profile) -> bool:
     return not (profile.choices or profile.prefix or profile.postfix)
 
 
-_INPUT_SPREAD_STEPS = 40  # In an ordinary run an input waits for at most so many steps.
+INPUT_SPREAD_STEPS = 40  # In an ordinary run an input waits for at most so many steps.
 
 
 def _has_inputs(plan: FuzzPlan, subject: Subject) -> bool:
     """Return whether runs differ in their inputs, apart from faults."""
     names = subject.world.names
-    programs = [_without_faults(generate(plan.profile, names, seed)) for seed in range(2)]
+    programs = [without_faults(generate(plan.profile, names, seed)) for seed in range(2)]
     return [*programs[0].externals()] != [*programs[1].externals()]
 
 
-def _without_faults(program: Program) -> Program:
+def without_faults(program: Program) -> Program:
     """Return a run's program without the faults that the search has drawn."""
     return Program(
         tuple(

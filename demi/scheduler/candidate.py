@@ -12,20 +12,17 @@ compared without it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from functools import lru_cache
 from typing import Any
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id, without_thread_number
 from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
 from demi.scheduler.record import Taken
 from demi.trace.model import Trace
 
-_THREAD_NUMBER = re.compile(r"\.\d+(?=:|$)")
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 NOWHERE = -1  # the index of a node that the world lacks; its events are absent
 
@@ -106,12 +103,6 @@ def sent_messages(step: Step) -> Iterator[tuple[int, int, Event]]:
         nth = counts.get(event[1], 0)
         counts[event[1]] = nth + 1
         yield event[1], nth, event
-
-
-@lru_cache(maxsize=10_000)
-def without_thread_number(label: str) -> str:
-    """Return a timer's name without the number that distinguishes identical threads."""
-    return _THREAD_NUMBER.sub("", label)
 
 
 def wait_kind(label: str) -> str:

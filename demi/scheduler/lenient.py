@@ -21,7 +21,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, ClassVar
 
-from demi.core.events import Event, External, Kind
+from demi.core.events import Event, External, Kind, without_thread_number
 from demi.core.world import Step, World
 from demi.scheduler.candidate import (
     NOWHERE,
@@ -30,7 +30,6 @@ from demi.scheduler.candidate import (
     armed_timers,
     sent_messages,
     wait_kind,
-    without_thread_number,
 )
 from demi.scheduler.record import Namer
 

@@ -20,13 +20,13 @@ from demi.console.hunt import search_title
 from demi.console.hunt_summary import verdict_lines
 from demi.console.progress import describe_search
 from demi.core.errors import ExitCode
+from demi.core.exercise import Exercise
 from demi.core.formatting import pace
 from demi.core.target import LATE, Profile
 from demi.core.world import Reply
 from demi.engine.hunt import classify_result
 from demi.engine.status import ProgressStats
 from demi.fuzzer.checkpoint import from_data, to_data
-from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import NOTHING
 from demi.interpose.python import process_setup
@@ -111,7 +111,7 @@ def test_a_time_that_is_up_within_the_first_run_is_no_budget_for_none() -> None:
 
 def test_an_input_that_never_ended_well_is_named() -> None:
     answers = {"an error or no answer to add": 3, "200 read": 1, "an error or no answer to read": 2}
-    lines = activity_lines(replace(NOTHING, activity=RunStats(1, response_counts=answers)))
+    lines = activity_lines(replace(NOTHING, activity=Exercise(1, response_counts=answers)))
     asked = [line.text for line in lines if line.head == "untested"]
     assert asked == ["add never succeeded: 3 x an error or no response"]
 
@@ -130,7 +130,7 @@ def test_an_operation_that_was_always_refused(
     cause: str, refused: int, well: int, code: int
 ) -> None:
     replies = {Reply("book", True): 3, Reply("close", False, "no", cause): refused}
-    seen = RunStats(1, replies=replies | ({Reply("close", True): well} if well else {}))
+    seen = Exercise(1, replies=replies | ({Reply("close", True): well} if well else {}))
     result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
     assert result.activity == seen
     lines = verdict_lines(FuzzPlan(Profile(), "random"), result, seen.inconclusive)
@@ -511,7 +511,7 @@ def test_complaints_of_the_program_come_before_what_it_says_all_the_time() -> No
         "ConnectionError: lost": 3,
         "WARNING shop: retry": 5,
     }
-    seen = RunStats(runs=10, logged=lines)
+    seen = Exercise(runs=10, logged=lines)
     told = [line.text for line in activity_lines(replace(NOTHING, activity=seen, runs=10))]
     assert told[-3:] == [
         "5 times in 10 runs: WARNING shop: retry",
@@ -552,7 +552,7 @@ def done(view):
 def test_a_weight_for_what_never_came_up_is_named() -> None:
     """Else a timer that was written without its `!` goes on crowding out the messages."""
     plan = FuzzPlan(Profile(weights={"retry": 0.3, "Vote": 0.5, **LATE}), "random")
-    seen = RunStats(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
+    seen = Exercise(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
     lines = verdict_lines(plan, replace(NOTHING, runs=2, activity=seen))
     (said,) = [line.text for line in lines if line.head == "weights"]
     assert said.endswith(

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import demi as demi_package
-from demi.fuzzer.results import LOOK_RUNS
+from demi.core.exercise import LOOK_RUNS
 
 from .conftest import Demi
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 import demi
 from demi.authoring.liveness import starved_actions
+from demi.core.exercise import Exercise
 from demi.dpor.properties import StateTransitions
 from demi.fuzzer.checkpoint import from_data, to_data
-from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.results import NOTHING
 
 EXAMPLES = Path(__file__).parent.parent.parent / "examples"
@@ -277,7 +277,7 @@ def test_what_is_still_owed_at_the_end_of_runs_is_said() -> None:
     assert not hunt
     assert hunt.activity.open_obligations["answered"] == 10
     assert hunt.activity.open_obligations.get("asked", 0) < 5
-    whole = replace(NOTHING, activity=RunStats(open_obligations={"answered": 2}))
+    whole = replace(NOTHING, activity=Exercise(open_obligations={"answered": 2}))
     assert from_data(to_data(whole)).activity.open_obligations == {
         "answered": 2
     }  # of a hunt that is resumed

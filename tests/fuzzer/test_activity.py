@@ -11,10 +11,12 @@ from systems import subject_of
 
 import demi
 from demi.core.events import External, Kind
+from demi.core.exercise import SPARSE_BITS, Exercise
 from demi.core.invariant import StateInvariant
+from demi.core.log_lines import LINES_MAX, LogLineCounter
 from demi.core.target import Choice, Profile
 from demi.fuzzer import run as making
-from demi.fuzzer.diagnostics import LINES_MAX, SPARSE_BITS, LogLineCounter, RunStats, in_sample
+from demi.fuzzer.diagnostics import in_sample
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import Block, BlockTally, HuntResult
 from demi.fuzzer.run import fill_block, hunt_parallel
@@ -102,7 +104,7 @@ def test_the_sample_begins_with_all_runs_and_thins_out() -> None:
     assert all(map(in_sample, range(16)))
     for runs in (1, 5, 6, 97, 1000):
         counted = [number for number in range(runs) if in_sample(number, SPARSE_BITS)]
-        late = RunStats(states={1: counted[-1], 2: 0})  # the last one alone has a new kind
+        late = Exercise(states={1: counted[-1], 2: 0})  # the last one alone has a new kind
         assert late.recent_new_states(runs) == (len(counted), 1 + (1 < len(counted) <= 5))
     for low in (16, 64, 512, 65536):
         assert sum(map(in_sample, range(low, 2 * low))) == 8
@@ -131,7 +133,7 @@ def test_a_task_that_ends_in_an_error_unseen_is_told() -> None:
 
 def test_copies_of_a_thread_are_not_named_beside_the_first() -> None:
     timers = ["work", "work.2", "work.3:resume", "lone.2"]
-    seen = RunStats(possible={("timer", name): 1 for name in timers}, happened={})
+    seen = Exercise(possible={("timer", name): 1 for name in timers}, happened={})
     assert seen.never == ("timer lone.2", "timer work", "timer work.3:resume")
     seen.happened["timer", "work"] = 1
     assert seen.never == ("timer lone.2", "timer work.3:resume")
@@ -147,14 +149,14 @@ def test_lines_that_differ_in_numbers_count_as_one() -> None:
         said.add("x" * number)
     said.add("job 17")
     assert counts["job #"] == 11 and counts["other"] == 5 and len(counts) == LINES_MAX
-    whole = RunStats(logged=dict(counts))
-    whole.add(RunStats(logged={"job 99": 4, "one line more": 1}))
+    whole = Exercise(logged=dict(counts))
+    whole.add(Exercise(logged={"job 99": 4, "one line more": 1}))
     assert whole.logged["job #"] == 15 and len(whole.logged) == LINES_MAX
 
 
 def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each line is looked at when it comes, and not again with each later one."""
-    from demi.fuzzer import diagnostics as activity
+    from demi.core import log_lines
 
     class Counting:
         lines = 0
@@ -163,7 +165,7 @@ def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch)
             Counting.lines += 1
             return line
 
-    monkeypatch.setattr(activity, "_NUMBER", Counting())
+    monkeypatch.setattr(log_lines, "_NUMBER", Counting())
     said = LogLineCounter({})
     for number in range(500):
         said.add(f"line {number}")

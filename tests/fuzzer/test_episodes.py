@@ -11,7 +11,7 @@ import pytest
 import demi
 from demi.core.errors import UsageError
 from demi.core.events import Kind
-from demi.fuzzer.diagnostics import EXCHANGE
+from demi.core.exercise import EXCHANGE
 from demi.fuzzer.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run

@@ -11,9 +11,9 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError
+from demi.core.exercise import Exercise
 from demi.core.invariant import Severity
 from demi.fuzzer.bounds import missing_settings
-from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
@@ -250,7 +250,7 @@ def test_switches_are_advised_only_for_what_is_too_large_to_try(tmp_path, monkey
     def missing_in(**options):
         target = program(tmp_path, AUGMENTED, **options).target
         with Subject(target, {}) as subject:
-            return missing_settings(subject, make_plan(target, {}, (), "", 3, 0), RunStats())
+            return missing_settings(subject, make_plan(target, {}, (), "", 3, 0), Exercise())
 
     assert missing_in() == missing_in(switches=("racing",)) == {}
     monkeypatch.setattr("demi.fuzzer.instrumentation.SOURCE_BYTES_MAX", 10)
@@ -441,7 +441,7 @@ def test_a_thread_of_a_service_can_be_as_late_as_a_message(timeout, options, exp
 @needs_processes
 def test_processes_with_ordered_timers_are_advised_a_policy_before_any_run_in_this_process():
     target = demi.processes("idle", {"a": "sleep 9"}, timers="ordered").target
-    stats = RunStats(1, possible={("timer", "clock"): 1})
+    stats = Exercise(1, possible={("timer", "clock"): 1})
     with Subject(target, {}) as subject:
         settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), stats)
     assert settings == {"timers": "bounded(60)"}
@@ -450,5 +450,5 @@ def test_processes_with_ordered_timers_are_advised_a_policy_before_any_run_in_th
 def test_a_service_with_threads_and_ordered_timers_is_advised_free_ones():
     target = slow_job(0.5, timers="ordered").target
     with Subject(target, {}) as subject:
-        settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), RunStats(1))
+        settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), Exercise(1))
     assert settings == {"timers": "free"}

@@ -63,8 +63,9 @@ def run(
     """
     from demi.cli.commands.view import render_trace_messages
     from demi.console.messages import command, notice, summary
+    from demi.core.exercise import Inconclusive
     from demi.engine.findings import trace_path
-    from demi.fuzzer.diagnostics import Inconclusive, unanswered_in
+    from demi.fuzzer.diagnostics import unanswered_in
     from demi.fuzzer.record import record_run
     from demi.scheduler.strategies.mixed import Alternating, Mixed
     from demi.trace.codec import save

@@ -14,7 +14,7 @@ from typing import Any
 from demi.core.errors import ContractError, DemiError, TargetError
 from demi.core.events import Event, External, Kind, remove_sorted
 from demi.core.invariant import Duty
-from demi.core.world import Capabilities, Step, World, node_names
+from demi.core.world import Capabilities, RunDiagnostics, Step, World, node_names
 from demi.interpose.actors.faults import ActorFaults, is_delay
 from demi.interpose.actors.inspection import ActorsInside
 from demi.interpose.actors.node import Context, Node
@@ -382,6 +382,16 @@ class ActorWorld(ActorState, ActorsInside):
             raise error
         self.current.failure = failure_of(self.names[node], error)
         self.stop(node)
+
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far; see `SupportsDiagnostics`."""
+        return RunDiagnostics(
+            listening_nodes=[
+                name
+                for name, node in zip(self.names, self._nodes, strict=True)
+                if getattr(type(node), "on_message", Node.on_message) is not Node.on_message
+            ]
+        )
 
     def alive(self, node: int) -> bool:
         """Return whether a node is up."""

@@ -11,7 +11,7 @@ the connection request is a message of its own.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from errno import EHOSTUNREACH
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -125,6 +125,16 @@ class Ports:
         from demi.interpose.python.tls import TlsConnections  # processes do not need `ssl`
 
         return TlsConnections()
+
+    def listening_nodes(self, names: Sequence[str]) -> list[str]:
+        """Return the nodes that listen at a port, or that have refused a connection."""
+        dialled = {node for node, _ in self.refused}
+        machines = (getattr(self._host(node), "machine", None) for node in range(len(names)))
+        return [
+            names[node]
+            for node, machine in enumerate(machines)
+            if node in dialled or (machine is not None and (machine.listening or machine.datagrams))
+        ]
 
     # ---- what a way of intercepting says
 

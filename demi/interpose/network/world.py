@@ -191,7 +191,10 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
 
     def diagnostics(self) -> RunDiagnostics:
         """Describe the run so far; see `SupportsDiagnostics`."""
-        return RunDiagnostics(loopback_only_listeners=[*self.net.out_of_reach])
+        return RunDiagnostics(
+            loopback_only_listeners=[*self.net.out_of_reach],
+            listening_nodes=self.net.listening_nodes(self.names),
+        )
 
     def packet(self, event: Event) -> WirePacket:
         """Return the packet of a message that is in flight or has just arrived."""

@@ -1,0 +1,654 @@
+"""The record of what a search has exercised, and the rule that says whether "not found" means anything.
+
+Every kind of search fills an `Exercise`, and every front end takes its verdict from
+`Exercise.inconclusive`. The records of runs, workers and machines are merged with `add`.
+
+The fuzzer takes counts from a sample of its runs. What a search must reach at least once is a *goal*,
+and goals are followed in every run, so that a rare event is never said not to have happened.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from enum import StrEnum
+from typing import TYPE_CHECKING, Any, NamedTuple, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from demi.core.calls import status_of
+from demi.core.events import INPUT_RAISED_PREFIX, INTERRUPT, TIME_PASSES, without_thread_number
+from demi.core.formatting import plural
+from demi.core.log_lines import LogLineCounter
+from demi.core.world import BY_INPUT, BY_STATE, Reply
+
+What = tuple[str, str]
+"""The kind of an event or goal, and its name."""
+
+INPUT, FAULT, MESSAGE, TIMER = "input", "fault", "message", "timer"
+PATTERN = "output for"
+"""The kind of a pattern of `Server.shows`, which happens when a line matches it."""
+ASSERTION, FUNCTION = "assertion", "function"
+"""The kinds of a program's assertions and functions, which happen when they are met or entered."""
+EXCHANGE = "exchange"
+"""The kind under which a run is counted that two nodes fill with their messages."""
+
+ANY_INPUT, ANY_FAULT, ANY_MESSAGE = (INPUT, ""), (FAULT, ""), (MESSAGE, "")
+FINAL_READS = "final reads", ""
+"""The goal that the last inputs of the target's `postfix` are made and answered."""
+CONTACT, END = "contact with", "end of"
+"""The kinds of the goals that a node which waits for messages is used, and that a program ends."""
+
+SPARSE_BITS = 2  # Abstract states are counted in runs 0 to 3, then in 2 runs of each doubling.
+RECENT = 5  # The last sampled runs, which span the last 80 % of a search of over 100 runs.
+MIN_RUNS_FOR_VERDICT = 8  # In fewer runs, it may be chance that all are alike.
+MIN_REJECTIONS = 8  # Fewer rejections of an operation that depends on the state may be chance.
+FIRST_LOOK_RUNS, LOOK_RUNS = 3, 32
+"""After so many runs, a search ends if more of them cannot help."""
+START_SECONDS = 30  # The wait that is suggested for a server that is slow to start.
+STEPS_FACTOR = 4  # If the step limit was too low, so many times the steps are suggested.
+BAD_STATUS = 400
+
+REFUSED = "no request succeeded"
+NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
+
+HINT_INSPECT_RUN = "inspect one run, and fix the inputs or the services first"
+HINT_QUERY_SERVER = "start the server as the target does, and send it a request by hand"
+HINT_WAIT = (
+    f"if the server needs time to start, add prefix=[demi.Wait(seconds={START_SECONDS})] to "
+    "the target"
+)
+HINT_LISTEN = "let it listen at 0.0.0.0"
+HINT_FIX_INPUT = "fix this input, or create the data that it needs"
+HINT_LOG_IN = "pass --login NAME:PASSWORD for a user who is allowed to do this"
+HINT_SUPPLY_DATA = (
+    "allow more runs or time, or supply what the requests need with --login, --header or --setup"
+)
+
+
+class Gap(StrEnum):
+    """What an inconclusive search has failed to exercise. The values appear in the JSON output."""
+
+    UNCONFIRMED = "unconfirmed violation"
+    UNCHECKED = "unchecked run"
+    NO_SUCCESS = "no successful request"
+    NO_INPUT = "no input"
+    NO_MESSAGE = "no message"
+    NO_FAULT = "no fault"
+    NO_FINAL_READS = "no final reads"
+    CUT_OFF = "step limit"
+    NO_END = "unfinished program"
+    NO_CHOICE = "no choice"
+    NO_CHECK = "nothing checked"
+    NO_INVARIANT = "no invariant"
+    NO_WRITE = "no write"
+    NO_PAIR = "no pair"
+
+
+class Inconclusive(NamedTuple):
+    """Why a search without a finding says nothing about the system, and what the user can do."""
+
+    why: str
+    remedy: str
+    gap: Gap = Gap.NO_SUCCESS
+    steps: int = 0
+    """A higher step limit that can help, or 0."""
+    hopeless_after: int | None = LOOK_RUNS
+    """After so many runs, further ones are not worth making. None if a later run may close the gap."""
+
+
+_FORMER_NAMES = {
+    "restless": "never_quiescent_runs",
+    "owed": "open_obligations",
+    "ways": "run_digests",
+    "words": "last_log_lines",
+    "chose": "runs_with_choice",
+    "silent": "unobserved_nodes",
+    "empty": "inconclusive_reasons",
+    "answers": "response_counts",
+    "out_of_reach": "loopback_only_listeners",
+    "blind": "inconclusive",
+    "mistaken": "always_rejected",
+    "fresh": "recent_new_states",
+    "failed": "failed_inputs",
+    "waited": "startup_wait_seconds",
+}
+
+
+@dataclass(slots=True)
+class Exercise:
+    """What a set of runs has exercised, and what it has left out. `Hunt.activity` is one of these."""
+
+    runs: int = 0
+    """The runs that the counts are taken from."""
+    possible: dict[What, int] = field(default_factory=dict)
+    """How often an input or fault was offered, a message sent, or a timer armed."""
+    happened: dict[What, int] = field(default_factory=dict)
+    """How often each of those then happened."""
+    logged: dict[str, int] = field(default_factory=dict)
+    """How often each line was logged. Lines that differ only in numbers count as one."""
+    vacuous: dict[str, int] = field(default_factory=dict)
+    """For each invariant with a premise: the runs in which that premise was never true."""
+    states: dict[int, int] = field(default_factory=dict)
+    """For each abstract state: the number of the first run that reached it."""
+    unobserved_nodes: dict[str, int] = field(default_factory=dict)
+    """For each service: the runs in which it had no state to show."""
+    open_obligations: dict[str, int] = field(default_factory=dict)
+    """For each obligation: the runs that ended without a violation while it was unmet."""
+    never_quiescent_runs: int = 0
+    """Runs that checked nothing: every invariant needs quiescence, which never came."""
+    runs_with_choice: int = 0
+    """Runs in which more than one event was enabled at some step."""
+    run_digests: dict[int, int] = field(default_factory=dict)
+    """Run count by digest, for runs without a choice. At most two digests are kept, which suffices
+    to tell whether all runs were identical."""
+    response_counts: dict[str, int] = field(default_factory=dict)
+    """How often external clients got each response, such as `404 GET /items`; "" stands for none."""
+    failed_inputs: int = 0
+    """How many inputs raised an exception."""
+    inconclusive_reasons: dict[str, int] = field(default_factory=dict)
+    """For each reason: the runs that tried all orders of their requests and still showed nothing."""
+    last_log_lines: dict[str, int] = field(default_factory=dict)
+    """What the servers logged last in runs without a successful request, and in how many."""
+    replies: dict[Reply, int] = field(default_factory=dict)
+    """How often programs gave each reply to an operation."""
+    loopback_only_listeners: dict[str, int] = field(default_factory=dict)
+    """For each port that listens only on loopback: the runs in which another node dialled it."""
+    startup_wait_seconds: float = 0
+    """How long the prefix waited, in runs that have `last_log_lines`."""
+    funnel: dict[str, int] = field(default_factory=dict)
+    """How far the operations of a web application came; see `demi/webapp/funnel.py` for the keys."""
+
+    goals: set[What] = field(default_factory=set)
+    """What has to happen in at least one run, such as `ANY_FAULT` if the target has faults."""
+    reached: set[What] = field(default_factory=set)
+    """What has happened in any run, whether it is in the sample or not."""
+    sent: dict[str, int] = field(default_factory=dict)
+    """How many messages were sent on each link, such as `app>redis`. Failed connections do not count."""
+    delivered: dict[str, int] = field(default_factory=dict)
+    """How many of those arrived."""
+    injected: dict[str, int] = field(default_factory=dict)
+    """How often each fault and each repair happened."""
+    seconds: float = 0
+    """The latest virtual time that a run has reached."""
+    tactics: dict[str, int] = field(default_factory=dict)
+    """For each thing that a search tries in only some of its runs: the number of those runs."""
+    step_limit: int = 0
+    """The step limit if it has ended every run, and otherwise 0. The search sets it at its end."""
+    steps_to_end: int = 0
+    """In that case: the steps after which an ordinary run ends by itself, or 0 if it is not known to."""
+    lacks_invariant: bool = False
+    """Only a crash can be detected, although the user has not asked for just that."""
+    is_systematic: bool = False
+    """The runs stand for an exploration, for which a single possible run is a complete answer."""
+    no_fault: tuple[str, str] = ("", "")
+    """Why no fault was tried and what to do about it, if the search knows better than the counts."""
+
+    races_requests: bool = False
+    """The search races the requests of a web application, so it needs `pairs`."""
+    requires_write: bool = False
+    """Only stored data can show a race, so the search also needs an operation in `wrote`."""
+    writers: set[str] = field(default_factory=set)
+    """The operations that are known or expected to write."""
+    wrote: set[str] = field(default_factory=set)
+    """The operations that succeeded, and were seen to write."""
+    accepted: set[str] = field(default_factory=set)
+    """The writers that succeeded without a visible write."""
+    failed_operations: dict[str, str] = field(default_factory=dict)
+    """The writers that failed even alone, each with how, as in `got 403: forbidden`."""
+    pairs: set[tuple[str, str]] = field(default_factory=set)
+    """The pairs of operations of which a concurrent run was finished and judged."""
+    no_pair: tuple[str, str] = ("", "")
+    """Why no pair was raced and what to do about it, if the search knows better than the counts."""
+
+    left_out: dict[str, str] = field(default_factory=dict)
+    """Everything that the search did not try, each with the reason. The summary lists it."""
+    unchecked: dict[str, str] = field(default_factory=dict)
+    """What was run but could not be judged, each with the reason. It may have held a violation."""
+    unconfirmed: dict[str, str] = field(default_factory=dict)
+    """The fingerprints of failures that were seen but did not show again, each with what happened."""
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            """Resolve the names that members had in earlier releases."""
+            return object.__getattribute__(self, _FORMER_NAMES.get(name, name))
+
+    # ---- the rule
+
+    @property
+    def inconclusive(self) -> Inconclusive | None:
+        """Why these runs do not justify "not found", or None if they do."""
+        return next(self._gaps(self.runs >= MIN_RUNS_FOR_VERDICT), None)
+
+    @property
+    def doubt(self) -> Inconclusive | None:
+        """Why a search would be inconclusive if all its runs were like these few, or None."""
+        return next(self._gaps(has_enough_runs=True), None)
+
+    @property
+    def open_goals(self) -> set[What]:
+        """The goals that no run has reached."""
+        goals = self.goals - self.reached
+        # One server may well stay unused, such as a replica. It is a gap only if nobody talks at all.
+        return {goal for goal in goals if goal[0] != CONTACT or ANY_MESSAGE not in self.reached}
+
+    def _gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
+        """Yield every reason for an inconclusive search, each cause before its consequences."""
+        yield from self._unjudged_gaps()
+        yield from self._request_gaps(has_enough_runs)
+        yield from self._step_limit_gaps(has_enough_runs)
+        yield from self._goal_gaps()
+        yield from self._race_gaps()
+        if has_enough_runs and not self.is_systematic:
+            yield from self._sameness_gaps()
+        if self.lacks_invariant:
+            yield Inconclusive(
+                "the target has no invariant, so only a crash could have been detected",
+                "add an invariant with @target.invariant, or look only for crashes with --expect crash",
+                Gap.NO_INVARIANT,
+                hopeless_after=None,
+            )
+
+    def _unjudged_gaps(self) -> Iterator[Inconclusive]:
+        """Yield what may have been a violation."""
+        for name, what in sorted(self.unconfirmed.items()):
+            remedy = (
+                "treat it as a possible bug; it may need state that earlier runs have left behind, or"
+                " depend on time or randomness that demi does not control"
+            )
+            why = f"{name} was seen, but not confirmed: {what}"
+            yield Inconclusive(why, remedy, Gap.UNCONFIRMED, hopeless_after=None)
+        for name, reason in sorted(self.unchecked.items()):
+            remedy = "see the note on it, and check that the application survives it without demi"
+            why = f"{name} was not checked, because {reason}"
+            yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
+
+    def _request_gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
+        """Yield the ways in which the requests of the runs have failed."""
+        unanswered, loopback = self.unanswered, self.loopback_only_listeners
+        if self.inconclusive_reasons and sum(self.inconclusive_reasons.values()) == self.runs:
+            if NONDETERMINISTIC_RESPONSES in self.inconclusive_reasons:
+                remedy = "make the responses depend only on the requests, not on randomness or time"
+                yield Inconclusive(NONDETERMINISTIC_RESPONSES, remedy, Gap.NO_CHECK)
+            unknown = all(status_of(label) in (401, 403) for label in self.response_counts)
+            yield Inconclusive(unanswered, HINT_LOG_IN if unknown else HINT_INSPECT_RUN)
+        if self.always_rejected:
+            yield Inconclusive(self.always_rejected, HINT_FIX_INPUT)
+        if loopback and unanswered:
+            yield Inconclusive(unanswered, HINT_LISTEN)
+        if loopback and self._all_failed():
+            yield Inconclusive(f"{_commonest(loopback)}, and every input failed", HINT_LISTEN)
+        if unanswered and self.step_limit and (self.last_log_lines or "" in self.response_counts):
+            yield self._needs_steps(unanswered, Gap.NO_SUCCESS, "the server responded")
+        if unanswered and self.last_log_lines:
+            tried = f"a wait of {self.startup_wait_seconds:g} s at the beginning did not help"
+            has_waited = self.startup_wait_seconds >= START_SECONDS
+            remedy = f"{HINT_QUERY_SERVER}; {tried if has_waited else HINT_WAIT}"
+            yield Inconclusive(unanswered, remedy)
+        if unanswered and has_enough_runs:
+            yield Inconclusive(unanswered, HINT_INSPECT_RUN)
+        # If nothing was sent either, few runs suffice, and the exception is the best explanation.
+        is_silent = any(kind == CONTACT for kind, _ in self.open_goals)
+        if self._all_failed() and (has_enough_runs or is_silent):
+            why = f"every input failed: {_commonest(self.logged, INPUT_RAISED_PREFIX)}"
+            yield Inconclusive(why, HINT_INSPECT_RUN)
+
+    def _step_limit_gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
+        """Yield what the step limit has kept from every run.
+
+        That all runs are cut off is no gap by itself, since a system with heartbeats never ends.
+        """
+        if not self.step_limit:
+            return
+        goals = self.open_goals
+        if ANY_INPUT in goals:
+            yield self._needs_steps("no input was made", Gap.NO_INPUT, "the first input")
+        if FINAL_READS in goals:
+            why = "the final reads of the postfix were never made and answered"
+            yield self._needs_steps(why, Gap.NO_FINAL_READS, "them")
+        if programs := self._open(END):
+            why = (
+                f"{programs} never ended, and no run got beyond {self.seconds:.3g} virtual seconds"
+            )
+            yield self._needs_steps(why, Gap.NO_END, "that")
+        if self.steps_to_end:
+            why = f"no run reached its end, which takes about {plural(self.steps_to_end, 'step')}"
+            yield self._needs_steps(why, Gap.CUT_OFF, "that")
+        waiting = sorted({*self.sent} - {*self.delivered})
+        if waiting and (has_enough_runs or not self.delivered):
+            why = f"no message ever arrived on the link {waiting[0]}"
+            yield self._needs_steps(why, Gap.CUT_OFF, "that")
+
+    def _needs_steps(self, why: str, gap: Gap, moment: str) -> Inconclusive:
+        """Return a gap whose remedy is a higher step limit."""
+        steps = max(STEPS_FACTOR * self.step_limit, 2 * self.steps_to_end)
+        remedy = f"try --steps {steps}, because every run reached its step limit before {moment}"
+        return Inconclusive(why, remedy, gap, steps)
+
+    def _goal_gaps(self) -> Iterator[Inconclusive]:
+        """Yield the goals that the runs have missed although they had the steps."""
+        goals = self.open_goals
+        if ANY_INPUT in goals:
+            remedy = "check `items`, the weights of the inputs, and that their nodes are up"
+            yield Inconclusive("no input was made", remedy, Gap.NO_INPUT, hopeless_after=None)
+        if servers := self._open(CONTACT):
+            yield self._silence(servers)
+        if FINAL_READS in goals:
+            why = "the final reads of the postfix were never made and answered"
+            remedy = (
+                "inspect one run; check that their nodes are up, and that the waits before them end"
+            )
+            yield Inconclusive(why, remedy, Gap.NO_FINAL_READS, hopeless_after=None)
+        if programs := self._open(END):
+            why = (
+                f"{programs} never ended, and no run got beyond {self.seconds:.3g} virtual seconds"
+            )
+            remedy = (
+                "inspect one run to see what it waits for; leave out ends=True if it never exits"
+            )
+            yield Inconclusive(why, remedy, Gap.NO_END, hopeless_after=None)
+        if ANY_FAULT in goals:
+            why, remedy = self.no_fault
+            remedy = remedy or (
+                "allow more runs, or raise `items` or the weights of the faults; a fault of a link or a"
+                " call needs messages of that kind"
+            )
+            why = why or "the target has faults, but none was injected"
+            yield Inconclusive(why, remedy, Gap.NO_FAULT, hopeless_after=None)
+
+    def _silence(self, servers: str) -> Inconclusive:
+        """Return the gap of runs in which no node talked to another."""
+        why = f"no message was sent, although {servers} waited for one"
+        if self.loopback_only_listeners:
+            why += f": {_commonest(self.loopback_only_listeners)}"
+            return Inconclusive(why, HINT_LISTEN, Gap.NO_MESSAGE)
+        remedy = "inspect one run, and check that the client connects to the right address"
+        # Scripts that ran to their end without inputs have shown all that they do. Anything else, such
+        # as a timer or a drawn argument, may still cause a message in a later run.
+        scripts = {goal for goal in self.goals if goal[0] == END}
+        is_over = scripts and scripts <= self.reached and ANY_INPUT not in self.goals
+        after = FIRST_LOOK_RUNS if is_over else None if self.runs_with_choice else LOOK_RUNS
+        return Inconclusive(why, remedy, Gap.NO_MESSAGE, hopeless_after=after)
+
+    def _race_gaps(self) -> Iterator[Inconclusive]:
+        """Yield why a search of a web application has raced nothing that matters."""
+        if not self.races_requests:
+            return
+        if not self.pairs:
+            why, remedy = self.no_pair
+            if not why and self.failed_operations and not (self.wrote or self.accepted):
+                why = (
+                    "every writing operation that was tried failed even alone, so nothing was raced"
+                )
+            why = why or "no pair of requests was raced"
+            yield Inconclusive(why, remedy or HINT_SUPPLY_DATA, Gap.NO_PAIR, hopeless_after=None)
+        if self.requires_write and not self.wrote:
+            why = "no operation was seen to write, so no race could have shown"
+            yield Inconclusive(why, HINT_SUPPLY_DATA, Gap.NO_WRITE, hopeless_after=None)
+
+    def _sameness_gaps(self) -> Iterator[Inconclusive]:
+        """Yield what makes a random search pointless although its runs work."""
+        if not self.runs_with_choice and len(self.run_digests) == 1:
+            yield Inconclusive(
+                "all runs are identical: there is never a choice of events, and no input is random",
+                "give the target inputs (@target.input), faults=[...] or more nodes",
+                Gap.NO_CHOICE,
+            )
+        if self.never_quiescent_runs == self.runs > 0:
+            timer = self._describe_busiest_timer()
+            yield Inconclusive(
+                f"no invariant was checked, because the system never becomes quiescent{timer}",
+                "check after every step instead (@target.invariant); more steps do not help",
+                Gap.NO_CHECK,
+            )
+
+    def _open(self, kind: str) -> str:
+        """List the nodes that have an open goal of one kind."""
+        return " and ".join(sorted(name for other, name in self.open_goals if other == kind))
+
+    # ---- what follows from the counts
+
+    @property
+    def ended_programs(self) -> list[str]:
+        """The nodes whose program has run to its end in any run."""
+        return sorted(name for kind, name in self.reached if kind == END)
+
+    def _all_failed(self) -> bool:
+        """Return whether every input raised an exception."""
+        return (
+            bool(self.failed_inputs)
+            and not self.response_counts
+            and self.failed_inputs >= self.requests()
+        )
+
+    @property
+    def refusals(self) -> dict[str, tuple[int, Reply]]:
+        """For each operation that never succeeded: its number of rejections, and the most telling one."""
+        well = {reply.operation for reply in self.replies if reply.well}
+        found: dict[str, tuple[int, Reply]] = {}
+        for reply in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
+            if reply.operation not in well:
+                before, _ = found.get(reply.operation, (0, reply))
+                found[reply.operation] = before + self.replies[reply], reply
+        return dict(sorted(found.items()))
+
+    @property
+    def always_rejected(self) -> str:
+        """A sentence about an operation that should succeed but was always rejected, or an empty one."""
+        found = [
+            (reply.cause != BY_INPUT, f"{name} never succeeded, so it was not tested: {reply.why}")
+            for name, (often, reply) in self.refusals.items()
+            if reply.cause == BY_INPUT or (reply.cause == BY_STATE and often >= MIN_REJECTIONS)
+        ]
+        return min(found)[1] if found else ""
+
+    @property
+    def unanswered(self) -> str:
+        """A sentence about the responses that clients got if no request succeeded, or an empty one."""
+        asked, bad = (
+            sum(self.response_counts.values()),
+            [label for label in self.response_counts if not is_success(label)],
+        )
+        if not bad or len(bad) < len(self.response_counts):
+            return ""
+        most = max(bad, key=lambda response: (self.response_counts[response], response))
+        often = f"{self.response_counts[most]} of {asked} got {most or 'no answer at all'}"
+        if self.loopback_only_listeners:
+            return f"{_commonest(self.loopback_only_listeners)}, and no request was answered well: {often}"
+        said = _commonest(self.last_log_lines)
+        return f"no request was answered well: {often}{'; ' * bool(said)}{said}"
+
+    def requests(self) -> int:
+        """Return how many inputs of the program happened, not counting faults."""
+        return sum(
+            count
+            for (kind, name), count in self.happened.items()
+            if kind == INPUT and name not in self.injected and name not in (INTERRUPT, TIME_PASSES)
+        )
+
+    def faults(self) -> int:
+        """Return how many faults and repairs happened. An interruption is no fault."""
+        return self.inputs - self.requests() - self.happened.get((INPUT, INTERRUPT), 0)
+
+    def _describe_busiest_timer(self) -> str:
+        """Name the timer that keeps the system from becoming quiescent."""
+        fired = {name: count for (kind, name), count in self.happened.items() if kind == TIMER}
+        most = max(fired, key=lambda name: (fired[name], name), default="")
+        return f": {most} fires {fired[most] // self.runs} times in a run" if most else ""
+
+    @property
+    def newest(self) -> int:
+        """The number of the last run that reached a new abstract state, or -1 if none did."""
+        return max(self.states.values(), default=-1)
+
+    def recent_new_states(self, runs: int) -> tuple[int, int]:
+        """Return how many of the first `runs` runs were sampled for abstract states, and how many of the
+        last `RECENT` sampled ones reached a new state.
+
+        The last new one alone says nothing of the runs to come: few are counted, and far apart.
+        """
+        counted = [0]
+        while (last := counted[-1]) < runs:
+            counted.append(last + (1 << max(0, last.bit_length() - SPARSE_BITS)))
+        counted.pop()
+        return len(counted), len({*counted[-RECENT:]} & {*self.states.values()})
+
+    @property
+    def inputs(self) -> int:
+        """The number of inputs and faults that happened."""
+        return sum(count for (kind, _), count in self.happened.items() if kind in (INPUT, FAULT))
+
+    @property
+    def never(self) -> tuple[str, ...]:
+        """The events that were possible but happened in no run, such as `message Vote` or `timer lease`.
+
+        A numbered thread such as `worker.2` is left out if `worker` was possible too.
+        """
+        return tuple(
+            f"{kind} {label}"
+            for kind, label in sorted(self.possible)
+            if (kind, label) not in self.happened
+            and kind not in (ASSERTION, FUNCTION)
+            and (
+                (first := without_thread_number(label)) == label
+                or (kind, first) not in self.possible
+            )
+        )
+
+    def never_reached(self, kind: str) -> list[str]:
+        """Return the assertions or functions that no run has reached, whether it was sampled or not."""
+        return sorted(
+            what[1] for what in self.possible if what[0] == kind and what not in self.happened
+        )
+
+    @property
+    def never_applied(self) -> tuple[str, ...]:
+        """The names of the invariants whose premise never held in any run."""
+        return tuple(sorted(name for name, runs in self.vacuous.items() if runs == self.runs))
+
+    @property
+    def never_shown(self) -> tuple[str, ...]:
+        """The names of the services that exposed no state to the invariants in any run."""
+        return tuple(
+            sorted(name for name, runs in self.unobserved_nodes.items() if runs == self.runs)
+        )
+
+    # ---- merging and storing
+
+    def add(self, other: Exercise) -> None:
+        """Add the runs of another record to this one."""
+        for name in _SUMS:
+            setattr(self, name, getattr(self, name) + getattr(other, name))
+        for name in _MAXIMA:
+            setattr(self, name, max(getattr(self, name), getattr(other, name)))
+        for name in _SETS:
+            getattr(self, name).update(getattr(other, name))
+        for name in _COUNTS:
+            add_counts(getattr(self, name), getattr(other, name))
+        for name in _MINIMA:  # The smallest value, so that the order of merging does not matter.
+            mine = getattr(self, name)
+            for key, value in getattr(other, name).items():
+                mine[key] = min(value, mine.get(key, value))
+        for way, count in other.run_digests.items():
+            if way in self.run_digests or len(self.run_digests) < 2:
+                self.run_digests[way] = self.run_digests.get(way, 0) + count
+        if other.logged:
+            said = LogLineCounter(self.logged)
+            for line, count in other.logged.items():
+                said.add(line, count)
+
+    def to_saved(self) -> dict[str, Any]:
+        """Return the whole record as JSON data for `from_saved`."""
+        values = {entry.name: getattr(self, entry.name) for entry in fields(self)}
+        for name, value in values.items():
+            if isinstance(value, dict | set):
+                values[name] = [*value.items()] if isinstance(value, dict) else sorted(value)
+        saved: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(values))
+        return saved
+
+    @classmethod
+    def from_saved(cls, saved: Mapping[str, Any]) -> Exercise:
+        """Rebuild a record from the result of `to_saved`. Raise ValueError if the data is malformed."""
+        values: dict[str, Any] = {}
+        for name, kind in get_type_hints(cls).items():
+            if name in saved and get_origin(kind) is dict:
+                pairs = list[tuple[*get_args(kind)]]  # type: ignore[misc,valid-type]
+                values[name] = dict(msgspec.convert(saved[name], pairs))
+            elif name in saved:
+                values[name] = msgspec.convert(saved[name], kind)
+        return cls(**values)
+
+    def as_data(self) -> dict[str, object]:
+        """Return the form for `--json`, whose keys must stay as they are."""
+
+        def join_keys(counts: dict[What, int]) -> dict[str, int]:
+            """Return the counts sorted, with each tuple key joined into one string."""
+            return {" ".join(what): counts[what] for what in sorted(counts)}
+
+        return {
+            "runs": self.runs,
+            "inputs": self.inputs,
+            "possible": join_keys(self.possible),
+            "happened": join_keys(self.happened),
+            "never": list(self.never),
+            "never_reached": self.never_reached(ASSERTION),
+            "never_entered": self.never_reached(FUNCTION),
+            "never_applied": list(self.never_applied),
+            "never_shown": list(self.never_shown),
+            "owed": self.open_obligations,
+            "logged": self.logged,
+            "states": len(self.states),
+            "newest": self.newest,
+            "messages": dict(sorted(self.delivered.items())),
+            "faults": dict(sorted(self.injected.items())),
+            "virtual_seconds": round(self.seconds, 3),
+            "ended": self.ended_programs,
+            "final_reads": FINAL_READS in self.reached if FINAL_READS in self.goals else None,
+            "missed": sorted(" ".join(goal).strip() for goal in self.open_goals),
+            "tactics": dict(sorted(self.tactics.items())),
+            "wrote": sorted(self.wrote),
+            "pairs": [list(pair) for pair in sorted(self.pairs)],
+            "left_out": dict(sorted(self.left_out.items())),
+            "unchecked": dict(sorted(self.unchecked.items())),
+            "unconfirmed": dict(sorted(self.unconfirmed.items())),
+        }
+
+
+_SUMS = "runs", "never_quiescent_runs", "runs_with_choice", "failed_inputs"
+_MAXIMA = (
+    *("startup_wait_seconds", "seconds", "step_limit", "steps_to_end", "no_fault", "no_pair"),
+    *("lacks_invariant", "is_systematic", "races_requests", "requires_write"),
+)
+_SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs"
+_COUNTS = (
+    *("possible", "happened", "vacuous", "unobserved_nodes", "open_obligations", "response_counts"),
+    *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners", "funnel"),
+    *("sent", "delivered", "injected", "tactics"),
+)
+_MINIMA = "states", "failed_operations", "left_out", "unchecked", "unconfirmed"
+
+
+def merge_exercises(records: Iterable[Exercise]) -> Exercise:
+    """Return one record of all the runs of several."""
+    whole = Exercise()
+    for record in records:
+        whole.add(record)
+    return whole
+
+
+def is_success(answer: str) -> bool:
+    """Return whether a response reports success."""
+    return 0 < status_of(answer) < BAD_STATUS
+
+
+def _commonest(logged: Mapping[str, int], beginning: str = "") -> str:
+    """Return the most frequent line with a prefix."""
+    lines = [line for line in logged if line.startswith(beginning)]
+    return max(lines, key=lambda line: (logged[line], line), default=beginning.strip())
+
+
+def add_counts(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
+    """Add the counts of `theirs` to `mine`."""
+    for key, count in theirs.items():
+        mine[key] = mine.get(key, 0) + count

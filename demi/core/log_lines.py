@@ -1,0 +1,31 @@
+"""Count the lines that programs log, so that a summary can name the frequent ones."""
+
+from __future__ import annotations
+
+import re
+
+LINES_MAX = 1000
+_NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
+
+
+class LogLineCounter:
+    """Counts log lines in `counts`. Lines that differ only in numbers are merged, with # for those."""
+
+    def __init__(self, counts: dict[str, int]) -> None:
+        """Continue counting in `counts`, which is updated in place."""
+        self._counts = counts
+        self._known = {_NUMBER.sub("0", line): line for line in counts}
+
+    def add(self, line: str, count: int = 1) -> None:
+        """Count further occurrences of a line."""
+        same = self._known.get(kind := _NUMBER.sub("0", line))
+        if same is None:
+            if len(self._counts) >= LINES_MAX:
+                return
+            same = self._known[kind] = line
+        elif same != line:
+            numbers = iter(_NUMBER.findall(line))
+            both = _NUMBER.sub(lambda match: match[0] if match[0] == next(numbers) else "#", same)
+            count += self._counts.pop(same)
+            same = self._known[kind] = both
+        self._counts[same] = self._counts.get(same, 0) + count

@@ -1,0 +1,59 @@
+"""Complete the record of a search with what none of its runs can tell."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from demi.core.errors import DemiError
+from demi.core.exercise import STEPS_FACTOR, Exercise
+from demi.core.world import diagnostics_of
+from demi.fuzzer.plan import FuzzPlan, generate
+from demi.fuzzer.survey import INPUT_SPREAD_STEPS, without_faults
+from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
+from demi.scheduler.execute import Subject
+from demi.scheduler.outcome import ExitReason
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.deviate import Deviate
+
+MIN_PROBE_STEPS = 300
+"""The default step limit, which even a search with a far lower one can afford for a single run."""
+
+
+def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
+    """Return whether the target checks nothing, although the search does not look only for crashes."""
+    return not (subject.invariants or plan.wanted or subject.world.capabilities.fatal_lines)
+
+
+def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
+    """Return the record of a search that has ended without a failure, ready for its verdict."""
+    record = replace(record, lacks_invariant=lacks_invariant(subject, plan))
+    if record.step_limit and plan.profile.program is None:
+        record.steps_to_end = _steps_to_missed_end(subject, plan, record)
+    return record
+
+
+def _steps_to_missed_end(subject: Subject, plan: FuzzPlan, record: Exercise) -> int:
+    """Return after how many steps an ordinary run ends, if that is beyond the limit that has cut off all
+    runs of a search. Return 0 for a system that goes on, for which being cut off is normal.
+    """
+    world = subject.world
+    limit = max(MIN_PROBE_STEPS, subject.target.profile(subject.config).steps)
+    if world.capabilities.how == "in process":  # Elsewhere, steps are too expensive.
+        limit = max(limit, STEPS_FACTOR * plan.steps)
+    if limit <= plan.steps:
+        return 0
+    program = without_faults(generate(plan.profile, world.names, plan.seed))
+    strategy, session = Deviate(0, INPUT_SPREAD_STEPS), Session(world, (), plan.seed)
+    try:
+        with keeping_start_rule(world):
+            start = start_of(subject)
+            outcome = execute_from_start(
+                subject, start, strategy, session, program=program, steps=limit
+            )
+    except DemiError:
+        return session.steps  # An error beyond the limit is something that the search has not seen.
+    facts = diagnostics_of(world)
+    has_ended = outcome.reason is not ExitReason.STEPS and not facts.timers_past_horizon
+    has_ended |= not {*facts.finished_programs} <= {*record.ended_programs}
+    steps = outcome.steps - start.found_steps
+    return steps if has_ended and steps > plan.steps else 0
