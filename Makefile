@@ -14,7 +14,7 @@ INSTALL := -m pip install --quiet --disable-pip-version-check
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p _hypothesis_pytestplugin -p demi.pytest_plugin
 # Tests wait a third of their time, so there are three workers for two processors.
 WORKERS := $(shell expr 3 \* $$(getconf _NPROCESSORS_ONLN) / 2)
-PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal
+PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs)
 # Builds from source are pinned too (raftos needs a setuptools that still has pkg_resources); pip from
 # 25.3 on reads the second name for that, older ones the first.
 export PIP_CONSTRAINT := $(CURDIR)/constraints.txt
@@ -82,7 +82,7 @@ kept: .venv/.stamp
 		"$$(ls build/kept/*.whl)[asyncio,threads]" flask pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
-	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow'
+	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow or server'
 
 docs: .venv/.stamp
 	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build --strict --quiet --site-dir build/site

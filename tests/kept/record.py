@@ -22,6 +22,10 @@ import time
 import tomllib
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).parents[1]))  # for the scratch servers
+
+from kept_servers import server_variables
+
 
 def main(programs: Path, folder: Path) -> None:
     plan = tomllib.loads((folder / "answers.toml").read_text("utf-8"))["record"]
@@ -34,6 +38,11 @@ def main(programs: Path, folder: Path) -> None:
         done = subprocess.run(words, cwd=place, env=environment, capture_output=True, check=False)
         print(done.returncode, line, flush=True)
 
+    for race in plan.get("races", ()):
+        with server_variables(race.get("server", "")) as variables:
+            words = [programs / "python", "-m", "pytest", "-q", "--demi-races", race["test"]]
+            done = subprocess.run(words, cwd=place, env=environment | variables, check=False)
+        print(done.returncode, race["test"], flush=True)
     for target in plan["hunts"]:
         demi(f"fuzz {target} --seed 1 -j 1 -n 400")
     demi("findings mark 1 --link https://example.org/issues/7")
@@ -52,7 +61,7 @@ def main(programs: Path, folder: Path) -> None:
         packed.write_bytes(gzip.compress(file.read_bytes(), 9, mtime=0))
     for file in place.glob("*.resume"):
         shutil.copy(file, folder)
-    here = Path(__file__).parent
+    here = Path(__file__).resolve().parent
     look = subprocess.run(
         [programs / "python", here / "promised.py"], capture_output=True, check=True
     )
@@ -66,8 +75,10 @@ def main(programs: Path, folder: Path) -> None:
         "--rootdir",
         here,
         "--noconftest",
+        "-o",
+        f"pythonpath={here.parent.resolve()}",
         "-k",
-        "command",
+        f"command and {folder.name}",
         here,
     ]
     subprocess.run(words, cwd=place, env={**environment, "RECORD": folder.name}, check=False)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kept_servers import server_variables
 from promised import breaks, keys, look
 
 import demi
@@ -106,7 +107,9 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> dict[Path, Path]:
 @pytest.mark.parametrize(
     ("release", "asked"),
     [(folder, asked) for folder, said in RELEASES.items() for asked in said["commands"]],
-    ids=lambda part: part["line"][:40] if isinstance(part, dict) else part.name,
+    ids=lambda part: (
+        part["line"][:40] + " server" * ("server" in part) if isinstance(part, dict) else part.name
+    ),
 )
 def test_a_command_answers_as_it_did(
     projects: dict[Path, Path], release: Path, asked: dict[str, Any]
@@ -116,15 +119,16 @@ def test_a_command_answers_as_it_did(
         pytest.skip(f"{asked['needs']} is not installed")
     environment = {k: v for k, v in os.environ.items() if not k.startswith("DEMI_")}
     environment["PYTHONPATH"] = "plugin"  # as if it were installed
-    done = subprocess.run(
-        [sys.executable, "-m", "demi", "--json", *line.split()],
-        cwd=projects[release] / asked.get("folder", ""),
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=600,
-        check=False,
-    )
+    with server_variables(asked.get("server", "")) as variables:
+        done = subprocess.run(
+            [sys.executable, "-m", "demi", "--json", *line.split()],
+            cwd=projects[release] / asked.get("folder", ""),
+            env=environment | variables,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+        )
     said: list[dict[str, Any]] = [json.loads(one) for one in done.stdout.splitlines()]
     assert done.returncode == asked.get("exit", 0), done.stdout + done.stderr
     assert any(wanted.items() <= one.items() for one in said), done.stdout
