@@ -39,11 +39,13 @@ class Source:
     Attributes:
         name: Its file name, for titles.
         original: The trace that it was minimized from, if known.
+        path: Its file, relative to the current directory, for formats that refer to it.
     """
 
     trace: Trace
     name: str = "trace.jsonl"
     original: Trace | None = None
+    path: str = ""
 
     def __post_init__(self) -> None:
         """Mask the secrets in both traces."""

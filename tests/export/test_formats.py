@@ -16,6 +16,7 @@ import pytest
 from render.lane_samples import NASTY, hostile, ring, tour
 
 from demi.core.errors import UsageError
+from demi.core.invariant import Severity
 from demi.export import html
 from demi.export.mermaid import MERMAID_MAX
 from demi.export.registry import FORMATS, find_format
@@ -474,6 +475,25 @@ def test_sarif_has_one_result_with_the_events_that_lead_there() -> None:
     place = result["locations"][0]["physicalLocation"]
     assert place["artifactLocation"]["uri"] == "a%20b.jsonl"
     assert json.loads(FORMATS["sarif"].write(Source(ring(3))))["runs"][0]["results"] == []
+
+
+@pytest.mark.parametrize(
+    ("severity", "level"),
+    [(Severity.FAILURE, "error"), (Severity.POSSIBLE, "warning"), (Severity.NOTE, "note")],
+)
+def test_the_level_of_a_sarif_result_is_its_severity(severity, level, monkeypatch) -> None:
+    monkeypatch.setattr(type(raft().violation), "severity", severity)
+    (run,) = json.loads(FORMATS["sarif"].write(Source(raft())))["runs"]
+    assert run["results"][0]["level"] == level
+
+
+def test_a_sarif_flow_keeps_its_last_steps_and_points_at_the_path(monkeypatch) -> None:
+    monkeypatch.setattr("demi.export.sarif.FLOW_STEPS_MAX", 5)
+    source = Source(raft(), "a.jsonl", path="traces/a.jsonl")
+    (run,) = json.loads(FORMATS["sarif"].write(source))["runs"]
+    flow = run["results"][0]["codeFlows"][0]["threadFlows"][0]["locations"]
+    assert [at["executionOrder"] for at in flow] == [*range(1, len(raft().entries) + 1)][-5:]
+    assert flow[0]["location"]["physicalLocation"]["artifactLocation"]["uri"] == "traces/a.jsonl"
 
 
 # ---- the steps

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -83,7 +84,7 @@ def export(
     first = load(beside) if beside else None
     if original and first is not None:
         check_parent(run, first, original)
-    text = form.write(Source(run, trace.name, first))
+    text = form.write(Source(run, trace.name, first, os.path.relpath(trace)))
     if out == "-":
         print_document(session, "export", to, text)
     else:
