@@ -7,8 +7,6 @@ Compose file. `engine/loader.py` asks here before it treats a name as an ordinar
 
 from __future__ import annotations
 
-import ast
-import importlib.util
 import os
 import re
 import sys
@@ -22,14 +20,13 @@ from demi.confinement.blocked import server_kind_named
 from demi.confinement.scope import Restart, run_application
 from demi.core.target import Target
 from demi.engine.importing import guarded_import
+from demi.engine.module_source import locate_module
 
 if TYPE_CHECKING:
     from demi.trace.model import RunHeader
 
 COMPOSE_SUFFIXES = (".yaml", ".yml")
-_USUAL_NAMES = ("app", "application", "api")
 _NO_APPLICATION = "no application"
-_IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
 
 
 def is_server_command(spec: str) -> bool:
@@ -58,21 +55,6 @@ def load_compose_file(path: Path) -> tuple[Target, str]:
     return builder.target, ignored
 
 
-def find_application_name(file: Path) -> str:
-    """Return the conventional name under which a file assigns its application, or "" if none."""
-    try:
-        names = {
-            assigned.id
-            for statement in ast.parse(file.read_bytes()).body
-            if isinstance(statement, ast.Assign)
-            for assigned in statement.targets
-            if isinstance(assigned, ast.Name)
-        }
-    except (OSError, SyntaxError, ValueError):  # importing the file will report what is wrong
-        return ""
-    return next((name for name in _USUAL_NAMES if name in names), "")
-
-
 _recorded: ContextVar[RunHeader | None] = ContextVar("recorded", default=None)
 
 
@@ -94,9 +76,8 @@ def loading_recorded(header: RunHeader) -> Iterator[None]:
 def load_application(module: str, attribute: str, folder: Path, spec: str) -> Target | None:
     """Build the target of a web application, or return None if the name is not one.
 
-    Only a module that imports demi is imported directly. Any other module is imported on a
-    simulated host in a confined child, so that its side effects stay there. That child continues with
-    the operation, unless the application turns out to need a database server.
+    The module is imported on a simulated host in a confined child, so that its side effects stay there.
+    That child continues with the operation, unless the application turns out to need a database server.
 
     Args:
         module: A dotted module name or the path of a Python file, relative to `folder`.
@@ -106,8 +87,8 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     """
     if module.endswith(".py"):
         folder, module = (folder / module).parent, Path(module).stem
-    located = _locate(module, folder)
-    if located is None or _IMPORTS_DEMI.search(located[0].read_bytes()):
+    located = locate_module(module, folder)
+    if located is None:
         return None
     from demi.webapp.config import WITH
     from demi.webapp.multiprocess.command import served_application
@@ -144,35 +125,6 @@ def _adopt_django_settings(folder: Path, module_file: Path) -> None:
         named = re.search(rf"{variable}\W+([\w.]+)".encode(), manage.read_bytes())
         if named:
             os.environ.setdefault(variable, named[1].decode())
-
-
-def _locate(module: str, folder: Path) -> tuple[Path, Path | None] | None:
-    """Find the file of a module as an import would, but without running its packages.
-
-    Return it with the folder that must be added to `sys.path`, which is None for an installed package.
-    """
-    top, *rest = module.split(".")
-    if (
-        not all(part.isidentifier() for part in (top, *rest))
-        and not (folder / f"{module}.py").is_file()
-    ):
-        return None
-    roots: list[tuple[Path, Path | None]] = [
-        (root / top, root) for root in (folder.resolve(), folder.resolve() / "src")
-    ]
-    if top != "demi" and top not in sys.stdlib_module_names and top not in sys.modules:
-        installed = importlib.util.find_spec(top)
-        if installed is not None:
-            places = installed.submodule_search_locations or [
-                str(installed.origin).removesuffix(".py")
-            ]
-            roots += [(Path(place), None) for place in places]
-    for package, root in roots:
-        stem = package.joinpath(*rest)
-        for file in (stem / "__init__.py", stem.with_name(f"{stem.name}.py")):
-            if file.is_file():
-                return file, root
-    return None
 
 
 def _load_confined(

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-import sys
 from dataclasses import dataclass
-from importlib.machinery import PathFinder
-from importlib.util import find_spec
 from pathlib import Path
 
 from demi.engine.importing import missing_packages
 from demi.engine.loader import known_targets
+from demi.engine.module_source import find_module_file
 from demi.engine.settings import Configuration
 
 _HEAD_BYTES = 4096
@@ -46,7 +44,7 @@ def list_targets(configuration: Configuration) -> list[CatalogEntry]:
 def _read_description(source: str, folder: Path) -> str:
     """Return the first paragraph of a target module's docstring, without importing it."""
     module = source.partition(":")[0]
-    file = folder / module if module.endswith(".py") else _find_module(module, folder)
+    file = folder / module if module.endswith(".py") else find_module_file(module, folder)
     if file is None:
         return ""
     try:
@@ -56,19 +54,3 @@ def _read_description(source: str, folder: Path) -> str:
         return ""
     text = _NAME_PREFIX.sub("", " ".join(match[1].split())) if match else ""
     return text.replace("`", "")
-
-
-def _find_module(name: str, folder: Path) -> Path | None:
-    """Locate a module's file. Unlike `find_spec`, this does not import the packages around it."""
-    parts = name.split(".")
-    if not all(part.isidentifier() for part in parts):
-        return None
-    # demi's own targets may be mapped to another directory, which only the import system knows.
-    start = 2 if parts[:2] == ["demi", "targets"] else 1
-    top = ".".join(parts[:start])
-    spec = find_spec(top) if start > 1 else PathFinder.find_spec(top, [*sys.path, str(folder)])
-    for part in parts[start:]:
-        if spec is None or spec.submodule_search_locations is None:
-            return None
-        spec = PathFinder.find_spec(part, list(spec.submodule_search_locations))
-    return Path(spec.origin) if spec is not None and spec.origin else None

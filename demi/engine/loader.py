@@ -3,20 +3,17 @@ package.
 
 Importing runs code, so only the user may name code to import, on the command line or in
 pyproject.toml. The name inside a trace is data: it is looked up among known names, never imported.
+No module is imported unconfined until it is shown to hold a target, by its source or by a trial import.
 `engine/applications.py` recognizes the names of web applications.
 """
 
 from __future__ import annotations
 
-import importlib
-import importlib.util
 import os
 import re
-import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from types import FunctionType, ModuleType
 
 from demi.core.errors import (
     DemiError,
@@ -26,22 +23,21 @@ from demi.core.errors import (
     UsageError,
     nearest,
 )
-from demi.core.target import Target, as_target
+from demi.core.target import Target
 from demi.engine.applications import (
     COMPOSE_SUFFIXES,
-    find_application_name,
     is_server_command,
     load_application,
     load_compose_file,
     load_server_command,
 )
-from demi.engine.importing import guarded_import, installed_targets
+from demi.engine.importing import installed_targets
+from demi.engine.module_source import find_module_file, locate_module
 from demi.engine.settings import Configuration, renamed_option
-from demi.interpose.python.sandbox import hold_connectors
+from demi.engine.target_module import ATTRIBUTE, TargetModule
 
 RACES_TARGET = "pytest-races"
 """The target of the traces that `pytest --demi-races` records. It is never searched by name."""
-ATTRIBUTE = "TARGET"  # what `file.py` means without an attribute
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +84,7 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
         return load_code(spec, Path.cwd(), spec, spec)
     known = known_targets(configuration)
     if spec in known:
+        _refuse_if_ambiguous(spec, known[spec])
         return load_code(known[spec], Path.cwd(), spec, spec)
     if Path(spec).is_dir() and not (Path(spec) / "__init__.py").exists():
         from demi.authoring.command_folder import find_commands, read_command_folder
@@ -99,13 +96,38 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
         module, import_root = package
         code = f"{module}:{ATTRIBUTE}"
         name = next((name for name, value in known.items() if value == code), spec)
-        return load_code(code, import_root, spec, name)
+        return load_code(code if name != spec else module, import_root, spec, name)
     if spec.startswith("--"):
         remedy = renamed_option(spec) or "put the target first, and its own options after it"
         raise UsageError(f"expected a target, but got the option {spec}", remedy=remedy)
     file = f"{spec}.py"
     remedy = f"{file} is here: name that" if Path(file).is_file() else _nearest(spec, known)
     raise UnknownTargetError(f"unknown target {spec!r}", remedy=remedy)
+
+
+def _refuse_if_ambiguous(name: str, code: str) -> None:
+    """Raise TargetError if the name of an installed target is also that of the user's code here."""
+    from demi.authoring.command_folder import find_commands
+
+    located = locate_module(name, Path.cwd())
+    own = located[0] if located and located[1] else None
+    if own is None and Path(name).is_dir():
+        has_code = any(Path(name).glob("*.py")) or find_commands(Path(name))
+        own = Path(name).resolve() if has_code else None
+    if own is None:
+        return
+    path = own.parent if own.name == "__init__.py" else own
+    installed = find_module_file(code.partition(":")[0], Path.cwd())
+    if installed is not None and installed.resolve().is_relative_to(path.resolve()):
+        return  # Both are the same code, as in the repository of the package that offers the target.
+    relative = os.path.relpath(path)
+    own_name = f"./{relative}" if own.name == "__init__.py" else relative
+    if path == own and path.is_dir():
+        own_name = f"./{relative}" if find_commands(path) else f"{name}.MODULE:ATTRIBUTE"
+    raise TargetError(
+        f"{name!r} could mean your {relative} or the installed target of that name",
+        remedy=f"write {own_name} for yours, or {code} for the installed one",
+    )
 
 
 def _find_package(folder: Path) -> tuple[str, Path] | None:
@@ -128,7 +150,9 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
         return LoadedTarget(TARGET, name, name)
     known = known_targets(configuration)
     if name in known:
-        return load_target(name, configuration)
+        # The trace was recorded with the known target, whatever else has that name here.
+        folder = Path(configuration.folder) if name in configuration.paths else Path.cwd()
+        return load_code(known[name], folder, name, name)
     path = name if ":" in name else "FILE.py"
     for file in (f"{name}{end}" for end in (".py", ".toml", *COMPOSE_SUFFIXES)):
         if re.fullmatch(r"[\w-]+", name) and Path(file).is_file():
@@ -159,116 +183,77 @@ def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
     if code.lower().endswith(COMPOSE_SUFFIXES):
         target, unsupported = load_compose_file(folder / code)
         return LoadedTarget(target, name, code, str(folder / code), unsupported)
-    location, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
-    known = location in sys.modules
-    asked = attribute if ":" in code else find_application_name(folder / location)
-    application = (
-        load_application(location, asked, folder, spec) if asked not in ("", ATTRIBUTE) else None
-    )
-    if application is not None:
-        return LoadedTarget(application, name, f"{location}:{asked}")
-    if location.endswith(".py"):
-        module = _import_file(folder / location, spec)
-    else:
-        _add_to_path(folder)
-        with guarded_import(spec):
-            module = importlib.import_module(location)
-    found: object = module
-    for part in attribute.split("."):
-        found = getattr(found, part, None)
-    defined = as_target(found)
-    if defined is not None:
-        return LoadedTarget(defined, name, code, module.__file__ or "")
-    named = _targets_in(module)
-    if found is None and ":" not in code and len({id(item) for item in named.values()}) == 1:
-        only = next(iter(named))
-        return LoadedTarget(named[only], name, f"{location}:{only}", module.__file__ or "")
-    if not known:  # so that the module is read again once the user has fixed it
-        sys.modules.pop(location, None)
-    raise _missing_target_error(
-        module, location, attribute if ":" in code or found is not None else "", found, named, spec
+    location, _, attribute = code.rpartition(":") if ":" in code else (code, "", "")
+    module = TargetModule(location, attribute, folder, spec)
+    found = None if _is_declared(module) else _find_application(module)
+    if found is not None:
+        return LoadedTarget(found[0], name, f"{location}:{found[1]}")
+    target, source, file = module.load()
+    return LoadedTarget(target, name, source, file)
+
+
+def _is_declared(module: TargetModule) -> bool:
+    """Return whether demi or an installed package offers this name as a target."""
+    points = installed_targets().values()
+    return module.location.startswith("demi.") or any(
+        (point.module, point.attr) == (module.location, module.attribute) for point in points
     )
 
 
-def _missing_target_error(
-    module: ModuleType,
-    location: str,
-    asked: str,
-    found: object,
-    named: Mapping[str, Target],
-    spec: str,
-) -> TargetError:
-    """Return the error for a module without the expected target. `asked` is the attribute, if given."""
-    if asked:
-        what = (
-            f"{asked} in {location} is {_describe_non_target(found)}"
-            if found is not None
-            else f"{location} has no {asked}"
+def _find_application(module: TargetModule) -> tuple[Target, str] | None:
+    """Return the target of the web application that a module holds, with the application's name.
+
+    Return None only if the module is shown to be a target file, which may be imported unconfined. Raise
+    TargetError if it is neither.
+    """
+    source = module.read_source()
+    if source.assigns_target(module.attribute):
+        return None
+    guess = module.attribute or source.find_usual_application_name()
+    untried = [guess] if guess not in ("", ATTRIBUTE) else []
+
+    def load_first(names: list[str]) -> tuple[Target, str] | None:
+        for name in names:
+            target = load_application(module.location, name, module.folder, module.spec)
+            if target is not None:
+                return target, name
+        return None
+
+    # A large application takes seconds to import, so the usual case goes without a trial import.
+    if not source.imports_demi:
+        if found := load_first(untried):
+            return found
+        untried = []
+    if module.is_imported:
+        return load_first(untried)
+    from demi.engine.trial_import import try_import  # Most commands never need its confinement.
+
+    contents = try_import(module.import_module, module.select_target, module.key, module.spec)
+    if contents.has_target:
+        return None
+    applications = {*contents.applications, source.find_usual_application_name()} - {""}
+    means_application = module.attribute in applications if module.attribute else applications
+    if not (contents.is_complete or means_application) and source.can_build_target(module.folder):
+        return None  # A target file may need what the trial denies it, such as a compiler.
+    if not module.attribute and not untried:
+        untried = _choose_application(module, contents.applications)
+    if found := load_first(untried):
+        return found
+    error = contents.error
+    if module.attribute and contents.applications:
+        remedy = f"its application is {module.location}:{contents.applications[0]}"
+        raise TargetError(error.what, where=error.where, remedy=remedy)
+    raise error
+
+
+def _choose_application(module: TargetModule, names: list[str]) -> list[str]:
+    if len(names) > 1:
+        raise TargetError(
+            f"there are several applications in {module.location}",
+            where=module.spec,
+            remedy=f"name one, as in {module.location}:{names[0]}; known: {', '.join(names)}",
         )
-        return TargetError(
-            what, where=spec, remedy=nearest(asked, named) if named else HOW_TO_DEFINE
-        )
-    if named:
-        remedy = f"name one, as in {location}:{next(iter(named))}; known: {', '.join(named)}"
-        return TargetError(f"there are several targets in {location}", where=spec, remedy=remedy)
-    for name, value in vars(module).items():
-        if isinstance(value, list | tuple | dict) and value:
-            inside = value.values() if isinstance(value, dict) else value
-            if all(as_target(item) is not None for item in inside):
-                remedy = (
-                    f"assign the one you want to a variable, as in first = {name}[...], and name"
-                    " that variable"
-                )
-                return TargetError(
-                    f"{name} in {location} holds several targets", where=spec, remedy=remedy
-                )
-    return TargetError(f"there is no target in {location}", where=spec, remedy=HOW_TO_DEFINE)
-
-
-HOW_TO_DEFINE = (
-    "assign the result of demi.actors, services, programs or processes to a module-level name"
-)
-
-
-def _describe_non_target(found: object) -> str:
-    """Describe an object that should have been a target."""
-    if isinstance(found, FunctionType):
-        return "a function: name what it returns"
-    return f"no target but {type(found).__name__} {found!r}"[:100]
-
-
-def _targets_in(module: ModuleType) -> dict[str, Target]:
-    """Return the targets that a module defines or has builders for, by name."""
-    made = {name: as_target(value) for name, value in vars(module).items()}
-    return {name: target for name, target in made.items() if target is not None}
-
-
-def _import_file(path: Path, spec: str) -> ModuleType:
-    """Import a Python file under a name of its own, and make its neighbours importable."""
-    if not path.is_file():
-        beside = [file.name for file in path.parent.glob("*.py")]
-        remedy = (
-            nearest(path.name, beside) if beside else "run demi init to generate a first target"
-        )
-        named = "" if spec.partition(":")[0].endswith(".py") else f"[tool.demi.targets.{spec}]"
-        what = f"unknown target: no file {os.path.relpath(path)}"
-        raise UnknownTargetError(what, where=named, remedy=remedy)
-    name = "demi_target_" + "".join(c if c.isalnum() else "_" for c in path.stem)
-    hold_connectors()  # the file may import a client that is compiled
-    made = importlib.util.spec_from_file_location(name, path)
-    assert made is not None and made.loader is not None  # a .py file always has a loader
-    module = importlib.util.module_from_spec(made)
-    sys.modules[name] = module  # messages of its classes are serialized by module name
-    _add_to_path(path.parent)
-    with guarded_import(spec):
-        made.loader.exec_module(module)
-    return module
-
-
-def _add_to_path(folder: Path) -> None:
-    """Append a directory to the module search path."""
-    if str(folder.resolve()) not in sys.path:
-        sys.path.append(str(folder.resolve()))
+    return names
 
 
 def target_names(incomplete: str) -> list[str]:

@@ -23,8 +23,9 @@ from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
 from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
-from demi.engine.loader import ATTRIBUTE, LoadedTarget, is_installed
+from demi.engine.loader import LoadedTarget, is_installed
 from demi.engine.settings import Configuration
+from demi.engine.target_module import ATTRIBUTE
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:

@@ -64,8 +64,20 @@ def evaluate_name(module: ModuleType, expression: str) -> object:
     except SyntaxError:
         raise MissingNameError(expression, module) from None
     found = evaluate(tree)
-    is_factory = type(found) is FunctionType and _FACTORY_NAME.fullmatch(found.__name__) is not None
-    return found() if is_factory and not _required_parameters(found) else found
+    return found() if _is_factory(found) else found
+
+
+def _is_factory(found: object) -> bool:
+    """Return whether an object is a function that can be called without arguments to make an application."""
+    is_named_so = type(found) is FunctionType and _FACTORY_NAME.fullmatch(found.__name__)
+    return bool(is_named_so) and not _required_parameters(found)
+
+
+def list_applications(module: ModuleType) -> list[str]:
+    """Return one name for each of a module's applications, or else the names of its factories."""
+    values = {name: value for name, value in vars(module).items() if not name.startswith("_")}
+    applications = {id(value): name for name, value in values.items() if interface_of(value)}
+    return [*applications.values()] or [name for name in values if _is_factory(values[name])]
 
 
 def _required_parameters(function: Any) -> list[str]:
