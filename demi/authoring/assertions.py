@@ -11,14 +11,20 @@ from pathlib import Path
 from typing import Any
 
 from demi.core.invariant import Detail, Memory, View
-from demi.interpose.processes.assertions import OUTPUT_VARIABLE, AssertionStatus
+from demi.interpose.processes.assertions import FOLDER_VARIABLE, OUTPUT_VARIABLE, AssertionStatus
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.project_files import with_imports
 
 SETUP_COMPLETE = "setup_complete"
 """The condition, for `demi.Wait`, that a program has called the SDK's function of this name."""
 MAX_SETUP_SECONDS = 300
-_MESSAGE_POSITIONS = {"always": 1, "sometimes": 1, "reachable": 0}
+_COMPARISONS = "greater_than", "greater_than_or_equal_to", "less_than", "less_than_or_equal_to"
+_MESSAGE_POSITIONS = {
+    "reachable": 0,
+    **dict.fromkeys(("always", "sometimes", "always_some", "sometimes_all"), 1),
+    **{f"{kind}_{name}": 2 for kind in ("always", "sometimes") for name in _COMPARISONS},
+}
+"""The assertions of Python's SDK that must be reached, each with the position of its message."""
 
 
 class Assertions:
@@ -63,8 +69,11 @@ def files_of(server: Server, beside: Path) -> list[Path]:
 
 def uses_sdk(server: Server, files: Sequence[Path]) -> bool:
     """Return whether a server's environment asks for the SDK's output, or one of its files has the SDK."""
-    markers = OUTPUT_VARIABLE.encode(), b"import antithesis", b"from antithesis"
-    return OUTPUT_VARIABLE in server.environment or any(_contains(file, *markers) for file in files)
+    variables = OUTPUT_VARIABLE, FOLDER_VARIABLE
+    markers = *map(str.encode, variables), b"import antithesis", b"from antithesis"
+    return any(variable in server.environment for variable in variables) or any(
+        _contains(file, *markers) for file in files
+    )
 
 
 def announces_setup(files: Iterable[Path]) -> bool:

@@ -21,8 +21,32 @@ class Rules:
     older traces still replay. The defaults are those of the newest version.
     """
 
-    machine: int = 3
+    machine: int = 4
     """The version number that traces store."""
+
+    # ---- the behaviour of versions 1 to 3
+
+    all_threads_nap: bool = False
+    """Any sleep of at most 10 ms is a nap, which may last until the node's next event."""
+    merges_only_slow_ticks: bool = False
+    """Silent timeouts less than 0.2 s apart are separate events, and so use up the steps of a run."""
+    rereads_blocking_mode: bool = False
+    """A call that already waits fails with EAGAIN once its descriptor has become non-blocking."""
+    free_system_calls: bool = False
+    """No time passes for a thread that never waits, unless it polls an empty TCP connection."""
+    shared_temporary_folder: bool = False
+    """Processes get no TMPDIR."""
+    reads_only_sdk_output: bool = False
+    """Processes get no ANTITHESIS_OUTPUT_DIR, and an assertion counts only once a line feed follows."""
+    blames_refused_programs: bool = False
+    """A program that exits because demi has refused one of its system calls counts as crashed."""
+    notes_failed_writes: bool = False
+    """A program is said to write a file outside its folder even if the attempt has failed."""
+    ignores_opened_certificates: bool = False
+    """The date at which runs begin does not depend on the certificates that starting programs open."""
+    misreads_paths: bool = False
+    """A path that is not ASCII reaches a WSGI application as UTF-8 if it was percent-encoded, and an ASGI
+    application as Latin-1 if it was not."""
 
     # ---- the behaviour of versions 1 and 2
 
@@ -114,7 +138,21 @@ class Rules:
 
 
 NEWEST = Rules()
-_VERSION_2 = Rules(
+_VERSION_3 = Rules(
+    machine=3,
+    all_threads_nap=True,
+    merges_only_slow_ticks=True,
+    rereads_blocking_mode=True,
+    free_system_calls=True,
+    shared_temporary_folder=True,
+    reads_only_sdk_output=True,
+    blames_refused_programs=True,
+    notes_failed_writes=True,
+    ignores_opened_certificates=True,
+    misreads_paths=True,
+)
+_VERSION_2 = replace(
+    _VERSION_3,
     machine=2,
     bare_interpreter=True,
     repeats_start_log=True,
@@ -153,7 +191,7 @@ _VERSION_1 = replace(
     wake_idle_go_sysmon=True,
     descriptors_from_512=True,
 )
-_RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, NEWEST)}
+_RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, _VERSION_3, NEWEST)}
 
 
 @runtime_checkable

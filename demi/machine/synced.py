@@ -18,6 +18,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 from weakref import finalize
 
+from demi.core.open_flags import O_PATH
+
 SECTOR = 512  # bytes that reach a disk together
 DISK_FULL, DISK_ERROR, DISK_WORKS = "disk_full", "disk_error", "disk_works"
 DISK_FAULTS = {DISK_FULL: errno.ENOSPC, DISK_ERROR: errno.EIO, DISK_WORKS: 0}
@@ -66,7 +68,7 @@ class _OpenDirectory:
     """Keeps a directory open, so that its inode is not reused, as long as something refers to this."""
 
     def __init__(self, path: str) -> None:
-        finalize(self, os.close, os.open(path, os.O_PATH))
+        finalize(self, os.close, os.open(path, O_PATH))
 
 
 def _is_at(path: str, inode: int) -> bool:

@@ -24,6 +24,7 @@ from demi.interpose.processes.launch import ids_of
 from demi.interpose.processes.project_files import copy_data
 from demi.servers.installed import installed
 from demi.servers.rows.base import quote_name
+from demi.servers.sql_scripts import mysql_statements, postgres_statements
 
 SMALL_MARIADB_LOG = "--innodb-log-file-size=4M"
 SMALL_MYSQL_LOG = "--innodb-redo-log-capacity=8M"
@@ -32,6 +33,8 @@ LAST_USE_SUFFIX = ".used"
 MAX_IDLE_FOLDERS = 8  # each has about 30 MB
 IN_USE_SECONDS = 3600.0
 """How long after its last use a folder may still be being copied."""
+_FORMAT = 2
+"""Part of the cache's key. Folders from before this one may lack statements of their schema."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +44,7 @@ class Data:
     user: str = ""
     database: str = ""
     schema: str = ""
-    """SQL statements to run in the database. Its string literals must not contain `;`."""
+    """SQL statements to run in the database."""
 
 
 Initializer = Callable[[str, Path, Data], None]
@@ -51,7 +54,9 @@ Initializer = Callable[[str, Path, Data], None]
 def cached_folder(program: str, initialize: Initializer, data: Data) -> Path:
     """Return the data folder for this program and data, and create it if it is not cached."""
     version = [os.path.realpath(program), os.stat(program).st_mtime_ns]
-    key = json.dumps([*version, data.user, data.database, data.schema])
+    key = json.dumps(
+        [*version, data.user, data.database, data.schema, *[_FORMAT] * bool(data.schema)]
+    )
     cache = Path(tempfile.gettempdir()) / f"demi-{os.getuid()}-images"
     cache.mkdir(mode=0o700, exist_ok=True)
     if cache.stat().st_uid != os.getuid():
@@ -112,7 +117,8 @@ def _run(
             cwd=folder,
             input=stdin,
             capture_output=True,
-            text=True,
+            encoding="utf-8",
+            errors="replace",
             user=uid,
             group=gid,
             extra_groups=groups,
@@ -135,10 +141,19 @@ def _run(
     raise TargetError(f"{what}: {' / '.join(lines) or done.returncode}"[:600])
 
 
-def _one_statement_per_line(*scripts: str) -> str:
-    """Put each SQL statement on a line of its own, as servers in their bootstrap mode require."""
-    statements = [" ".join(part.split()) for script in scripts for part in script.split(";")]
-    return "".join(f"{statement};\n" for statement in statements if statement)
+def _for_single_user(statement: str) -> str:
+    """Return a statement as input for `postgres --single -j`, where `;` and an empty line end a command."""
+    if ";\n\n" in statement:  # Inside a function's body or a string, which must stay as it is.
+        text = f"convert_from(decode('{statement.encode().hex()}', 'hex'), 'UTF8')"
+        return f"DO $$ BEGIN EXECUTE {text}; END $$;\n\n"
+    return f"{statement}\n;\n\n"
+
+
+def _for_bootstrap(statement: str, delimiter: str) -> str:
+    """Return a statement as input for MySQL or MariaDB in their bootstrap mode."""
+    if delimiter == ";":
+        return f"{statement};\n"
+    return f"DELIMITER {delimiter}\n{statement}{delimiter}\nDELIMITER ;\n"
 
 
 def initialize_postgres(program: str, folder: Path, data: Data) -> None:
@@ -171,15 +186,24 @@ def initialize_postgres(program: str, folder: Path, data: Data) -> None:
         create = f"CREATE DATABASE {quote_name(database)}\n"
         _run([*single_user, "postgres"], folder, "postgres", create)
     if data.schema:
-        schema = _one_statement_per_line(data.schema)
-        _run([*single_user, database], folder, "postgres", schema, "PostgreSQL refuses the schema")
+        schema = "".join(map(_for_single_user, postgres_statements(data.schema)))
+        _run(
+            [*single_user, "-j", database],
+            folder,
+            "postgres",
+            schema,
+            "PostgreSQL refuses the schema",
+        )
 
 
 def _write_schema_file(folder: Path, data: Data, first: str = "") -> Path:
     """Write the SQL that creates the database and its schema to `schema.sql`, and return its path."""
     database = f"create database {data.database}; use {data.database}"
     file = folder / "schema.sql"
-    file.write_text(_one_statement_per_line(first, database, data.schema), "utf-8")
+    statements = [
+        one for script in (first, database, data.schema) for one in mysql_statements(script)
+    ]
+    file.write_text("".join(_for_bootstrap(*statement) for statement in statements), "utf-8")
     return file
 
 

@@ -63,7 +63,9 @@ class SqlServer:
     def server(self, schema: str, **settings: str) -> Server:
         """Describe the server process, with this schema and additional server settings."""
         given = [f"--{name}={value}" for name, value in {**self.quiet, **settings}.items()]
-        return self.kind.server(Data(database=self.database, schema=f"{schema};{self.slim}"), given)
+        return self.kind.server(
+            Data(database=self.database, schema=f"{schema}\n;{self.slim}"), given
+        )
 
     def session(self, node: str, level: str = LEVELS[-1], never: str = "") -> list[str]:
         """Return the command line of a client session that reads one transaction per line."""

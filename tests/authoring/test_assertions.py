@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import shlex
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.authoring.assertions import declared_assertions
 from demi.authoring.command_folder import read_command_folder
 from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
@@ -162,3 +164,15 @@ def test_a_command_that_is_not_executable_is_refused(tmp_path):
     with pytest.raises(TargetError) as raised:
         read_command_folder(tmp_path, tmp_path)
     assert raised.value.remedy.startswith("chmod +x")
+
+
+def test_every_assertion_of_the_sdk_that_must_be_reached_is_declared(tmp_path: Path) -> None:
+    sdk = pytest.importorskip("antithesis.assertions")
+    names = [name for name in vars(sdk) if name.startswith(("always", "sometimes", "reachable"))]
+    lines = ["from antithesis import assertions"]
+    for name in names:
+        position = [*inspect.signature(getattr(sdk, name)).parameters].index("message")
+        lines.append(f"assertions.{name}({'x, ' * position}{name!r})")
+    (tmp_path / "program.py").write_text("\n".join(lines))
+    declared = {*declared_assertions([tmp_path / "program.py"])}
+    assert declared == {*names} - {"always_or_unreachable"} and "sometimes_all" in declared

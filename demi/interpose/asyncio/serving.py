@@ -14,8 +14,9 @@ import io
 import re
 from collections.abc import Callable, Mapping
 from functools import partial
+from string import punctuation
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from demi.core.errors import TargetError
 from demi.interpose.asyncio.host import HOST, Host
@@ -61,7 +62,9 @@ async def serve(host: Host, app: Any) -> None:
         await runner.setup()
         await web.TCPSite(runner, "0.0.0.0", PORT).start()
         return
-    answer: Any = _call_wsgi
+    # PEP 3333 gives an application the bytes of the path as if they were Latin-1, and ASGI their text.
+    is_old = host.loop.wires.rules.misreads_paths
+    answer: Any = partial(_call_wsgi, "utf-8" if is_old else "latin1")
     if kind == ASGI:
         answer = partial(_call_asgi, await _start_lifespan(host, app))
 
@@ -82,6 +85,8 @@ async def serve(host: Host, app: Any) -> None:
             enter_request(dict(headers).get(REQUEST_HEADER))
             headers = [header for header in headers if header[0] != REQUEST_HEADER]
             method, target, _ = first.split(" ")
+            if kind == ASGI and not is_old:
+                target = quote(target, punctuation, "latin1")
             status, response_headers, data = await answer(app, method, target, headers, body)
             writer.write(
                 _encode_response(status, response_headers, data if method != "HEAD" else b"")
@@ -235,13 +240,15 @@ async def _call_asgi(
 # ---- WSGI
 
 
-async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: bytes) -> Reply:
+async def _call_wsgi(
+    encoding: str, app: Any, method: str, target: str, headers: Any, body: bytes
+) -> Reply:
     """Send one request to a WSGI application in a simulated thread, and return its response."""
     path, _, query = target.partition("?")
     environ = {
         "REQUEST_METHOD": method,
         "SCRIPT_NAME": "",
-        "PATH_INFO": unquote(path),
+        "PATH_INFO": unquote(path, encoding),
         "QUERY_STRING": query,
         "SERVER_NAME": "api",
         "SERVER_PORT": str(PORT),

@@ -2,7 +2,8 @@
 
 Outside of Antithesis, the SDK of every language writes one line of JSON for each assertion to the file that
 an environment variable names. Some of them truncate that file when they start, so each time that it is
-opened, the program gets a new file.
+opened, the program gets a new file. Scripts, and programs in languages without an SDK, append the same lines
+to a file in a folder that another variable names.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError
@@ -19,6 +21,7 @@ OUTPUT_PATH = "/dev/demi-assertions"
 """The value of that variable in a program whose calls are intercepted. No such file exists."""
 OUTPUT_FILE = "assertions.jsonl"
 """A value that asks for the assertions to be read, and is harmless in a black box."""
+FOLDER_VARIABLE, FOLDER_FILE = "ANTITHESIS_OUTPUT_DIR", "sdk.jsonl"
 ALWAYS, SOMETIMES, REACHABILITY = "always", "sometimes", "reachability"
 SHOWN_CHARACTERS = 200
 
@@ -73,23 +76,35 @@ class AssertionLog:
 
     def create_file(self, node: str, prefix: str) -> str:
         """Create an empty output file for a program of a node, and return its path."""
-        files = self._files.setdefault(node, {})
-        path = f"{prefix}{len(files)}"
-        files[path] = 0
-        with open(path, "wb"):
-            os.chmod(path, 0o666)  # The program may run as another user.
+        path = f"{prefix}{len(self._files.get(node, ()))}"
+        self._watch(node, path)
         return path
 
-    def read(self, node: str) -> Iterator[str]:
+    def watch_folder(self, node: str, folder: Path) -> None:
+        """Read the file to which a node's programs append assertions in this folder, from now on."""
+        if (path := str(folder / FOLDER_FILE)) not in self._files.get(node, ()):
+            self._watch(node, path)
+
+    def _watch(self, node: str, path: str) -> None:
+        """Create an empty file, and add it to those that are read for a node."""
+        self._files.setdefault(node, {})[path] = 0
+        with open(path, "wb"):
+            os.chmod(path, 0o666)  # The program may run as another user.
+
+    def read(self, node: str, *, needs_line_feed: bool = False) -> Iterator[str]:
         """Take in a node's new output, and yield lines for its log. Raises TargetError if it is malformed."""
         files = self._files.get(node, {})
         for path, offset in files.items():
-            if os.stat(path).st_size <= offset:
+            size = os.stat(path).st_size if os.path.exists(path) else 0
+            if size < offset and not needs_line_feed:  # A script has overwritten the file.
+                files[path] = 0
+            if size <= files[path]:
                 continue
             with open(path, "rb") as file:
-                file.seek(offset)
-                complete, newline, _ = file.read().rpartition(b"\n")
-            files[path] += len(complete) + len(newline)
+                file.seek(files[path])
+                data = file.read()
+            complete = data[: data.rfind(b"\n") + 1] if needs_line_feed else _complete_lines(data)
+            files[path] += len(complete)
             for line in filter(bytes.strip, complete.splitlines()):
                 try:
                     yield from self._take(node, json.loads(line))
@@ -126,6 +141,15 @@ class AssertionLog:
             place = _place_of(fields.get("location") or {}, node)
             self.failure = Assertion(node, message, display, place, details[:SHOWN_CHARACTERS])
             yield f"assertion failed: {self.failure.describe()}"
+
+
+def _complete_lines(data: bytes) -> bytes:
+    """Return the data without a last line that is still being written. A whole JSON object is complete."""
+    end = max(data.rfind(b"\n"), data.rfind(b"\r")) + 1
+    try:
+        return data if isinstance(json.loads(data[end:]), dict) else data[:end]
+    except ValueError:
+        return data[:end]
 
 
 def _place_of(location: dict[str, Any], node: str) -> str:

@@ -47,6 +47,7 @@ _WHY = {
     errno.EACCES: "it is a folder, or it is not executable",
 }
 _AT_NULL, _AT_IGNORE, _AT_RANDOM, _AT_VDSO = 0, 1, 25, 33
+_PARENT_LENGTH = 64
 _PAIR = struct.Struct("QQ")
 
 
@@ -76,6 +77,8 @@ class Command:
     """A seccomp program that stops it for more calls than usual."""
     user_namespace: int = -1
     """A descriptor of the user namespace in which it makes or joins its mounts, or -1."""
+    folders: Mapping[str, str] = field(default_factory=dict)
+    """Folders beside its working directory, by the environment variable that gets each one's path."""
 
 
 def ids_of(user: str) -> tuple[list[int], int, int] | None:
@@ -214,7 +217,8 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         if program
     ]
     argv = [put(os.fsencode(part)) for part in command.argv]
-    environment = [put(os.fsencode(f"{k}={v}")) for k, v in sorted(command.environment.items())]
+    variables = {**_folder_variables(command, os.path.dirname(folder)), **command.environment}
+    environment = [put(os.fsencode(f"{k}={v}")) for k, v in sorted(variables.items())]
     lists = [
         put(struct.pack(f"{len(pointers) + 1}Q", *pointers, 0)) for pointers in (argv, environment)
     ]
@@ -258,6 +262,16 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         (_PRCTL, _PR_SET_TSC, _TSC_FAULTS),  # From here on, `rdtsc` faults.
         (_EXECVE, argv[0], *lists),
     ]
+
+
+def _folder_variables(command: Command, parent: str) -> dict[str, str]:
+    """Return the environment variables that name a command's further folders, which lie in `parent`.
+
+    The size of the environment moves a program's stack, so a padding hides how long that path is.
+    """
+    found = {variable: f"{parent}/{name}" for variable, name in command.folders.items()}
+    padding = "-" * (_PARENT_LENGTH - len(os.fsencode(parent))) * len(found)
+    return found | {"DEMI_PADDING": padding} if found else {}
 
 
 RANDOM_ADDRESSES_NOTE = (

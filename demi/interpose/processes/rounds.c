@@ -13,6 +13,7 @@ typedef unsigned long long bits;
 
 enum { THREADS = 32, TURN = 200, FLOOD = 50000 };
 enum { NOT_IDLE, IDLE, UNKNOWN_IDLE };
+enum { TIMEOUTS, NAPS, UNKNOWN_SLEEPS };
 enum { RESTS, ASKS, STOPS, RINGS };                 /* what `run` returns */
 enum { UNTOUCHED, QUEUED, CURRENT, WAITS };         /* states of a thread */
 enum { SLEEP = 1, EPOLL, FUTEX };                   /* calls in which it waits */
@@ -30,6 +31,7 @@ struct thread {
     word epoll;         /* an epoll descriptor that has no events, or 0 */
     word asks;          /* whether a poll with timeout 0 may be answered here */
     word idles;         /* whether it is one of the JVM's service threads */
+    word sleeps;        /* what its short sleeps are */
 
     word deadline, naps;
     word state, order;  /* `order` numbers the waits as they begin */
@@ -102,10 +104,10 @@ static inline word answer(struct table *table, struct thread *thread) {
         if (thread->expired) return 0;
         if (!read_time(thread, number == 35 ? regs[RDI] : regs[RDX], &duration)) return LEFT;
         if (duration <= 0) return 0;
-        if (thread->idles != NOT_IDLE) return LEFT; /* Python decides whether it is a nap. */
+        if (thread->sleeps == UNKNOWN_SLEEPS) return LEFT;
         thread->kind = SLEEP;
         thread->deadline = now + duration;
-        thread->naps = duration <= NAP;
+        thread->naps = thread->sleeps == NAPS && duration <= NAP;
         return WAITING;
     }
     if (number == 232 || number == 281) {           /* epoll_wait, epoll_pwait */
@@ -195,7 +197,7 @@ static inline int turn(struct table *table, struct thread *thread) {
         page[4] = 0;
         page[5] = table->naps;
         page[6] = quiet_until(table, thread, 0);
-        page[7] = thread->idles == NOT_IDLE ? quiet_until(table, thread, 1) : 0;
+        page[7] = thread->sleeps == UNKNOWN_SLEEPS ? 0 : quiet_until(table, thread, thread->sleeps == NAPS);
         page[14] = thread->number;
         status = resume(thread);
         calls = TURN - page[1];

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -19,7 +20,8 @@ START_DATE = "start_date"
 _MARGIN_SECONDS = 60  # A node's clock may be read before another's, and runtimes round it.
 _MAX_CERTIFICATES_PER_FILE = 10  # More are a bundle of public authorities.
 _MAX_FILE_BYTES = 1 << 20
-_SUFFIXES = ".pem", ".crt", ".cert", ".cer"
+CERTIFICATE_SUFFIXES = ".pem", ".crt", ".cert", ".cer"
+_AUTHORITIES = "/etc/ssl/certs/", "/usr/lib/ssl/certs/", "/usr/share/ca-certificates/"
 _FILE_NAME = re.compile(r"[\w./+-]+\.(?:pem|crt|cert|cer)\b")
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([\w+/=\s]+)-----END")
 _TIME = rb"(?:\x17\x0d|\x18\x0f)(\d{12,14})Z"
@@ -65,7 +67,7 @@ def choose_date(certificates: Iterable[Validity]) -> int:
 
 def find_certificates(servers: Iterable[Server], beside: Path) -> set[Validity]:
     """Return the periods of the certificates that the servers are given or that lie beside the target."""
-    paths = {path for suffix in _SUFFIXES for path in beside.glob(f"*{suffix}")}
+    paths = {path for suffix in CERTIFICATE_SUFFIXES for path in beside.glob(f"*{suffix}")}
     contents = []
     for server in servers:
         files = [text.encode() if isinstance(text, str) else text for text in server.files.values()]
@@ -80,11 +82,28 @@ def find_certificates(servers: Iterable[Server], beside: Path) -> set[Validity]:
         }
         if server.folder:
             found = (beside / server.folder).rglob("*")
-            paths |= {path for path in found if path.suffix in _SUFFIXES and not _is_library(path)}
+            paths |= {
+                path
+                for path in found
+                if path.suffix in CERTIFICATE_SUFFIXES and not _is_library(path)
+            }
     for path in paths:
         with suppress(OSError), path.open("rb") as file:
             contents.append(file.read(_MAX_FILE_BYTES))
     return {period for content in contents for period in _periods_in(content)}
+
+
+def opened_certificates(path: str, root: str, start: int, now: int) -> set[Validity]:
+    """Return the periods of the certificates in a file that a program opens at `path` below `root`.
+
+    One that became valid between `start` and `now` was made in the run, and would be at any other date.
+    """
+    if path.startswith(_AUTHORITIES) or not os.path.isfile(root + path):
+        return set()
+    with suppress(OSError), open(root + path, "rb") as file:
+        periods = _periods_in(file.read(_MAX_FILE_BYTES))
+        return {period for period in periods if not start < period.first <= now}
+    return set()
 
 
 def _is_library(path: Path) -> bool:

@@ -44,6 +44,7 @@ from demi.interpose.processes.start_date import (
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.targeted_faults import AimedFaults
 from demi.interpose.processes.tls_secrets import CALLS_PER_SEARCH
+from demi.interpose.processes.unsupported import Refusals
 from demi.interpose.processes.workspace import Workspace
 from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.lanes import MODEL
@@ -74,6 +75,9 @@ POLLS = 200_000_000, 1_100_000_000
 """The range of intervals, in nanoseconds, by which a polling server such as `http.server` is
 recognized after a long silence.
 """
+
+SILENT_TICKS = 10
+"""After so many of its intervals without a message or output, faster ticking counts as polling, too."""
 
 _TIMERS = TIMER, -1, -1, -1  # sorts before all timer events
 
@@ -168,7 +172,21 @@ class ProcessWorld(ProcessInspection):
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start a new run, and run every program until it waits."""
+        """Start a new run, and run every program until it waits.
+
+        If the programs open certificates that are valid only at another date, they start again at that date.
+        """
+        date = self._start_date()
+        try:
+            step = self._begin_run(seed)
+        except TargetError:
+            if self._start_date() == date:
+                raise
+            return self._begin_run(seed)
+        return step if self._start_date() == date else self._begin_run(seed)
+
+    def _begin_run(self, seed: int) -> Step:
+        """Clear all that the last run has left, and start the programs."""
         self.seed = seed
         self.note_silent_ports()
         self._place = self._place or Workspace(follows_tmpdir=self.rules.host_shows_through)
@@ -194,6 +212,7 @@ class ProcessWorld(ProcessInspection):
         self._forget_senders()
         self.finished = set()
         self.assertions, self.function_coverage = AssertionLog(), {}
+        self._refusals = Refusals()
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()
         self._view = None
@@ -218,6 +237,17 @@ class ProcessWorld(ProcessInspection):
             self.notices.add(
                 f"runs begin at {START_DATE}={format_date(date)}, when a certificate is not yet valid"
             )
+
+    def _note_certificates(self, host: ProcessNode) -> None:
+        """Let the certificates that a node has opened decide the start date, or warn if it is too late."""
+        if self.current.event == BOOT and self._given_date is None:
+            self._certificates |= host.certificates
+        elif early := [period for period in host.certificates if period.first > host.start_date]:
+            self.notices.add(
+                f"{host.name} opens a certificate that is not yet valid at the date of the run; if it"
+                f" should be, pass --set {START_DATE}={format_date(choose_date(early))}"
+            )
+        host.certificates.clear()
 
     def derived_settings(self) -> Mapping[str, str]:
         """Return the settings that this world has chosen by itself, so that traces record them."""
@@ -585,7 +615,9 @@ class ProcessWorld(ProcessInspection):
             if step.sent or self._log or following is None:
                 return
             if following > until:
-                if not self._is_idle_polling(node, following, began) or self._needs_monitor(node):
+                if not self._is_idle_polling(node, following, began, naps):
+                    return
+                if self._needs_monitor(node):
                     return
                 until = following + SLACK
             due = following
@@ -597,22 +629,45 @@ class ProcessWorld(ProcessInspection):
             self.wakes_at(node, host.earliest())
         return needed
 
-    def _is_idle_polling(self, node: int, due: int, began: int) -> bool:
+    def _is_idle_polling(self, node: int, due: int, began: int, rounds_left: int) -> bool:
         """Return whether a node's next timeout is idle polling that can be merged into the current event.
 
         This applies after a long silence if nothing else is due first; events get longer with the
         silence.
         """
-        silence = began - self._active
-        if silence < SILENCE or due > began + silence // 4 or self.rules.coalesce_short_sleeps:
+        silence, interval = began - self._active, due - self.kernel.clock.now
+        if due > began + silence // 4 or interval > POLLS[1] or self.rules.coalesce_short_sleeps:
             return False
-        if not POLLS[0] <= due - self.kernel.clock.now <= POLLS[1]:
+        if interval >= POLLS[0]:
+            is_polling = silence >= SILENCE
+        else:
+            is_polling = (
+                silence >= SILENT_TICKS * interval
+                and rounds_left > 0
+                and not self.rules.merges_only_slow_ticks
+                and self._delays_something(node, interval)
+            )
+        if not is_polling:
             return False
         # A message or a preempted thread is pending.
         if self.events and self.events[0][0] <= TIMER:
             return False
         others = [clock for clock in self._clocks if clock != node and clock not in self.paused]
         return all(self._due[other] > (due + SLACK) / 1e9 for other in others)
+
+    def _delays_something(self, node: int, interval: int) -> bool:
+        """Return whether a node's fast ticks would keep the run from reaching something that is to come.
+
+        If not, merging them would only make the idle end of every run longer.
+        """
+        if (
+            self._clocks.keys() - {node}
+            or self._servers[node].ends
+            or not self._servers[node].command
+        ):
+            return True
+        sleepers = self.kernel.hosts[node].sleepers
+        return interval <= NAP and sum(not thread.nap for thread in sleepers) > 1
 
     def observe(self) -> ProcessView:
         """Return the view of the nodes that invariants read."""

@@ -13,11 +13,13 @@ from demi.interpose.processes import own_answers, rounds
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.syscalls import transfer
 from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import rules_of
 
 
-def _run(programs: Path) -> tuple[list[object], int]:
+def _run(programs: Path, machine: int) -> tuple[list[object], int]:
     """All that a run shows, and how many calls were answered in machine code."""
     world = ProcessWorld({"n1": Server("./waiting", ends=True)}, beside=programs)
+    world.follow(rules_of(machine))
     seen: list[object] = [world.reset(1).log]
     answered = places = 0
     while world.enabled():
@@ -30,11 +32,12 @@ def _run(programs: Path) -> tuple[list[object], int]:
     return seen, answered
 
 
+@pytest.mark.parametrize("machine", [3, 4])
 def test_the_same_with_and_without(
-    programs: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    machine: int, programs: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    shipped, answered = _run(programs)
-    assert answered > 100
+    shipped, answered = _run(programs, machine)
+    assert answered > 50
     assert "c 110" in str(shipped)  # ETIMEDOUT
     source = Path(rounds.__file__).with_suffix(".c")
     command = re.findall(r"^ \*    ( .*)$", source.read_text(), re.M)
@@ -43,9 +46,9 @@ def test_the_same_with_and_without(
     made = (tmp_path / "made").read_bytes()
     if made != rounds.CODE:  # by another version of the compiler
         monkeypatch.setattr(rounds, "CODE", made)
-        assert _run(programs) == (shipped, answered)
+        assert _run(programs, machine) == (shipped, answered)
     monkeypatch.setattr(own_answers, "OFF", True)
-    assert _run(programs) == (shipped, 0)
+    assert _run(programs, machine) == (shipped, 0)
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from demi.core.open_flags import O_PATH
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.checkpoints.files import Blocks, read_blocks, write_blocks
 from demi.interpose.processes.checkpoints.injection import Injector
@@ -102,7 +103,7 @@ def find_shared_descriptions(processes: Sequence[tuple[Injector, Sequence[OpenFi
     candidates = [
         (injector, file) for injector, files in processes for file in files if opened[file.path] > 1
     ]
-    candidates = [(injector, file) for injector, file in candidates if not file.flags & os.O_PATH]
+    candidates = [(injector, file) for injector, file in candidates if not file.flags & O_PATH]
     for position, (injector, file) in enumerate(candidates):
         injector.call("lseek", file.number, position, os.SEEK_SET)
     users = defaultdict[int, dict[Injector, int]](
@@ -146,7 +147,7 @@ def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
             _reopen(thread, file, file.path)
         elif file.locks or (file.is_in_run and not file.is_shared):
             _reopen_if_allowed(thread, file)
-        if not file.flags & os.O_PATH:
+        if not file.flags & O_PATH:
             thread.call("lseek", file.number, file.position, os.SEEK_SET)
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from demi.confinement.scratch import remove_tree
+from demi.core.open_flags import O_PATH
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.file_identity import FileKey, file_key
 
@@ -211,7 +212,7 @@ def _stamp_of(status: os.stat_result) -> tuple[int, int]:
 
 def _key_of(path: str) -> FileKey:
     """Return the lasting identity of the file at a path, without following a symbolic link."""
-    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    descriptor = os.open(path, O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         return file_key(descriptor)
     finally:

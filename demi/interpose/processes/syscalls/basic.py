@@ -115,10 +115,8 @@ def _sleep(thread: Thread, duration: int) -> int | None:
     if thread.expired or (duration <= 0 and thread.deadline is None):
         return 0
     node = node_of(thread)
-    # A nap may last until the node's next event. The JVM sleeps briefly while it stops all threads at a
-    # safepoint, and would stand still for all that time.
-    is_urgent = thread.is_jvm_service() and not node.network.rules.late_safepoints
-    node.sleep(thread, node.time.now + duration, nap=duration <= NAP and not is_urgent)
+    may_nap = node.may_nap(thread)
+    node.sleep(thread, node.time.now + duration, nap=may_nap and duration <= NAP)
     thread.name = "sleep"
     return None
 
@@ -406,7 +404,8 @@ ABSENT = _OPTIONAL.split()
 
 def absent(thread: Thread, *_: int) -> int:
     """Fail a call with ENOSYS, and remember it to explain a later exit of the program."""
-    node_of(thread).lacks[NAMES[thread.machine.regs[NR]]] = None
+    node, name = node_of(thread), NAMES[thread.machine.regs[NR]]
+    node.lacks[name], node.denied[name] = None, errno.ENOSYS
     return -errno.ENOSYS
 
 

@@ -14,6 +14,7 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
+from demi.core.open_flags import O_PATH
 from demi.interpose.processes.file_identity import (
     DEVICE_MAJOR,
     DEVICE_MINOR,
@@ -136,7 +137,7 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
     link = f"/proc/{process.pid}/" + ("cwd" if folder == _AT_FDCWD else f"fd/{folder}")
     with suppress(OSError):
         if not path:
-            descriptor = os.open(link, os.O_PATH | os.O_CLOEXEC)
+            descriptor = os.open(link, O_PATH | os.O_CLOEXEC)
         else:
             absolute = path if path.startswith("/") else f"{os.readlink(link)}/{path}"
             with opened_path(process, absolute, os.O_NOFOLLOW if is_link else 0) as opened:

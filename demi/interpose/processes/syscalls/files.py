@@ -11,7 +11,9 @@ import os
 import re
 import resource
 import stat
+from collections.abc import Sequence
 
+from demi.core.open_flags import O_PATH
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.bytecode import cached_bytecode
 from demi.interpose.processes.function_traps import note_sync
@@ -37,6 +39,7 @@ from demi.interpose.processes.ptrace import (
     limit,
 )
 from demi.interpose.processes.rdrand import hide
+from demi.interpose.processes.start_date import CERTIFICATE_SUFFIXES, opened_certificates
 from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
 from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.syscalls.pipes import fifo, has_fifos, keep_fifo, open_fifo
@@ -97,25 +100,33 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         return give(thread, opened, flags * (not node.network.rules.descriptors_from_512))
     if (of_machine := _open_machine_file(thread, asked, flags, register)) is not None:
         return of_machine
-    if flags & _WRITES:
-        _note_stray(thread, folder, asked)
+    strays = _find_strays(thread, [(folder, asked)]) if flags & _WRITES else []
+    if asked.endswith(CERTIFICATE_SUFFIXES):
+        _note_certificates(thread, _absolute_path(process, folder, asked))
     other = _find_substitute(node, process, asked, flags) or (asked if asked != given else None)
     if asked.startswith(_CLOCK) or (
         other is None and asked.startswith("/proc/") and not is_stable(asked)
     ):
         node.tells[asked] = None
-    machine = thread.machine
     process.opens -= 1
     if other is None:
-        full = process.opens < 0 and _is_out_of_descriptors(process)
-        if flags & _SYNCED != _SYNCED and not full:
-            return PASS
-        result = _open_above_limit(thread, flags) if full else machine.perform()
-        if result >= 0:
-            found = os.stat(f"/proc/{process.pid}/fd/{result}")
-            node.synced.always.add(found.st_ino)
-        return result
+        return _open_real_file(thread, flags, strays)
     return _open_instead(thread, register, other)
+
+
+def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
+    """Let the kernel open the path that a thread has named; see `_find_strays` for `strays`."""
+    process, node = thread.process, node_of(thread)
+    full = process.opens < 0 and _is_out_of_descriptors(process)
+    is_synced = flags & _SYNCED == _SYNCED or full
+    if not (is_synced or strays):
+        return PASS
+    result = _open_above_limit(thread, flags) if full else thread.machine.perform()
+    if result >= 0:
+        node.strays.update(dict.fromkeys(strays))
+        if is_synced:
+            node.synced.always.add(os.stat(f"/proc/{process.pid}/fd/{result}").st_ino)
+    return result
 
 
 def _open_instead(thread: Thread, register: int, other: str) -> int:
@@ -173,7 +184,7 @@ def _open_above_limit(thread: Thread, flags: int) -> int:
 
 def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int) -> str | None:
     """Return the path to open in place of `asked`, or None to open that path itself."""
-    if not flags & (_WRITES | os.O_PATH):
+    if not flags & (_WRITES | O_PATH):
         if asked.rstrip("/") == "/proc":
             return list_processes(node)
         if asked.endswith(".pyc") and not node.network.rules.host_shows_through:
@@ -188,15 +199,31 @@ def _absolute_path(process: Process, folder: int, path: str) -> str:
     return path if path.startswith("/") else f"{_folder_path(process, number(folder))}/{path}"
 
 
-def _note_stray(thread: Thread, folder: int, path: str) -> None:
-    """Note that a program has changed a file, and record the path if it is outside the run's folder."""
-    process, node = thread.process, node_of(thread)
+def _find_strays(thread: Thread, changed: Sequence[tuple[int, str]]) -> list[str]:
+    """Note that a call is about to change files, given as (folder descriptor, path). Return the paths
+    outside the run's folder, which the caller adds to the node's `strays` if the call succeeds.
+    """
+    process, node, found = thread.process, node_of(thread), []
     node.changed = True
-    if not path.startswith("/"):
-        beside = _folder_path(process, number(folder))
-        path = os.path.normpath(f"{beside}/{path}") if beside else ""
-    if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
-        node.strays[path] = None
+    for folder, given in changed:
+        path = given
+        if not given.startswith("/"):
+            beside = _folder_path(process, number(folder))
+            path = os.path.normpath(f"{beside}/{given}") if beside else ""
+        if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
+            found.append(path)
+    if node.network.rules.notes_failed_writes:
+        node.strays.update(dict.fromkeys(found))
+        return []
+    return found
+
+
+def _note_certificates(thread: Thread, path: str) -> None:
+    """Remember when the certificates in a file that a program opens are valid."""
+    node = node_of(thread)
+    if not node.network.rules.ignores_opened_certificates:
+        root, now = f"/proc/{thread.process.pid}/root", node.offset(0) + node.time.now
+        node.certificates |= opened_certificates(path, root, node.start_date, now // 10**9)
 
 
 def _folder_path(process: Process, folder: int) -> str:
@@ -216,14 +243,21 @@ def _make_change_handler(*named: tuple[int | None, int]) -> Answer:
     """
 
     def change(thread: Thread, *arguments: int) -> int:
-        """Record the paths that the call changes, and pass it to the kernel."""
-        for folder, path in named:
-            beside = _AT_FDCWD if folder is None else arguments[folder]
-            name = thread.process.text(arguments[path])
-            if is_jvm_counter_file(node_of(thread), name):
-                return -errno.EACCES
-            _note_stray(thread, beside, name)
-        return PASS
+        """Let the kernel make the call, and record the paths outside the run that it has changed."""
+        node, text = node_of(thread), thread.process.text
+        changed = [
+            (_AT_FDCWD if folder is None else arguments[folder], text(arguments[path]))
+            for folder, path in named
+        ]
+        if any(is_jvm_counter_file(node, name) for _, name in changed):
+            return -errno.EACCES
+        strays = _find_strays(thread, changed)
+        if not strays:
+            return PASS
+        result = thread.machine.perform()
+        if result >= 0:
+            node.strays.update(dict.fromkeys(strays))
+        return result
 
     return change
 

@@ -37,7 +37,10 @@ HARMLESS = frozenset(
 
 def refuse(thread: Thread, what: str, code: int) -> int:
     """Record an unsupported feature with the program's stack, and return `-code`."""
-    node_of(thread).refused.setdefault(what, stack_of(thread))
+    node = node_of(thread)
+    node.refused.setdefault(what, stack_of(thread))
+    if code:
+        node.denied[what] = code
     return -code
 
 

@@ -241,11 +241,10 @@ def accept(
         return no_socket(thread, fd) if opened is None else -errno.EOPNOTSUPP
     listener = opened.pollable
     made = listener.accept()
-    if made == -errno.EAGAIN and opened.waits:
+    if made == -errno.EAGAIN and thread.may_wait(opened):
         if isinstance(listener, NodeUnix) and listener.is_over:
             return -errno.EINVAL
-        thread.wait_for([listener])
-        thread.name = "accept"
+        thread.block_on(opened, "accept")
         return None
     if isinstance(made, int):
         return made
@@ -280,14 +279,13 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
     if end.state != SYN_SENT:
         node_of(thread).work.sends(thread, end)
     code: int = end.connect(address)
-    asks = opened.waits or end.ports.lax
+    asks = thread.may_wait(opened) or end.ports.lax
     if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:
         code = end.connect(address)
-    if code not in (-errno.EINPROGRESS, -errno.EALREADY) or not opened.waits:
+    if code not in (-errno.EINPROGRESS, -errno.EALREADY) or not thread.may_wait(opened):
         thread.name = ""
         return code
-    thread.wait_for([end])
-    thread.name = "connect"
+    thread.block_on(opened, "connect")
     return None
 
 

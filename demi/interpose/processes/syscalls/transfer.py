@@ -77,13 +77,12 @@ def _waits(thread: Thread, opened: OpenFileDescription, name: str) -> int | None
     expires.
     """
     patience = opened.patience[name == "write"] if isinstance(opened, Socket) else 0
-    if patience:
-        if thread.expired:
-            return thread.moved or -errno.EAGAIN
+    if thread.expired and (patience or thread.blocked):
+        return thread.moved or -errno.EAGAIN
+    if patience and not thread.blocked:  # As in Linux, a timeout that is set later does not count.
         node = node_of(thread)
         node.sleep(thread, node.time.now + patience)
-    thread.wait_for([opened.pollable])
-    thread.name = name
+    thread.block_on(opened, name)
     return None
 
 
@@ -109,7 +108,7 @@ def _receive_from(
         read = pollable.recv(size, peek)
         found = read if isinstance(read, int) else Received(read)
     if isinstance(found, int):
-        if found != -errno.EAGAIN or not opened.waits or flags & _DONT_WAIT:
+        if found != -errno.EAGAIN or not thread.may_wait(opened) or flags & _DONT_WAIT:
             return thread.moved or found, None
         return 0 if whole and pollable.is_over else _waits(thread, opened, "read"), None
     if wired and found.data:
@@ -184,7 +183,7 @@ def receive(  # noqa: PLR0912 - one branch for each kind of descriptor
             return _fill(process, buffers, data), None
     else:
         return -errno.EINVAL, None
-    if not opened.waits or flags & _DONT_WAIT:
+    if not thread.may_wait(opened) or flags & _DONT_WAIT:
         return -errno.EAGAIN, None
     return _waits(thread, opened, "read"), None
 
@@ -250,10 +249,10 @@ def _send_to(
             node.wrote(done)
             node.sent(thread, pollable)
         thread.moved += done
-        if done == len(rest) or not opened.waits or flags & _DONT_WAIT:
+        if done == len(rest) or not thread.may_wait(opened) or flags & _DONT_WAIT:
             return thread.moved
         rest = rest[done:]
-    if done == -errno.EAGAIN and opened.waits and not flags & _DONT_WAIT:
+    if done == -errno.EAGAIN and thread.may_wait(opened) and not flags & _DONT_WAIT:
         return _waits(thread, opened, "write")
     told = not local or pollable.kind == STREAM
     if done == -errno.EPIPE and told and not (flags & _NO_SIGNAL or thread.moved):
@@ -463,7 +462,7 @@ def splice(
         return -errno.EINVAL
     data = pollable.recv(min(size, _MANY), True)
     if isinstance(data, int):
-        if data != -errno.EAGAIN or flags & _SPLICE_DONT_WAIT or not reads.waits:
+        if data != -errno.EAGAIN or flags & _SPLICE_DONT_WAIT or not thread.may_wait(reads):
             return data
         return _waits(thread, reads, "read")
     if not data:

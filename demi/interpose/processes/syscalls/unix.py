@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from demi.confinement.shadow import Access, Shadow
+from demi.core.open_flags import O_PATH
 from demi.interpose.processes.file_identity import inode_numbers, portable_path
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
@@ -123,8 +124,8 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
     if not path.startswith("/"):
         path = f"{os.readlink(f'/proc/{process.pid}/cwd')}/{path}"
     path = _physical(process, path, Access.READ, follow=not flags & os.O_NOFOLLOW)
-    flags |= os.O_PATH | os.O_CLOEXEC
-    root = os.open(f"/proc/{process.pid}/root", os.O_PATH | os.O_CLOEXEC)
+    flags |= O_PATH | os.O_CLOEXEC
+    root = os.open(f"/proc/{process.pid}/root", O_PATH | os.O_CLOEXEC)
     try:
         how = ctypes.create_string_buffer(struct.pack("QQQ", flags, 0, _BELOW_ROOT))
         text = os.fsencode(path)
