@@ -95,14 +95,20 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         try:
             failures = super().run_tests(*arguments, **options)
         finally:
-            report = session.finish()
+            # Also after Ctrl-C, so that no race is lost.
+            exit_code = self._report_races(session)
+        if exit_code and not failures:
+            sys.exit(exit_code)
+        return failures
+
+    def _report_races(self, session: RaceSession) -> int:
+        """Finish racing, save the races and print their summary. Return the exit code."""
+        report, given = session.finish(), self._demi_arguments
         if session.is_replay:
-            return failures
+            return 0
         from demi.console.races import report_races
 
         verbose = given.get("verbosity", 1) > 1
         lines, exit_code = report_races(report, {"strict": given.get("demi_strict")}, "", verbose)
         print("\ndemi: races", *lines, sep="\n")
-        if exit_code and not failures:
-            sys.exit(exit_code)
-        return failures
+        return exit_code

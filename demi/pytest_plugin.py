@@ -1,7 +1,8 @@
 """The pytest plug-in: searches as tests, runs driven by hand, and traces as regression tests.
 
 Every pytest run in an environment with demi loads this module, so it imports only pytest. The work
-is done by `testing.py`, which is imported when a test needs it.
+is done by `testing.py`, which is imported when a test needs it. For the same reason it uses nothing that
+an old pytest or pluggy lacks, such as `hookimpl(wrapper=True)` or `item.stash`.
 """
 
 from __future__ import annotations
@@ -20,9 +21,10 @@ if TYPE_CHECKING:
 
 SECTION = "demi"  # the heading of demi's section in a failure's report
 MARK = "demi_traces"
-_FAILED = pytest.StashKey[str]()
+_PICTURE = "demi_picture"  # the attribute of a failed test that holds the picture of its trace
 _TRACE = "demi_trace"
 _RACES = "demi-races"
+_INCONCLUSIVE = "demi_outcome", "inconclusive"  # a property of a test whose search proves nothing
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -181,7 +183,7 @@ def _options(config: pytest.Config) -> PytestOptions:
 
 def _fail(item: pytest.Item, failed: FailedTest) -> None:
     """Fail a test with a violation's message, keeping the trace's picture for the report."""
-    item.stash[_FAILED] = failed.picture
+    setattr(item, _PICTURE, failed.picture)
     pytest.fail(failed.message, pytrace=False)
 
 
@@ -189,19 +191,19 @@ def _fail(item: pytest.Item, failed: FailedTest) -> None:
 _running: list[pytest.Item] = []
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, None]:
     """Remember which test is running."""
     _running.append(item)
     try:
-        return (yield)
+        yield
     finally:
         _running.pop()
 
 
 def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., object]) -> None:
     """Run the search of a test that is decorated with `@demi.test`."""
-    from demi.core.errors import DemiError, UsageError
+    from demi.core.errors import DemiError, InconclusiveError, UsageError
     from demi.testing import PassedTest, error_text, hunt_for
 
     if not _running:
@@ -211,6 +213,8 @@ def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., o
         place = _target_spec(request.target, function, item.config)
         report = hunt_for(request, _options(item.config), invariants, place)
     except DemiError as error:
+        if isinstance(error, InconclusiveError):
+            item.user_properties.append(_INCONCLUSIVE)
         pytest.fail(error_text(error), pytrace=False)
     item.user_properties[:] = [entry for entry in item.user_properties if entry[0] != SECTION]
     if isinstance(report, PassedTest):  # with Hypothesis, the last example's notes remain
@@ -295,6 +299,16 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
         _fail(pyfuncitem, failed)
 
 
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """End with exit code 5, as `demi fuzz` does, if the only failures are inconclusive searches."""
+    terminal = session.config.pluginmanager.get_plugin("terminalreporter")
+    if terminal is not None and session.exitstatus == pytest.ExitCode.TESTS_FAILED:
+        failed = [*terminal.stats.get("failed", ()), *terminal.stats.get("error", ())]
+        properties = [map(tuple, getattr(report, "user_properties", ())) for report in failed]
+        if failed and all(_INCONCLUSIVE in entries for entries in properties):
+            session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print what happened in each search that found no failure."""
     for report in terminalreporter.stats.get("passed", ()):
@@ -303,14 +317,13 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
                 terminalreporter.write_line(f"{SECTION}: {report.nodeid}: {line}")
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, object, object]:
+) -> Generator[None, Any, None]:
     """Add the trace's picture, and the example that Hypothesis generated, to a failure's report."""
-    report: Any = yield
-    picture = item.stash.get(_FAILED, "")
-    if picture and report.failed:
+    outcome = yield
+    picture = getattr(item, _PICTURE, "")
+    if picture and outcome.excinfo is None and (report := outcome.get_result()).failed:
         drawn = getattr(call.excinfo.value, "__notes__", []) if call.excinfo else []
         report.sections.append((SECTION, "\n".join([*drawn, picture])))
-    return report

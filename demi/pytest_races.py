@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 from collections.abc import Generator
 from typing import Any
@@ -10,14 +11,20 @@ import msgspec
 import pytest
 
 from demi.core.errors import DemiError
-from demi.webapp.scenes.messages import RaceOptions, SceneReport
+from demi.core.invariant import Severity
+from demi.webapp.scenes.messages import RaceOptions, SceneReport, Skip
 from demi.webapp.scenes.session import RaceSession
 
 PLUGIN_NAME = "demi-races"
+_PART = "demi_races"
+"""The attribute of a test's report that carries what was raced since the report before it."""
 
 
 class RacePlugin:
-    """Under pytest-xdist each worker races its own tests, and the controller merges their reports."""
+    """Under pytest-xdist each worker races its own tests, and the controller merges their reports.
+
+    These travel with the report of each test, so that a worker which crashes later does not take them along.
+    """
 
     def __init__(self, config: pytest.Config, arguments: Any) -> None:
         if arguments.demi_races_runs is not None and arguments.demi_races_runs < 1:
@@ -37,35 +44,68 @@ class RacePlugin:
         self.recorder = self._session.recorder
         self._report = SceneReport()
         self._lines: list[str] = []
+        self._announced: set[str] = set()
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node: Any) -> None:
+        """Tell a pytest-xdist worker where its races go as soon as they are found."""
+        node.workerinput[PLUGIN_NAME] = self._session.spool_folder()
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self) -> None:
         """Start the race scheduler before the first test runs."""
-        self._session.start_scheduler()
+        self._session.start_scheduler(getattr(self._config, "workerinput", {}).get(PLUGIN_NAME, ""))
 
-    @pytest.hookimpl(wrapper=True, trylast=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, object]:
+    @pytest.hookimpl(hookwrapper=True, trylast=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, None]:
         """Start recording the requests of a test."""
         file = os.path.relpath(item.path, self._config.invocation_params.dir)
         self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}")
-        return (yield)
+        yield
 
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(
-        self, call: pytest.CallInfo[None]
-    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Stop recording a test once its call phase has a result."""
-        report = yield
-        if call.when == "call":
-            self.recorder.end_test(report.passed)
-        return report
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+        """Race the requests of a test once its call phase has a result, and attach what that has found."""
+        outcome = yield
+        if call.when == "call" and outcome.excinfo is None:
+            report = outcome.get_result()
+            try:
+                self.recorder.end_test(report.passed)
+            except KeyboardInterrupt:
+                # pluggy warns of any exception from here, and an old one would skip the other wrappers.
+                if not hasattr(outcome, "force_exception"):
+                    raise
+                outcome.force_exception(KeyboardInterrupt())
+                return
+            if (part := self._session.take_report()) != SceneReport():
+                setattr(report, _PART, base64.b64encode(msgspec.msgpack.encode(part)).decode())
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Merge what a test's report carries, and announce its new races."""
+        if hasattr(self._config, "workerinput") or not (data := vars(report).pop(_PART, "")):
+            return
+        part = msgspec.msgpack.decode(base64.b64decode(data), type=SceneReport)
+        self._report.add(part)
+        terminal = self._config.pluginmanager.get_plugin("terminalreporter")
+        for race in part.races:
+            if race.severity == Severity.FAILURE and race.fingerprint not in self._announced:
+                self._announced.add(race.fingerprint)
+                if terminal is not None:
+                    terminal.write_line(
+                        f"\ndemi: found {race.fingerprint}; its report follows the tests"
+                    )
 
     @pytest.hookimpl(optionalhook=True)
-    def pytest_testnodedown(self, node: object) -> None:
-        """Merge the report of a finished pytest-xdist worker."""
+    def pytest_testnodedown(self, node: object, error: object) -> None:
+        """Merge the rest of a pytest-xdist worker's report, or note that it has crashed."""
         if data := getattr(node, "workeroutput", {}).get(PLUGIN_NAME):
             self._report.add(msgspec.msgpack.decode(data, type=SceneReport))
+        elif error:
+            reason = "the pytest-xdist worker that ran it has crashed"
+            self._report.skips.add(Skip(reason, "a test", is_partial=True, is_failure=True))
 
+    # First, because after Ctrl-C the fixtures are torn down in this hook, and that may raise.
+    @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Finish racing, then pass the report to the xdist controller or prepare the summary and
         exit code.
@@ -86,7 +126,13 @@ class RacePlugin:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print the summary of the races."""
-        if self._lines:
+        lines, self._lines = self._lines, []
+        if lines:
             terminalreporter.section("demi: races")
-            for line in self._lines:
+            for line in lines:
                 terminalreporter.write_line(line)
+
+    def pytest_unconfigure(self) -> None:
+        """Print the summary if pytest has printed none, as after a teardown that failed."""
+        if terminal := self._config.pluginmanager.get_plugin("terminalreporter"):
+            self.pytest_terminal_summary(terminal)

@@ -122,7 +122,7 @@ def test_options_win_over_the_test_and_the_profile_over_the_file(project: Projec
         "steps = 3\n",
     )
     assert project.pytest()[0] == 1
-    assert project.pytest("--demi-profile", "ci")[0] == 0
+    assert project.pytest("--demi-profile", "ci")[0] == 5  # Three steps exercise nothing.
     code, said = project.pytest("--demi-profile", "cj")
     assert code == 1
     assert "no profile 'cj'" in said

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 WIDTH, LABEL_WIDTH = 110, 12
 MAX_REASONS, MAX_OPERATIONS = 8, 3
 """How much is said about skipped work without `-v`."""
-CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITransport or WebTest"
 
 
 def report_races(
@@ -36,8 +35,6 @@ def report_races(
         result = keep_races(project, project.settings("", given), report)
     except DemiError as error:
         return [f"demi: {error}"], ExitCode.USAGE
-    if not report.raced:
-        return [f"Nothing was raced: {_why_nothing_was_raced(report)}."], result.exit_code
     lines = []
     for kept in result.races:
         severity = kept.violation.severity
@@ -57,27 +54,13 @@ def report_races(
         f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
         f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}",
     )
-    return lines + _wrap_with_label(
-        "found", found or "no race in the schedules that were tried"
-    ), result.exit_code
-
-
-def _why_nothing_was_raced(report: SceneReport) -> str:
-    """Explain why no request of the test session could be raced."""
-    if not report.requests:
-        return f"no test sent a request with {CLIENTS}, and none used the fixture demi_race"
-    if not report.database_requests:
-        return (
-            f"none of {plural(report.requests, 'request')} used SQLite, redis-py, or PostgreSQL or MySQL"
-            " through Django or SQLAlchemy"
-        )
-    if not report.skips:
-        return (
-            f"none of {plural(report.requests, 'request')} both succeeded and wrote to a database"
-        )
-    reason, _ = Counter(skip.reason for skip in sorted(report.skips)).most_common(1)[0]
-    operation = min(skip.operation for skip in report.skips if skip.reason == reason)
-    return f"{operation} was skipped because {reason}"
+    gap = result.exercise.inconclusive
+    if found or gap is None:
+        lines += _wrap_with_label("found", found or "no race in the schedules that were tried")
+    if gap is not None:
+        lines += _wrap_with_label("result", f"inconclusive: {gap.why}.")
+        lines += _wrap_with_label("remedy", gap.remedy)
+    return lines, result.exit_code
 
 
 def _grade(kept: KeptRace) -> str:

@@ -156,9 +156,6 @@ class Exercise:
     """For each port that listens only on loopback: the runs in which another node dialled it."""
     startup_wait_seconds: float = 0
     """How long the prefix waited, in runs that have `last_log_lines`."""
-    funnel: dict[str, int] = field(default_factory=dict)
-    """How far the operations of a web application came; see `demi/webapp/funnel.py` for the keys."""
-
     goals: set[What] = field(default_factory=set)
     """What has to happen in at least one run, such as `ANY_FAULT` if the target has faults."""
     reached: set[What] = field(default_factory=set)
@@ -623,7 +620,7 @@ _MAXIMA = (
 _SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs"
 _COUNTS = (
     *("possible", "happened", "vacuous", "unobserved_nodes", "open_obligations", "response_counts"),
-    *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners", "funnel"),
+    *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners"),
     *("sent", "delivered", "injected", "tactics"),
 )
 _MINIMA = "states", "failed_operations", "left_out", "unchecked", "unconfirmed"

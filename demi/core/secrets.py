@@ -25,6 +25,10 @@ _USER_SEPARATOR = re.compile(r"\s+(?=[^\s:]+:)")
 _AUTH_SCHEME = re.compile(r"(?:Basic|Bearer|Digest|Token|JWT) +", re.I)
 _COOKIE = re.compile(r"((?:^|[;\n] *)([^=;\s]+)=)([^;\n]+)")
 _COOKIE_ATTRIBUTES = ("path", "domain", "expires", "max-age", "samesite")
+_TOKEN_IN_TEXT = re.compile(
+    rf"""(?:{"|".join(TOKEN_FIELDS)})(?:\\*["']: *\\*["']|=)([^"'\\&\s]+)"""
+)
+"""A token in the text of JSON, of a Python dictionary or of a form, however often that was quoted."""
 
 Value = TypeVar("Value")
 
@@ -133,7 +137,9 @@ class Masker:
 
     def learn_data(self, data: object) -> None:
         """Remember the tokens and cookies in JSON data, so that they are masked elsewhere, too."""
-        if isinstance(data, list | tuple):
+        if isinstance(data, str):
+            self._learn(_TOKEN_IN_TEXT.findall(data))
+        elif isinstance(data, list | tuple):
             for item in data:
                 self.learn_data(item)
         elif isinstance(data, dict):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import DemiError, ExitCode
+from demi.core.exercise import Exercise
+from demi.core.formatting import plural
 from demi.core.invariant import Severity, Violation, worst_first
+from demi.core.secrets import Masker
 from demi.engine.events import FindingMatch
 from demi.engine.findings import save_violation
 from demi.engine.hunt_store import current_commit, timestamp
@@ -16,6 +20,7 @@ from demi.engine.settings import Settings
 from demi.store import findings
 from demi.store.database import Purpose, begin, open_store
 from demi.trace.codec import digest, loads
+from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.verdict import describe_unused_entries
@@ -24,6 +29,7 @@ if TYPE_CHECKING:
     from demi.webapp.scenes.messages import Race, SceneReport
 
 COMMAND = "pytest"
+CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITransport or WebTest"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +49,7 @@ class RaceResult:
     races: list[KeptRace]
     """The worst first."""
     warnings: list[str]
+    exercise: Exercise
     exit_code: ExitCode
 
 
@@ -52,7 +59,7 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     for race in report.races:
         trace = loads(race.trace)
         assert trace.violation is not None
-        entry = KeptRace(race, trace.violation)
+        entry = KeptRace(race, mask_violation(Masker(), trace.violation))
         if trace.violation.severity is not Severity.ACCEPTED:
             # The search has minimized it, which the store recognizes by a parent.
             trace = replace(trace, header=replace(trace.header, parent=digest(trace)))
@@ -66,10 +73,54 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     kept.sort(key=lambda entry: (worst_first(entry.violation), entry.race.fingerprint))
     accepted = AcceptedList.load(Path.cwd())
     warnings += describe_unused_entries(accepted, (entry.violation.detail for entry in kept))
-    exit_code = ExitCode.OK if report.raced else ExitCode.NOTHING
+    exercise = exercise_of(report)
+    exit_code = ExitCode.NOTHING if exercise.inconclusive else ExitCode.OK
     if any(entry.violation.severity.fails(settings.strict) for entry in kept):
         exit_code = ExitCode.VIOLATION
-    return RaceResult(kept, list(dict.fromkeys(warnings)), exit_code)
+    return RaceResult(kept, list(dict.fromkeys(warnings)), exercise, exit_code)
+
+
+def exercise_of(report: SceneReport) -> Exercise:
+    """Return the record of what a test session has raced, and what it has left out."""
+    skips = [
+        skip
+        for skip in sorted(report.skips)
+        if skip.is_partial or skip.operation not in report.raced
+    ]
+    confirmed = {race.fingerprint for race in report.races}
+    return Exercise(
+        races_requests=True,
+        writers=report.writing | report.raced,
+        wrote=report.writing | report.raced,
+        pairs=report.pair_names,
+        no_pair=_why_nothing_was_raced(report),
+        left_out={skip.operation: skip.reason for skip in skips},
+        unchecked={skip.operation: skip.reason for skip in skips if skip.is_failure},
+        unconfirmed=dict.fromkeys(report.unconfirmed - confirmed, "it did not repeat"),
+    )
+
+
+def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
+    """Explain why a test session would have raced no request, and what to do about it."""
+    requests = plural(report.requests, "request")
+    if not report.requests:
+        return (
+            f"no test sent a request with {CLIENTS}, and none used the fixture demi_race",
+            "select tests that send requests, or race functions with the fixture demi_race",
+        )
+    if not report.database_requests:
+        return (
+            f"none of {requests} used SQLite, redis-py, or PostgreSQL or MySQL through Django or SQLAlchemy",
+            "run the tests on one of these databases, or race the application with demi fuzz",
+        )
+    if not report.skips:
+        return (
+            f"none of {requests} both succeeded and wrote to a database",
+            "select tests that write",
+        )
+    reason, _ = Counter(skip.reason for skip in sorted(report.skips)).most_common(1)[0]
+    operation = min(skip.operation for skip in report.skips if skip.reason == reason)
+    return f"{operation} was skipped because {reason}", "remove that cause, or select other tests"
 
 
 def _record(folder: Path, trace: Trace) -> FindingMatch:

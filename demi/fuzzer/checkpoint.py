@@ -91,7 +91,6 @@ def _read_former_activity(activity: Mapping[str, Any]) -> Exercise:
         {Reply(*fields): int(count) for *fields, count in activity.get("replies", ())},
         dict(activity.get("out_of_reach", {})),
         float(activity.get("waited", 0)),
-        funnel=dict(activity.get("funnel", {})),
     )
     faults = fault_labels()
     record.injected = {

@@ -24,6 +24,10 @@ SCENARIOS_MAX = 2000
 """The cache is emptied when it holds this many scenarios."""
 
 
+class SequentialRunNotRecorded(KeyError):
+    """A check without a backend needs a sequential run that its trace does not hold."""
+
+
 class SequentialRuns:
     """A cache that makes each sequential run of a scenario only once.
 
@@ -51,12 +55,12 @@ class SequentialRuns:
         }
 
     def get(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
-        """Return a sequential run. Raises KeyError if it is not recorded and there is no backend."""
+        """Return a sequential run. Raises SequentialRunNotRecorded if there is no backend to make it."""
         runs = self._runs.setdefault(program_key(scenario), {})
         name = f"{','.join(map(str, order))}/{variant}"
         if name not in runs:
             if self.run is None:
-                raise KeyError(f"the sequential run {name} was not recorded")
+                raise SequentialRunNotRecorded(name)
             runs[name] = self.share_rows(self.run(scenario, order, variant))
             self.count += 1
         return runs[name]

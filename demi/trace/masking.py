@@ -32,9 +32,13 @@ def masker_for(header: RunHeader, entries: Sequence[Entry]) -> Masker:
 
 def mask_trace(trace: Trace) -> Trace:
     """Return a trace with its passwords, tokens and cookies masked."""
-    if not Masker(trace.header.config).has_secrets and not _mentions_secret(trace.entries):
+    # The report of a race quotes responses and rows that no event holds.
+    report = trace.violation and (trace.violation.detail.text, trace.violation.detail.rows)
+    contents = report, trace.header.config, trace.entries
+    if not Masker(trace.header.config).has_secrets and not _mentions_secret(contents):
         return trace  # the usual case, which must stay cheap for a million events
     masker = masker_for(trace.header, trace.entries)
+    masker.learn_data(report)
     return Trace(
         mask_header(masker, trace.header),
         tuple(mask_entry(masker, entry) for entry in trace.entries),
@@ -73,6 +77,7 @@ def mask_footer(masker: Masker, footer: Footer | None) -> Footer | None:
 def mask_violation(masker: Masker, violation: Violation) -> Violation:
     """Mask the texts of a violation, before anything shortens them in the middle of a secret."""
     detail = violation.detail
+    masker.learn_data([detail.text, detail.rows])
     masked = replace(detail, text=masker.text(detail.text), rows=masker.data(detail.rows))
     return replace(violation, detail=masked)
 

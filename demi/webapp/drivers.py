@@ -7,11 +7,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from demi.core.target import Config, Scope
-from demi.fuzzer.diagnostics import Inconclusive
 from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.fuzzer.plan import FuzzPlan
 from demi.scheduler.execute import Subject
-from demi.webapp.funnel import Funnel
+from demi.webapp.funnel import describe_operations, describe_pairs
 from demi.webapp.unused_entries import describe_unused_entries
 
 if TYPE_CHECKING:
@@ -38,28 +37,11 @@ class WebDriver(DefaultDriver):
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
     ) -> str:
         """Describe how many operations the search reached, or return "" if it counted none."""
-        funnel = Funnel.of(result.activity.funnel)
-        return funnel.describe_coverage() if funnel else ""
-
-    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
-        """Return why the search proves nothing (a process died, or every write failed), or None."""
-        funnel = Funnel.of(result.activity.funnel)
-        if funnel is not None and funnel.unchecked:
-            return Inconclusive(
-                f"{funnel.unchecked[0]} was not checked, because a process ended or stopped responding",
-                "see the note on it, and check that the workers survive when they are started by hand",
-            )
-        if funnel is None or not funnel.failed or funnel.pairs or funnel.wrote or funnel.accepted:
-            return None
-        return Inconclusive(
-            "every writing operation that was tried failed even alone, so nothing was raced",
-            "allow more runs or time, or supply what they need with --login, --header or --setup",
-        )
+        return describe_pairs(result.activity) if result.activity.races_requests else ""
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         """Return the final notes on the operations and on unused entries of the settings."""
-        funnel = Funnel.of(result.activity.funnel)
-        return [*(funnel.describe_operations() if funnel else ()), *describe_unused_entries(result)]
+        return [*describe_operations(result.activity), *describe_unused_entries(result)]
 
 
 class InProcessDriver(WebDriver):

@@ -9,24 +9,24 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Mapping
-from dataclasses import dataclass
 
 from demi.core.errors import TargetError
-from demi.fuzzer.diagnostics import RunStats
+from demi.core.exercise import Exercise
+from demi.core.formatting import plural
 from demi.history.serial import OTHERS, PLAIN, HttpResult
 from demi.webapp.ordering import Ordering
 from demi.webapp.probing import Outcome, Probe, Prober
 from demi.webapp.requests.catalog import Catalog
 from demi.webapp.requests.login import asks_for_login
+from demi.webapp.requests.operations import ApiOperation
 from demi.webapp.scenarios import build_single
 
 EARLY_RUNS = 30
 """Sequential runs after which the search begins, even if not all writing operations have been probed."""
 FAILURES_SHOWN = 12
 NAMES_SHOWN = 6
-_KNOWN, _PAIR, _LEFT_OUT, _COMPLETE = "known", "pair", "left out", "complete"
-_UNCHECKED, _DROPPED = "unchecked", "dropped"
+_EVERY_PAIR = "every pair", ""
+"""What a search has reached once it has made a whole pass over the pairs."""
 
 
 class LoginError(TargetError):
@@ -139,136 +139,91 @@ def _describe_chance(prober: Prober) -> list[str]:
     return [note] if varying else []
 
 
-def record_unchecked(operations: str) -> RunStats:
-    """Return run statistics which record that a process failure kept these operations from being checked."""
-    return RunStats(funnel={json.dumps([_UNCHECKED, operations]): 1})
-
-
 class FunnelRecorder:
-    """Counts how far each API operation got in one worker, for the search to merge and store.
-
-    The keys of `RunStats.funnel` are JSON lists that begin with a stage, so that merging the counts of
-    several workers leaves one key for each operation and each pair.
-    """
+    """Enters in the record of a search how far each API operation got in one worker."""
 
     def __init__(self, ordering: Ordering) -> None:
         self._ordering = ordering
-        self._reported: set[str] = set()
-        self._visits_seen = self._left_out_seen = 0
+        self._visits_seen = 0
+        self._has_written = False
 
-    def record(self, visit_index: int) -> RunStats:
-        """Return, as run statistics, the probe outcomes and raced pairs not yet reported, up to the
-        scenario at `visit_index`.
+    def record(self, visit_index: int, was_judged: bool) -> Exercise:
+        """Return what the probes have shown up to the scenario at `visit_index`, and its pair if a
+        concurrent run of it `was_judged`.
         """
         ordering, catalog = self._ordering, self._ordering.catalog
-        facts: list[list[object]] = []
-        for index in range(
-            self._visits_seen, visit_index + 1
-        ):  # a search may begin at a later seed
-            operation = ordering.visit(index).pair.first
-            probe = ordering.prober.probe(operation)
-            failure = _describe_failure(probe) if probe.outcome == Outcome.FAILED else ""
-            facts.append([probe.outcome, operation.name, operation.method != "GET", failure])
-        self._visits_seen = max(self._visits_seen, visit_index + 1)
+        record = Exercise(races_requests=True, requires_write=True)
         pair = ordering.visit(visit_index).pair
+        # A search may begin at a later seed.
+        for index in range(self._visits_seen, visit_index + 1):
+            self._add_probe(ordering.visit(index).pair.first, record)
+        if not self._visits_seen:
+            record.writers = {writer.name for writer in catalog.writers}
+        self._visits_seen = max(self._visits_seen, visit_index + 1)
         outcomes = [
             ordering.prober.probe(operation).outcome for operation in (pair.first, pair.second)
         ]
-        if Outcome.FAILED not in outcomes and (
-            pair.first.method != "GET" or Outcome.WROTE in outcomes
-        ):
-            facts.append([_PAIR, *pair.names])
-        if not self._reported:
-            facts.append([_KNOWN, len(catalog.writers)])
-        facts += [
-            [_LEFT_OUT, *entry] for entry in list(catalog.left_out.items())[self._left_out_seen :]
-        ]
-        if len(catalog.left_out) > self._left_out_seen:
-            facts += [[_DROPPED, op.name] for op in catalog.writers if op.name in catalog.left_out]
-        self._left_out_seen = len(catalog.left_out)
+        may_write = pair.first.method != "GET" or Outcome.WROTE in outcomes
+        if was_judged and may_write and Outcome.FAILED not in outcomes:
+            record.pairs.add(pair.names)
+        record.left_out = dict(catalog.left_out)
         if 0 < ordering.pass_length <= visit_index + 1:
-            facts.append([_COMPLETE])
-        new = [key for key in map(json.dumps, facts) if key not in self._reported]
-        self._reported.update(new)
-        return RunStats(funnel=dict.fromkeys(new, 1))
+            record.reached.add(_EVERY_PAIR)
+        return record
+
+    def _add_probe(self, operation: ApiOperation, record: Exercise) -> None:
+        """Enter what an operation achieves alone."""
+        prober, is_writer = self._ordering.prober, operation.method != "GET"
+        probe = prober.probe(operation)
+        if probe.outcome == Outcome.FAILED and is_writer:
+            record.failed_operations[operation.name] = _describe_failure(probe)
+        elif probe.outcome == Outcome.ACCEPTED and is_writer:
+            record.accepted.add(operation.name)
+        # Looking for other effects costs two runs, and one write is all that the verdict needs.
+        if probe.outcome == Outcome.WROTE or (
+            operation.name in record.accepted
+            and not self._has_written
+            and prober.has_other_effect(operation)
+        ):
+            record.wrote.add(operation.name)
+            self._has_written = True
 
 
-@dataclass(frozen=True, slots=True)
-class Funnel:
-    """The merged counts of a search: which operations were tried, accepted, wrote and were raced."""
+def describe_pairs(record: Exercise) -> str:
+    """Describe in one line which pairs a search has raced."""
+    is_complete = _EVERY_PAIR in record.reached
+    rest = (
+        ", which is every pair with a write that succeeds"
+        if is_complete
+        else "; more runs try more"
+    )
+    return f"{plural(len(record.pairs), 'pair')} of operations{rest}"
 
-    wrote: list[str]
-    accepted: list[str]
-    """Writers that succeeded without a visible write."""
-    failed: dict[str, str]
-    """Writers that always failed, with the reason."""
-    untried: int
-    pairs: int
-    left_out: dict[str, str]
-    complete: bool
-    unchecked: list[str]
-    """The concurrent operations of each scenario that `record_unchecked` was called for."""
 
-    @classmethod
-    def of(cls, keys: Mapping[str, int]) -> Funnel | None:
-        """Build the counts from the JSON-encoded keys of `RunStats.funnel`, or return None if no run has
-        ended.
-        """
-        facts = defaultdict(list)
-        for stage, *values in map(json.loads, keys):
-            facts[stage].append(values)
-        if not facts[_KNOWN]:
-            return None
-        (writers,) = facts[_KNOWN][0]
-        tried = sum(is_writer for outcome in Outcome for _, is_writer, _ in facts[outcome])
-        return cls(
-            [name for name, _, _ in facts[Outcome.WROTE]],
-            [name for name, is_writer, _ in facts[Outcome.ACCEPTED] if is_writer],
-            {name: why for name, is_writer, why in facts[Outcome.FAILED] if is_writer},
-            max(writers - tried - len(facts[_DROPPED]), 0),
-            len(facts[_PAIR]),
-            dict(facts[_LEFT_OUT]),
-            bool(facts[_COMPLETE]),
-            [operations for (operations,) in facts[_UNCHECKED]],
-        )
-
-    def describe_coverage(self) -> str:
-        """Describe in one line which pairs were raced, and name the routes that were left out."""
-        text = f"{self.pairs} {'pair' if self.pairs == 1 else 'pairs'} of operations"
-        text += (
-            ", which is every pair with a write that succeeds"
-            if self.complete
-            else "; more runs try more"
-        )
-        by_reason = defaultdict(list)
-        for name, reason in self.left_out.items():
-            by_reason[reason].append(name)
-        left_out = [f"{_list(names)} ({reason})" for reason, names in by_reason.items()]
-        return f"{text}; left out: {'; '.join(left_out)}" if left_out else text
-
-    def describe_operations(self) -> list[str]:
-        """Return the notes on the writing operations: the counts, then each one that always failed."""
-        counts = {
-            "wrote to a database": len(self.wrote),
-            "succeeded without a write that demi saw": len(self.accepted),
-            "always failed": len(self.failed),
-            "were not reached": self.untried,
-        }
-        stages = ", ".join(f"{count} {stage}" for stage, count in counts.items() if count)
-        notes = [
-            f"of {sum(counts.values())} writing operations, {stages}; pairs raced: {self.pairs}"
-        ]
-        by_reason = defaultdict(list)
-        for name, reason in self.failed.items():
-            by_reason[reason].append(name)
-        reasons = sorted(by_reason, key=lambda reason: not reason.startswith("got 5"))
-        notes += [
-            f"not tested: {_list(by_reason[reason])} {reason}"
-            for reason in reasons[:FAILURES_SHOWN]
-        ]
-        if rest := [name for reason in reasons[FAILURES_SHOWN:] for name in by_reason[reason]]:
-            notes.append(f"not tested either: {', '.join(rest)}")
-        return notes if stages else []
+def describe_operations(record: Exercise) -> list[str]:
+    """Return the notes on the writing operations: the counts, then each one that always failed."""
+    failed = record.failed_operations
+    untried = record.writers - record.wrote - record.accepted - {*failed, *record.left_out}
+    counts = {
+        "wrote to a database": len(record.wrote - record.accepted),
+        "succeeded without a statement that wrote": len(record.accepted),
+        "always failed": len(failed),
+        "were not reached": len(untried),
+    }
+    stages = ", ".join(f"{count} {stage}" for stage, count in counts.items() if count)
+    notes = [
+        f"of {sum(counts.values())} writing operations, {stages}; pairs raced: {len(record.pairs)}"
+    ]
+    by_reason = defaultdict(list)
+    for name, reason in sorted(failed.items()):
+        by_reason[reason].append(name)
+    reasons = sorted(by_reason, key=lambda reason: not reason.startswith("got 5"))
+    notes += [
+        f"not tested: {_list(by_reason[reason])} {reason}" for reason in reasons[:FAILURES_SHOWN]
+    ]
+    if rest := [name for reason in reasons[FAILURES_SHOWN:] for name in by_reason[reason]]:
+        notes.append(f"not tested either: {', '.join(rest)}")
+    return notes if stages else []
 
 
 def _list(names: list[str]) -> str:

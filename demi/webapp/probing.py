@@ -7,13 +7,13 @@ probing counts against its budget. Probes are sequential runs, so they work with
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
 from http import HTTPStatus
 
-from demi.history.serial import HttpResult, Scenario
+from demi.history.serial import TABLE, HttpResult, Scenario
 from demi.importers.swagger import URLENCODED
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Backend, Observation
@@ -23,7 +23,7 @@ from demi.webapp.requests.feedback import correct_style
 from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
 from demi.webapp.requests.operations import ApiOperation, properties_of
 from demi.webapp.requests.values import Optionals
-from demi.webapp.scenarios import Pair, build_login, build_repetition, build_single
+from demi.webapp.scenarios import Pair, build_login, build_repetition, build_scenario, build_single
 
 ATTEMPTS_MAX = 8
 """Sequential runs in which one writing operation may be refused."""
@@ -279,6 +279,28 @@ class Prober:
             variant,
             not observation.is_refused,
         )
+
+    def has_other_effect(self, operation: ApiOperation) -> bool:
+        """Return whether an operation changes something without a statement that demi sees.
+
+        That shows in memory, files or outgoing calls, in final reads, or in the response to its repetition.
+        """
+        probe = self.probe(operation)
+        twice = build_scenario(self.catalog, Pair(operation, operation), probe.variant)
+        before = self._run(replace(twice, at_once=())).run
+        first = (*twice.first, twice.at_once[0])
+        after = self._run(replace(twice, first=first, at_once=twice.at_once[:1])).run
+
+        def outcome(results: Sequence[HttpResult | None]) -> list[object]:
+            """Return the content of results. If statements were seen, they have told of the tables."""
+            kept = (
+                entry
+                for entry in results
+                if entry and not (probe.accesses and entry.operation.startswith(TABLE))
+            )
+            return [(entry.operation, entry.status, entry.body) for entry in kept]
+
+        return outcome((*before.then, *after.first[-1:])) != outcome((*after.then, *after.at_once))
 
     def is_data(self, table: str) -> bool:
         """Return whether a table holds application data, and not only sessions or records of visits."""

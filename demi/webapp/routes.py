@@ -32,6 +32,8 @@ from demi.webapp.route_tables import Route, find_applications, framework_of, lis
 
 HOST = "x-host"
 """In an operation: the host name to which its requests must be sent."""
+SERVICE = "x-service"
+"""In an operation: the Compose service that has it, if that is not the first one."""
 HAS_PAGES = "x-pages"
 """In a document: the application may serve HTML forms."""
 CSRF_COOKIE = "x-csrf-cookie"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Protocol
 
+from demi.history.serial import HttpResult
 from demi.importers.api_document import normalize_document
 from demi.importers.openapi import base_of
-from demi.webapp.backend import Backend
 from demi.webapp.requests.producers import path_shape
 
 USUAL_PATHS = (
@@ -32,8 +32,15 @@ USUAL_PATHS = (
 _DOCUMENT_ROUTE = re.compile(r"/(openapi|swagger|apispec\w*|api-docs|schema|__api__)(\.json)?/?$")
 
 
+class Reachable(Protocol):
+    """A running service."""
+
+    def get(self, path: str) -> HttpResult:
+        """Send one GET request."""
+
+
 def complete_document(
-    inferred: Mapping[str, Any] | None, backend: Backend
+    inferred: Mapping[str, Any] | None, backend: Reachable
 ) -> Mapping[str, object] | None:
     """Return the API document of an application's routes, improved by one that the application serves.
 
@@ -54,7 +61,7 @@ def complete_document(
     return inferred if routes else None
 
 
-def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping[str, object]:
+def without_wrong_base(document: Mapping[str, Any], backend: Reachable) -> Mapping[str, object]:
     """Drop an API document's base path if it belongs to a proxy, so that the paths work only without it."""
     base = base_of(document, usual=True)
     plain = next((path for path in document["paths"] if "{" not in path), None)

@@ -49,6 +49,12 @@ def describe_unused_entries(accepted: AcceptedList, details: Iterable[Detail]) -
     return accepted.describe_unused(used)
 
 
+def describe_unsteady(operations: Iterable[str]) -> str:
+    """Return the notice that concurrent requests of these operations could not be checked."""
+    names = " + ".join(sorted({*operations}))
+    return f"{names} was not checked: equal sequential runs give different statuses."
+
+
 class WebChecker:
     """Checks that each concurrent run of an application ends as some sequential order does.
 
@@ -83,13 +89,12 @@ class WebChecker:
         )
 
     def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
-        """Return what is wrong with a run, or None. Raises KeyError if a recorded run is missing."""
+        """Return what is wrong with a run, or None. May raise SequentialRunNotRecorded."""
         if isinstance(self._checker, SerialChecker):
             return self._checker.verdict(scenario, seen)
         anomaly = self._checker.check(scenario, seen)
         if self._checker.is_unsteady(scenario):
-            names = " + ".join(sorted({request["operation"] for request in scenario.at_once}))
-            self.notify(f"{names} was not checked: equal sequential runs give different statuses.")
+            self.notify(describe_unsteady(request["operation"] for request in scenario.at_once))
         for place in sorted(self._checker.ignored):
             self.notify(
                 f"The numbers in {place} were not compared: they differ between equal sequential runs."

@@ -145,3 +145,33 @@ def test_a_history_without_a_successful_read_tests_nothing(project, write):
     )
     done = project.here("--json", "check-history", "history.edn")
     assert (done.code, done.last("summary")["succeeded"]) == (5, int(write == "ok"))
+
+
+IDLE = """
+from fastapi import FastAPI
+
+app = FastAPI()
+
+
+def make_counter():
+    seen = []
+    return lambda: seen.append(1) or len(seen)
+
+
+count = make_counter()
+
+
+@app.post("/ping")
+async def ping():
+    return {"pong": %s}
+"""
+
+
+@pytest.mark.parametrize(
+    ("answer", "code", "wrote"), [("True", 5, []), ("count()", 0, ["POST /ping"])]
+)
+def test_a_search_in_which_nothing_has_an_effect_is_inconclusive(project, answer, code, wrote):
+    project.use_source(IDLE % answer)
+    done = project.fuzz("-n", 8)
+    record = done.last("summary")["activity"]
+    assert (done.code, record["wrote"], len(record["pairs"])) == (code, wrote, 1), done.text

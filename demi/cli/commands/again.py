@@ -46,7 +46,7 @@ def again(
 
     Each finding's minimized trace is replayed first. If it no longer fails, that is reported at once,
     and other orders of the same inputs are tried. The exit code is 1 if a finding still occurs that is
-    not marked as known, and 5 if no finding could be checked.
+    not marked as known, and otherwise 5 if any finding could not be checked.
 
     \b
     Examples:
@@ -81,9 +81,7 @@ def again(
         for finding, result in results
         if result.verdict == STILL and result.severity.fails(is_strict) and not finding.known
     ]
-    code = ExitCode.VIOLATION if failing else ExitCode.OK
-    if results and counts[UNCLEAR] == len(results):
-        code = ExitCode.NOTHING
+    code = ExitCode.VIOLATION if failing else ExitCode.NOTHING if counts[UNCLEAR] else ExitCode.OK
     commands = (
         [f"demi findings show {failing[0].id}"] if failing else ["demi findings"] * bool(results)
     )

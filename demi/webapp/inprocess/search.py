@@ -13,12 +13,17 @@ from demi.fuzzer.plan import FuzzPlan, program_of
 from demi.fuzzer.results import Block, FoundRun
 from demi.fuzzer.run import RunSpan, fill_block, one_run
 from demi.scheduler.execute import Subject, usual_causes
+from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
 from demi.webapp.funnel import FunnelRecorder
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.forked_backend import ForkedBackend
 from demi.webapp.inprocess.forks import START_SEED
 from demi.webapp.ordering import SEED_PERIOD, Ordering
+from demi.webapp.verdict import describe_unsteady
+
+_UNFINISHED = None, ExitReason.STEPS, ExitReason.STOPPED
+"""The ends of runs that never came to be compared with the sequential ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +51,7 @@ class InProcessSearch:
         self._plan, self._keep = plan, keep
         self._ordering = scope.ordering(shared.config)
         self._funnel = FunnelRecorder(self._ordering)
+        self._notices: set[str] = set()
         self._traces: dict[object, FoundRun] = {}
 
     def __call__(self, span: RunSpan) -> Block:
@@ -57,9 +63,12 @@ class InProcessSearch:
             )
         else:
             self._fill_by_forking(self._forks, block, span.seconds)
-        for number in range(block.first, block.done):
+        self._notices.update(text for _, text in block.notices)
+        for number, end in zip(range(block.first, block.done), block.ends, strict=False):
             index = self._ordering.index_of_run((self._plan.seed + number) % SEED_PERIOD)
-            block.activity.append((number, self._funnel.record(index)))
+            names = self._ordering.visit(index).pair.names
+            was_judged = end not in _UNFINISHED and describe_unsteady(names) not in self._notices
+            block.activity.append((number, self._funnel.record(index, was_judged)))
         return block
 
     def _fill_by_forking(self, forks: ForkedBackend, block: Block, seconds: float) -> None:

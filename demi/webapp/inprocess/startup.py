@@ -19,7 +19,6 @@ from demi.confinement.scope import describe_missing_protection
 from demi.core.errors import DemiError, TargetError
 from demi.core.invariant import Failure
 from demi.core.target import LATE, Target
-from demi.core.text_files import read_text
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
@@ -46,6 +45,7 @@ from demi.webapp.inprocess.discovery import (
 from demi.webapp.inprocess.effects import begin_graded_run
 from demi.webapp.loading import is_sql_hook, prepare_for_serving, run_python_hook, run_sqlite_hook
 from demi.webapp.outside.rules import load_rules
+from demi.webapp.setup_files import read_sql_file
 
 LIFE_SECONDS = 60.0
 
@@ -131,7 +131,7 @@ def _run_hook(hook: str, app: object, host: Host) -> None:
     try:
         if is_sql_hook(hook):
             run_sqlite_hook(
-                read_text(Path(hook), TargetError), host.loop.threads.databases.paths(host.index)
+                read_sql_file(Path(), hook), host.loop.threads.databases.paths(host.index)
             )
         else:
             run_python_hook(hook, app)

@@ -64,6 +64,8 @@ MAX_EVENTS_PER_RESPONSE = (
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
 WORKER_START_SECONDS, JOB_SECONDS = 5.0, 2.0
 """Virtual seconds in which background workers start, and in which they notice and finish a job."""
+OTHER_SERVICES_SECONDS = 15.0
+"""Virtual seconds by which further services may start later than the first one."""
 BROKERS = ("redis", "valkey")
 DIALLED_KINDS = ("postgres", "mysql", "redis")
 """One kind of server for each usual port."""
@@ -172,6 +174,7 @@ class ProcessBackend:
         self._choose_as(Switch(), boot)
         try:
             self._await_listening()
+            self._await_other_services()
             ready = self.world.now + WORKERS_SECONDS
             self._until(lambda: self.world.now >= ready or not self._candidates())
             self._settle()
@@ -208,9 +211,19 @@ class ProcessBackend:
             waits += self._last is not None and self._last.event[0] == Kind.TIMER
             if waits > MAX_EVENTS_PER_RESPONSE:
                 raise NoAnswerError(f"nothing came in {MAX_EVENTS_PER_RESPONSE} events")
-            return bool(self._ports())
+            return bool(self.ports())
 
         self._until(is_listening, STEPS)
+
+    def _await_other_services(self) -> None:
+        """Let further services start. One that does not listen in time is left out of the search."""
+        deadline, others = self.world.now + OTHER_SERVICES_SECONDS, self.deployment.other_services
+        self._until(
+            lambda: (
+                all(map(self.ports, others)) or self.world.now >= deadline or not self._candidates()
+            ),
+            STEPS,
+        )
 
     def _forget_runs(self) -> None:
         """Discard the saved logins, held jobs and clock shift of earlier runs."""
@@ -226,8 +239,10 @@ class ProcessBackend:
 
     def _run_setup_files(self) -> None:
         """Run the SQL files of `--setup` on the database; raise TargetError if one fails."""
-        for file, command in self.deployment.setup.items():
-            output = self.run_command(SETUP_NODE, command)
+        for file, script in self.deployment.setup.items():
+            # Each statement takes two events, and no statement is shorter than that many bytes.
+            most = MAX_EVENTS_PER_RESPONSE + len(script.content)
+            output = self.run_command(SETUP_NODE, script.command, most)
             errors = ["it does not end"] if output is None else [*filter(is_error_line, output)]
             if errors:
                 raise TargetError(f"the set-up failed: {errors[0]}"[:300], where=f"--setup {file}")
@@ -344,9 +359,9 @@ class ProcessBackend:
 
     def _accesses_in(self, heard: Heard) -> Iterator[Access]:
         """Yield the accesses of the application, and then those of each worker."""
-        for node in (self.deployment.service, *self.deployment.workers):
+        for node in (*self.deployment.services, *self.deployment.workers):
             own = [message for message in heard.messages if message["node"] == node]
-            by_job = node != self.deployment.service
+            by_job = node in self.deployment.workers
             yield from (replace(access, by_job=by_job) for access in accesses_in_traffic(own))
 
     def _fields_of(self, message: Event) -> dict[str, object]:
@@ -386,9 +401,9 @@ class ProcessBackend:
         lines: list[str] = self.world.speech[self.world.index[node]].lines
         return lines
 
-    def _ports(self) -> list[int]:
-        """Return the ports on which the application listens."""
-        host = self.world.kernel.hosts[self.world.index[self.deployment.service]]
+    def ports(self, service: str = "") -> list[int]:
+        """Return the ports on which a service listens, by default the first one."""
+        host = self.world.kernel.hosts[self.world.index[service or self.deployment.service]]
         return [*host.machine.listening]
 
     # ---- background jobs
@@ -446,7 +461,7 @@ class ProcessBackend:
         Only statements count toward the switch, since a worker exchanges dozens of messages with its broker.
         """
         (depth, first), pending = switch.given, list[PendingRequest]()
-        service, switch.way = self.world.index[self.deployment.service], []
+        services, switch.way = {self.world.index[name] for name in self.deployment.services}, []
 
         def begin(participant: ServiceRequest) -> None:
             """Start a participant of the race: release its job or send its request."""
@@ -468,7 +483,7 @@ class ProcessBackend:
 
         def is_statement(event: Event) -> bool:
             """Return whether an event delivers a statement that the application or a job has sent."""
-            if event[0] == Kind.DELIVER and event[2] == service:
+            if event[0] == Kind.DELIVER and event[2] in services:
                 return self.world.names[event[1]] not in CLIENTS
             return self._is_job_statement(event)
 
@@ -480,7 +495,7 @@ class ProcessBackend:
             self._take(event)
         paused = [event for event in self._candidates() if event[0] == Kind.DELIVER]
         if self._jobs.catching is not None:  # the request's own job may be on its way to a worker
-            paused = [event for event in paused if service in event[1:3]]
+            paused = [event for event in paused if services & {*event[1:3]}]
         self._jobs.hold(paused, PAUSED)
         begin(scenario.at_once[1 - (first or 0)])
         self._until(is_idle)
@@ -566,19 +581,21 @@ class ProcessBackend:
 
     # ---- requests
 
-    def get(self, path: str) -> HttpResult:
-        """Send one GET request outside of any scenario."""
-        request = {"operation": path, "method": "GET", "path": path}
+    def get(self, path: str, service: str = "") -> HttpResult:
+        """Send one GET request outside of any scenario, by default to the first service."""
+        request = {"operation": path, "method": "GET", "path": path, "service": service}
         return self._send(HttpSession(), request)
 
-    def run_command(self, node: str, command: Sequence[str]) -> list[str] | None:
-        """Run a command on a node and return its output lines, or None if it never ends."""
+    def run_command(
+        self, node: str, command: Sequence[str], most: int = MAX_EVENTS_PER_RESPONSE
+    ) -> list[str] | None:
+        """Run a command on a node and return its output lines, or None if it takes over `most` events."""
         lines = self._lines(node)
         journal = self.world.speech[self.world.index[node]].journal
         before = len(journal.events)
         self._offer((node, "run", {"command": [*command]}))
         try:
-            self._until(lambda: len(journal.events) > before + 1)
+            self._until(lambda: len(journal.events) > before + 1, most)
         except NoAnswerError:
             return None
         return lines
@@ -628,7 +645,7 @@ class ProcessBackend:
         for kind in (Kind.CRASH, Kind.RESTART):
             self.world.offer([External(kind, (node,))])
             self._step()
-        self._until(lambda: bool(self._ports()))
+        self._until(lambda: bool(self.ports()))
         self._wait_for_workers(WORKER_START_SECONDS)
         self._finish(scenario, session)
         return True
@@ -768,7 +785,12 @@ class ProcessBackend:
         for client, request in zip(CLIENTS, requests, strict=False):
             method, path, headers, body = session.build_request(request)
             message = {"method": method, "path": path, "headers": headers, "body": body.decode()}
-            inputs.append((client, "ask", {"request": {**message, "port": self._ports()[0]}}))
+            service = request.get("service", "")
+            known = not service or service in self.deployment.services
+            if not (known and (ports := self.ports(service))):
+                raise NoAnswerError(f"{service or 'the application'} does not listen at any port")
+            address = {"port": ports[0], **({"service": service} if service else {})}
+            inputs.append((client, "ask", {"request": {**message, **address}}))
             pending.append(
                 PendingRequest(request, self.world.speech[self.world.index[client]].journal)
             )

@@ -20,8 +20,9 @@ import os
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
+from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.core.errors import TargetError
@@ -38,7 +39,7 @@ from demi.servers.compose_config import (
 from demi.servers.databases import DATABASES
 from demi.servers.images import data_of, image_name, program_in, server_of, source_in
 from demi.servers.toml_targets import TargetFile
-from demi.webapp.config import SETUP, WORKER, lines_of_setting
+from demi.webapp.config import COMMON_RULES, RULES, SETUP, WORKER, lines_of_setting
 from demi.webapp.loading import is_sql_hook
 from demi.webapp.multiprocess.deployment import (
     DatabaseNode,
@@ -95,7 +96,7 @@ class _Compose:
         return made, "; ".join([*left_out, *config.notes])
 
     def stack(self) -> tuple[Target, str] | None:
-        """Return the web test of the likeliest service with its databases and a note, or None."""
+        """Return the web test of the services with their databases and a note, or None."""
         databases = {
             name: DatabaseNode(kind.name, data_of(environment_of(entry, self._config.variables)))
             for name, entry in self._services.items()
@@ -112,10 +113,36 @@ class _Compose:
         asked = max(words, key=lambda name: self._likely(name, databases))
         self._check_is_web_service(asked, databases)
         workers = [name for name in words if name != asked and _is_worker(name, words[name])]
-        needed = [
-            asked,
-            *(name for name in self._needed(asked) if name in words and name not in workers),
+        others = [
+            name
+            for name in words
+            if name not in (asked, *workers) and self._serves_api(name, databases)
         ]
+        build = cache(partial(self._deployment, words, databases, tuple(workers)))
+        started = build((asked, *others)).servers
+        idle = [name for name in self._services if name not in started]
+        reason = f"{asked} does not need them" if not others else "no web service needs them"
+        said = [f"{', '.join(idle)}: not started, because {reason}"] * bool(idle)
+
+        def deployment_of(config: Mapping[str, Any]) -> Deployment:
+            """Return the deployment for some settings. Older traces were recorded with one service."""
+            services = (asked, *others) if config[RULES] >= COMMON_RULES else (asked,)
+            return _with_options(build(services), config)
+
+        name = self._config.content.get("name") or self._path.resolve().parent.name
+        made = deployment_target(str(name), deployment_of, self._folder)
+        return made, "; ".join([*said, *self._config.notes])
+
+    def _deployment(
+        self,
+        words: Mapping[str, Sequence[str]],
+        databases: Mapping[str, DatabaseNode],
+        workers: tuple[str, ...],
+        services: tuple[str, ...],
+    ) -> Deployment:
+        """Return the deployment of some web services with all that they need. `words` has the commands."""
+        wanted = [*services, *(name for service in services for name in self._needed(service))]
+        needed = [name for name in dict.fromkeys(wanted) if name in words and name not in workers]
         servers = {name: self._served(name, words[name], databases) for name in needed}
         for name in needed[1:]:  # what is done once, such as migrations, may end
             servers[name] = replace(
@@ -129,12 +156,15 @@ class _Compose:
                 "command": _words_of(self._services[name])
             }
             servers[name] = Server(**fields)
-        idle = [name for name in self._services if name not in servers]
-        stack = Deployment(servers, asked, databases, workers=tuple(workers))
-        said = [f"{', '.join(idle)}: not started, because {asked} does not need them"] * bool(idle)
-        name = self._config.content.get("name") or self._path.resolve().parent.name
-        made = deployment_target(str(name), partial(_with_options, stack), self._folder)
-        return made, "; ".join([*said, *self._config.notes])
+        return Deployment(
+            servers, services[0], databases, workers=workers, other_services=services[1:]
+        )
+
+    def _serves_api(self, name: str, databases: Iterable[str]) -> bool:
+        """Return whether a service publishes a port, and either uses a database or is built here."""
+        is_no_page, uses_database, has_ports = self._likely(name, databases)
+        is_own = bool(self._services[name].fields.get("build"))
+        return has_ports and (uses_database or (is_own and is_no_page))
 
     def _check_is_web_service(self, name: str, databases: Collection[str]) -> None:
         """Raise TargetError if the best service with a command is a sidecar of one without a command."""

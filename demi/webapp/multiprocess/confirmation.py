@@ -12,13 +12,15 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from demi.core.branching import starting_cold
 from demi.core.errors import TargetError
 from demi.core.invariant import Detail, Severity
 from demi.core.target import Config, Target
+from demi.fuzzer.driver import is_same_violation
 from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay_cold
+from demi.scheduler.replay import follow, replay_cold
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import CHOSEN, Trace
 from demi.webapp.config import RULES
@@ -147,10 +149,22 @@ class Confirmer:
             return None
         outcome = Outcome(ExitReason.VIOLATION, fresh.session.steps, violation)
         trace = recording.trace(outcome, 0, switch.name)
-        if replay_cold(subject, trace) is not None or trace.footer is None:
+        if not recurs(subject, trace) or trace.footer is None:
             return None
         extra = {**trace.footer.extra, CHOSEN: _relevant_event_ids(trace, len(scenario.first))}
         return replace(trace, footer=replace(trace.footer, extra=extra))
+
+
+def recurs(subject: Subject, trace: Trace) -> bool:
+    """Return whether a run that has just been recorded shows its violation again from a fresh start.
+
+    Where programs get random addresses, as in Docker, the bytes of their messages differ between runs.
+    The order of the events must then suffice, as it does for the user's `demi replay --lenient`.
+    """
+    if subject.world.capabilities.exact:
+        return replay_cold(subject, trace) is None
+    with starting_cold(subject.world):
+        return is_same_violation(trace.violation, follow(subject, trace)[0].violation)
 
 
 def find_switch(suspect: Suspect, record: Callable[[Switch], Trace | None]) -> Trace | None:

@@ -7,7 +7,6 @@ Clients are programs of their own (`http_client.py`).
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import shlex
@@ -23,7 +22,6 @@ from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, valid_node_name
 from demi.core.target import Choice, Config, Profile, Scope, Target
-from demi.core.text_files import read_text
 from demi.core.world import World
 from demi.importers.api_document import read_api_document
 from demi.interpose.processes.launch import missing
@@ -46,6 +44,7 @@ from demi.webapp.multiprocess.project import (
 )
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into
 from demi.webapp.routes import not_tried
+from demi.webapp.setup_files import read_sql_file
 
 _CLIENT = "http_client.py"
 
@@ -57,6 +56,16 @@ class DatabaseNode:
     kind: str
     data: Data
     port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SetupScript:
+    """An SQL file of `--setup`, and the command that runs it on the set-up node."""
+
+    name: str
+    """The name of its copy in that node's folder."""
+    content: bytes
+    command: Sequence[str]
 
 
 @dataclass(frozen=True)
@@ -81,8 +90,10 @@ class Deployment:
     """Where the project lies in the folder of its nodes."""
     workers: tuple[str, ...] = ()
     """The nodes that run background jobs."""
-    setup: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """For each SQL file of `--setup`, the command that runs it once the application has started."""
+    other_services: tuple[str, ...] = ()
+    """Further nodes that serve HTTP. They get the requests of their own API documents."""
+    setup: Mapping[str, SetupScript] = field(default_factory=dict)
+    """The SQL files of `--setup` by their path. They are run once the application has started."""
     crashes: tuple[str, ...] = ()
     """The nodes that a search crashes after each write."""
     reason: str = ""
@@ -91,6 +102,11 @@ class Deployment:
     """Whether only the project's drivers suggest these databases. A search first tries without them."""
     has_effects_node: bool = False
     """Whether a further node stubs outside services and reads the application's SQLite files."""
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """All nodes that receive requests."""
+        return self.service, *self.other_services
 
     @property
     def has_own_server(self) -> bool:
@@ -112,6 +128,7 @@ class Deployment:
             text += f" beside demi's own {', '.join(beside)}"
         else:
             text += " without a database server"
+        text += f", together with {', '.join(self.other_services)}" if self.other_services else ""
         text += f", with the workers {', '.join(self.workers)}" if self.workers else ""
         return text + (f", because {self.reason}" if self.reason else "")
 
@@ -164,7 +181,13 @@ class Deployment:
             raise TargetError(f"an application cannot be run beside its database here: {why}")
         host = "127.0.0.1" if self.one_machine else f"{{{self.service}}}"
         program = Path(__file__).with_name(_CLIENT).read_text("utf-8")
-        client = Server([sys.executable, "-I", "-S", _CLIENT, host], files={_CLIENT: program})
+        # Two services may listen at the same port, so each is reached by its own address.
+        named = [self.service, *self.other_services] if self.other_services else []
+        hosts = [
+            f"{{{self.service}}}" if named else host,
+            *(f"{name}={{{name}}}" for name in named),
+        ]
+        client = Server([sys.executable, "-I", "-S", _CLIENT, *hosts], files={_CLIENT: program})
         first = {
             name: self.servers[name] for name in self.databases
         }  # they listen when others start
@@ -178,7 +201,8 @@ class Deployment:
             served = nodes[self.service]
             nodes[ROUTES] = replace(served, command="")
         if self.setup:
-            nodes[SETUP_NODE] = Server(environment=base_environment())
+            files = {script.name: script.content for script in self.setup.values()}
+            nodes[SETUP_NODE] = Server(environment=base_environment(), files=files)
         stores = [name for name in looked_into if name != EFFECTS]
         for name in stores:
             stored = self.databases[name]
@@ -208,7 +232,6 @@ def run(command: list[str]) -> list[str]:
 ROUTES = "routes"
 SERVICE, SETUP_NODE = "api", "setup"
 _SQL_SERVERS = ("postgres", "mariadb", "mysql")
-_ARGUMENT_MAX = 100_000  # Linux allows 128 KB for one argument
 PLACEHOLDER_REQUEST = {"method": "GET", "path": "/", "port": 8000}
 STEPS = 100_000  # of a run: servers look at their clocks
 
@@ -340,6 +363,10 @@ def stack_of(
         if is_sql_hook(hook) and (has_sql_server or not is_server_command(words))
     ]
     others = [hook for hook in hooks if hook not in sql_files]
+    for hook in filter(
+        is_sql_hook, others
+    ):  # The application's process runs it, and cannot explain.
+        read_sql_file(folder, hook)
     if is_server_command(words):  # it runs Python hooks itself, with the application imported
         words = [*words, *(hook for hook in others if not is_shell_hook(hook))]
         others = [hook for hook in others if is_shell_hook(hook)]
@@ -398,29 +425,20 @@ def with_workers_and_hooks(
         deployment,
         servers={**deployment.servers, **added},
         workers=(*deployment.workers, *added),
-        setup={file: _sql_command(deployment, file) for file in sql_files},
+        setup={
+            file: _sql_script(deployment, file, f"{number}.sql")
+            for number, file in enumerate(sql_files, 1)
+        },
     )
 
 
-def _sql_command(deployment: Deployment, file: str) -> list[str]:
-    """Return the command that pipes an SQL file into the deployment's first SQL server."""
-    script = read_text(deployment.folder / file, TargetError)
+def _sql_script(deployment: Deployment, file: str, copy: str) -> SetupScript:
+    """Return an SQL file with the command that sends its `copy` to the deployment's first SQL server."""
+    content = read_sql_file(deployment.folder, file).encode()  # In a text, braces would name nodes.
     for name, node in deployment.databases.items():
         if node.kind in _SQL_SERVERS:
             client = database_kind(node.kind).asking(f"{{{name}}}", node.port, node.data)
-            # Encoded, because braces in a command name nodes.
-            encoded = base64.b64encode(script.encode()).decode()
-            chunks = [
-                encoded[start : start + _ARGUMENT_MAX]
-                for start in range(0, len(encoded), _ARGUMENT_MAX)
-            ]
-            return [
-                "sh",
-                "-c",
-                f'printf %s "$@" | base64 -d | {shlex.join(client)} 2>&1',
-                "sh",
-                *chunks,
-            ]
+            return SetupScript(copy, content, ["sh", "-c", f"{shlex.join(client)} < {copy} 2>&1"])
     raise TargetError(
         "the SQL file of --setup cannot be run, because demi starts no SQL server for this"
         " application",

@@ -4,7 +4,8 @@
     {"ok": [200, {"content-type": "application/json"}, "[]"]}
 
 It is copied to its node's folder and uses only plain sockets, so that it starts quickly. Its argument
-is the service's address. A request that finds its connection closed is retried once on a new one;
+is the service's address. Further arguments, as `NAME=ADDRESS`, are for requests that name a `service`.
+A request that finds its connection closed is retried once on a new one;
 status 0 means that there was no response.
 """
 
@@ -96,13 +97,16 @@ class Connection:
 
 def main() -> None:
     """Send each request read from standard input, and print its response."""
-    kept: Connection | None = None
+    addresses = dict(argument.split("=") for argument in sys.argv[2:])
+    idle: dict[str, Connection | None] = {}
     for line in sys.stdin:
         asked = json.loads(line)
+        address = addresses.get(asked.get("service"), sys.argv[1])
+        kept = idle.get(address)
         for again in (True, False):
             try:
                 old = kept is not None
-                kept = kept or Connection(sys.argv[1], asked["port"])
+                kept = kept or Connection(address, asked["port"])
                 said = kept.ask(asked)
                 if not kept.used:
                     kept = None
@@ -111,6 +115,7 @@ def main() -> None:
                 kept, said = None, (0, {}, f"{type(error).__name__}: {error}")
                 if not (old and again) or isinstance(error, TimeoutError):
                     break
+        idle[address] = kept
         sys.stdout.write(json.dumps({"ok": said}) + "\n")
         sys.stdout.flush()
 

@@ -11,13 +11,12 @@ from demi.core.target import Config, Target
 from demi.history.serial import Scenario, ServiceRun
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay_cold
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import Trace
 from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
-from demi.webapp.multiprocess.confirmation import Suspect, find_switch
+from demi.webapp.multiprocess.confirmation import Suspect, find_switch, recurs
 from demi.webapp.multiprocess.recorded import ORDERS
 
 
@@ -31,6 +30,8 @@ class InvariantSearch:
     config: Config
     system: ProcessBackend
     invariants: Sequence[StoredDataInvariant]
+    unconfirmed: list[str] = field(default_factory=list)
+    """The invariants that were violated, but never after a fresh start."""
     _reported: set[str] = field(default_factory=set)
 
     def check(
@@ -49,9 +50,8 @@ class InvariantSearch:
                 if trace is not None:
                     self._reported.add(invariant.name)
                     return trace
-                self.system.world.notices.add(
-                    f"{invariant.name} was violated once, but not after a fresh start"
-                )
+                if invariant.name not in self.unconfirmed:
+                    self.unconfirmed.append(invariant.name)
         return None
 
     def try_crashes(self, scenario: Scenario) -> Iterator[Trace]:
@@ -97,4 +97,4 @@ class InvariantSearch:
             trace = recording.trace(
                 Outcome(ExitReason.VIOLATION, fresh.session.steps, violation), 0, Switch.name
             )
-            return trace if replay_cold(subject, trace) is None else None
+            return trace if recurs(subject, trace) else None

@@ -13,6 +13,7 @@ from demi.core.target import Config
 from demi.history.operations import INVOKE
 from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, ServiceRun
 from demi.history.serial_invariant import Serial
+from demi.history.serial_runs import SequentialRunNotRecorded
 from demi.importers.http_session import HttpSession
 from demi.servers.rows.redis import TABLE as REDIS_KEYS
 from demi.webapp.accepted import AcceptedList
@@ -127,8 +128,10 @@ class RecordedSerialCheck:
         ]
         try:
             detail = self._checker.verdict(self._scenario, replace(run, then=(*run.then, *state)))
-        except KeyError:  # another run than the recorded one, whose sequential runs are not known
-            detail = None
+        except SequentialRunNotRecorded:
+            detail = (
+                None  # The replay has left the recorded run, so there is nothing to compare with.
+            )
         return (count, moments), detail and replace(detail, nodes=self._clients)
 
     def _read_responses(

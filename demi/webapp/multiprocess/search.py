@@ -7,6 +7,7 @@ What no sequential order explains is then confirmed from a fresh start; see `con
 from __future__ import annotations
 
 import re
+import shlex
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -14,9 +15,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from demi.core.errors import DemiError, TargetError
+from demi.core.exercise import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSES, REFUSED, Exercise
 from demi.core.invariant import Severity, Violation
 from demi.core.target import Config, Target, configure
-from demi.fuzzer.diagnostics import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSES, REFUSED, RunStats
 from demi.fuzzer.plan import FuzzPlan, counts
 from demi.fuzzer.results import Block, FoundRun
 from demi.fuzzer.run import RunSpan, add_violation
@@ -28,7 +29,7 @@ from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import RULES, WITH
-from demi.webapp.funnel import FunnelRecorder, describe_start, record_unchecked
+from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
@@ -37,6 +38,7 @@ from demi.webapp.multiprocess.document import find_document
 from demi.webapp.multiprocess.environment import NO_SERVERS
 from demi.webapp.multiprocess.own_invariants import InvariantSearch
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
+from demi.webapp.multiprocess.services import join_services
 from demi.webapp.ordering import Ordering
 from demi.webapp.probing import Outcome, Prober
 from demi.webapp.scenarios import Pair, read_catalog
@@ -131,15 +133,28 @@ class ServiceHunt:
                     break
                 if number > span.first and time.monotonic() - began > span.seconds:
                     break
-                self._run(ordering, number, block)
+                was_judged = self._run(ordering, number, block)
                 self._report_own_invariants(ordering, number, block)
-                block.activity.append((number, self._funnel.record(number)))
+                block.activity.append((number, self._funnel.record(number, was_judged)))
+                block.activity.append((number, self._gaps()))
                 block.done = number + 1
         except DemiError as error:
             block.error = error
         block.notices = [(block.first, text) for text in self._system.world.notices.take()]
         block.seconds = time.monotonic() - began
         return block
+
+    def _gaps(self) -> Exercise:
+        """Return the record of the services that get no requests, and of unconfirmed failures."""
+        keys = [key for key, violation in self._settled.items() if violation is None]
+        names = [*(f"{RecordedSerialCheck.name}/{key}" for key in keys), *self._own.unconfirmed]
+        return Exercise(
+            unchecked={
+                name: f"{why} (--skip {shlex.quote(re.escape(name))} leaves it out)"
+                for name, why in self._unreached.items()
+            },
+            unconfirmed=dict.fromkeys(names, "it did not recur after a fresh start"),
+        )
 
     def _report_own_invariants(self, ordering: Ordering, number: int, block: Block) -> None:
         """Try crashes on each operation's first visit, and enter what the user's invariants found."""
@@ -174,7 +189,10 @@ class ServiceHunt:
         """Start the system, find its operations, and log in."""
         system = self._system
         system.start()
-        catalog = read_catalog({**self._config, "api": ""}, find_document(system, self._deployment))
+        document, self._unreached = join_services(
+            find_document(system, self._deployment), system, self._config["skip"]
+        )
+        catalog = read_catalog({**self._config, "api": ""}, document)
         system.snapshot_databases()
         self._ordering = Ordering(Prober(catalog, system))
         self._funnel = FunnelRecorder(self._ordering)
@@ -225,31 +243,32 @@ class ServiceHunt:
         """Stop all servers."""
         self._system.close()
 
-    def _run(self, ordering: Ordering, number: int, block: Block) -> None:
-        """Test the scenario of a run. If the system itself fails, restart it and give the scenario up."""
+    def _run(self, ordering: Ordering, number: int, block: Block) -> bool:
+        """Test the scenario of a run, and return whether it could be judged.
+
+        If the system itself fails, restart it and give the scenario up.
+        """
         for draws in range(DRAWS):
             scenario = ordering.scenario(number, draws)
             try:
                 if self._try_scenario(scenario, number, block, draws == DRAWS - 1):
-                    return
+                    return not self._checker.is_unsteady(scenario)
             except DemiError as error:
                 names = " + ".join(request["operation"] for request in scenario.at_once)
+                block.activity.append((number, Exercise(unchecked={names: error.what})))
                 self._system.world.notices.add(f"{names} was not checked: {error.what}")
-                if (
-                    self._deployment.workers
-                ):  # a worker that dies may have lost the very job that races
-                    block.activity.append((number, record_unchecked(names)))
                 self._system.restart()
                 block.sizes.append(0)
                 block.ends.append(None)
-                return
+                break
+        return False
 
     def _try_scenario(self, scenario: Scenario, number: int, block: Block, last: bool) -> bool:
         """Run a scenario in every order with one switch, and enter its violations in the block.
 
         Return False, and enter nothing, if every request is refused and other values can be tried.
         """
-        steps_before, stats = self._system.steps, RunStats(runs=1, runs_with_choice=1)
+        steps_before, stats = self._system.steps, Exercise(runs=1, runs_with_choice=1)
         responses, suspects = Counter[str](), dict[tuple[str, Severity], Suspect]()
         operations = frozenset(request["operation"] for request in scenario.at_once)
         # Whether a request is refused may depend on how far a job has come.
@@ -311,11 +330,6 @@ class ServiceHunt:
             return self._settled[key], None
         trace = self._confirmer.confirm(suspect)
         self._settled[key] = None if trace is None else trace.violation
-        if trace is None:
-            self._system.world.notices.add(
-                f"'{key}' appeared in a system that had served earlier runs, but not after a fresh start,"
-                " so it is not reported."
-            )
         return self._settled[key], trace
 
     def _interleavings(self, scenario: Scenario) -> Iterator[tuple[ServiceRun, Suspect | None]]:
@@ -324,9 +338,12 @@ class ServiceHunt:
         A switch matters where the first request has just reached a server, because the reply is then
         stale when the request resumes.
         """
-        requests, service = scenario.at_once, self._system.world.index[self._deployment.service]
+        requests = scenario.at_once
         are_equal = all(request == requests[0] for request in requests)
         for first in range(1 if are_equal else len(requests)):
+            service = self._system.world.index[
+                requests[first].get("service") or self._deployment.service
+            ]
             whole = Switch(MAX_SWITCH_DEPTH, first)
             yield self._check(scenario, whole, 0)
             for depth, (node, _) in enumerate(whole.way[:-1], 1):

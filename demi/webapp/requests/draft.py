@@ -174,7 +174,7 @@ class Draft:
         # The GET of an API's path is no page, so its CSRF token must come from the home page.
         needs_home = not pages or "{" in operation.path or not self.catalog.is_page(operation)
         if needs_home and not has_landed:
-            start = {key: request[key] for key in ("host", "user") if key in request}
+            start = {key: request[key] for key in ("host", "service", "user") if key in request}
             self._add_page({**start, "operation": "GET /", "path": "/"})
             self._add_page({**start, "operation": "GET (redirect)", "path": REDIRECT})
         for page in pages:
@@ -187,7 +187,9 @@ class Draft:
     def _add_page(self, like: ServiceRequest) -> None:
         """Add a GET of a request's path to the setup, unless that page was just fetched."""
         kept = {
-            key: like[key] for key in ("operation", "path", "host", "user", "follow") if key in like
+            key: like[key]
+            for key in ("operation", "path", "host", "service", "user", "follow")
+            if key in like
         }
         headers = self.catalog.headers
         page = {
@@ -360,6 +362,7 @@ class _RequestBuilder:
         }
         optional = {
             "host": operation.host,
+            "service": operation.service,
             "headers": {**headers, **credentials["header"]},
             "cookies": cookies,
             "follow": self._catalog.link_patterns(operation) if self._style.fill else None,

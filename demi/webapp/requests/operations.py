@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 from demi.importers.api_check import METHODS
 from demi.importers.openapi import base_of, pointer_steps, resolve
-from demi.webapp.routes import HOST
+from demi.webapp.routes import HOST, SERVICE
 
 Schema = Mapping[str, Any]
 PARAMETER = re.compile(r"\{([^{}:]+)[^{}]*\}")
@@ -39,6 +39,8 @@ class ApiOperation:
     response_fields: tuple[str, ...] = ()
     host: str = ""
     """The host name to which it must be sent; empty for any."""
+    service: str = ""
+    """The service to which it must be sent; empty for the first one."""
     links: dict[str, tuple[str, str]] = field(default_factory=dict)
     """By parameter: the operation whose response supplies it, and the link's runtime expression."""
 
@@ -108,6 +110,7 @@ def _operation(
         tuple(properties_of(document, schema)),
         tuple(name for entry in returned for name in _nested_field_names(document, entry)),
         str(spec.get(HOST, "")),
+        str(spec.get(SERVICE, "")),
     )
 
 

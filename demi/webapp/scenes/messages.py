@@ -121,6 +121,8 @@ class RaceOptions(Struct):
     allowed_hosts: list[str] = []
     manage_py: str = ""
     """The script that runs the tests, if that is not pytest."""
+    spool: str = ""
+    """The folder into which each race is written as soon as it is found; see `spool.py`."""
 
     @classmethod
     def from_arguments(
@@ -147,6 +149,8 @@ class Skip(Struct, frozen=True, order=True):
     operation: str
     is_partial: bool = False
     """It concerns part of a search, so it matters even if the operation was raced."""
+    is_failure: bool = False
+    """demi itself or one of its processes failed, so the session is inconclusive."""
 
 
 # ---- between the test process and the scheduler
@@ -174,21 +178,30 @@ class SceneReport(Struct, tag=True):
     writing: set[str] = set()
     """The operations that were seen to write successfully."""
     raced: set[str] = set()
+    """The operations of which a concurrent run was finished and judged."""
+    pair_names: set[tuple[str, str]] = set()
     pairs: int = 0
+    """The number of searched pairs, which counts the same operations again in another state."""
+    unconfirmed: set[str] = set()
+    """The fingerprints of failures that were seen, but did not repeat."""
     runs: int = 0
     races: list[Race] = []
     skips: set[Skip] = set()
 
     def add(self, other: SceneReport) -> None:
         """Add another report, keeping the first race of each fingerprint."""
-        known = {(race.fingerprint, race.severity) for race in self.races}
-        self.races += [
-            race for race in other.races if (race.fingerprint, race.severity) not in known
-        ]
+        for race in other.races:
+            if all(
+                (race.fingerprint, race.severity) != (known.fingerprint, known.severity)
+                for known in self.races
+            ):
+                self.races.append(race)
         self.requests += other.requests
         self.database_requests += other.database_requests
         self.writing |= other.writing
         self.raced |= other.raced
+        self.pair_names |= other.pair_names
+        self.unconfirmed |= other.unconfirmed
         self.skips |= other.skips
         self.pairs += other.pairs
         self.runs += other.runs

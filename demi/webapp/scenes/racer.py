@@ -34,6 +34,7 @@ from demi.webapp.scenes.partners import (
 from demi.webapp.scenes.racing_request import Access, statement_texts
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.search import PairSearch
+from demi.webapp.scenes.spool import spool_race
 
 MAX_WARM_UPS = 3
 MAX_REPEATS = 12
@@ -83,7 +84,6 @@ class Racer:
         )
         twice = own.sequential((0, 1))
         self._check_copy(twice)
-        report.raced.add(scene.observed.request.operation)
         if scene.workers.may_reuse and _outline(own.sequential((0, 1), OTHERS[0])) != _outline(
             twice
         ):
@@ -92,6 +92,9 @@ class Racer:
             self._race_at_limit(warmed)
             self._race_partners(warmed)
             self._donors.append(make_donor(scene))
+        elif not report.raced:
+            reason = "it only creates a row whose race is reported for another operation"
+            report.skips.add(Skip(reason, scene.observed.request.operation))
 
     def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
         """Return the pair of the scene's request and a partner, with the start state of `like` if given."""
@@ -221,7 +224,10 @@ class Racer:
             return False
         try:
             record = pair.sequential((1, 0))
-        except SceneError:  # It needs something that this scene does not have.
+        except StaleWorkerError:
+            raise
+        except SceneError as error:  # It may need something that this scene does not have.
+            self._skip(f"it was not raced against {pair.requests[1].operation}, because {error}")
             return False
         if not _succeeds(record, 1) or record.responses[1].status != partner.donor.observed.status:
             return False
@@ -231,8 +237,8 @@ class Racer:
     def _search(self, pair: Pair) -> set[str]:
         """Search a pair, report what is new, and return the tables that were involved in races."""
         search = PairSearch(pair)
-        self._report.pairs += 1
-        schedules = search.single_preemptions()
+        # Without a conflict to stop at, one concurrent run still shows that the pair can be raced.
+        schedules = search.single_preemptions() or [(0, ())]
         budget = max(0, min(self._runs_left, -(-self._options.runs // PAIRS_IN_BUDGET)))
         for schedule in schedules[:budget]:
             search.run(schedule)
@@ -245,6 +251,10 @@ class Racer:
             self._skip("the budget ended before all schedules were tried; raise --demi-races-runs")
         if reason := pair.checker.inconclusive_reason():
             self._skip(reason)
+        elif budget:
+            self._report.pairs += 1
+            self._report.pair_names.add((pair.requests[0].operation, pair.requests[1].operation))
+            self._report.raced.add(self._scene.observed.request.operation)
         violations = [violation for violation, _ in search.found.values()]
         has_failure = any(violation.severity is not Severity.NOTE for violation in violations)
         for violation in violations:
@@ -261,12 +271,14 @@ class Racer:
         else:
             trace = search.minimal_trace(violation.fingerprint)
         if trace is None:
-            self._skip("an anomaly appeared once and did not repeat")
+            self._skip(f"{violation.fingerprint} appeared once and did not repeat")
+            if violation.severity.fails():
+                self._report.unconfirmed.add(violation.fingerprint)
             return
         self._reported.add((violation.fingerprint, violation.severity))
-        self._report.races.append(
-            Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
-        )
+        race = Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
+        self._report.races.append(race)
+        spool_race(self._options.spool, race)
 
     def _record_on_new_workers(self, search: PairSearch, pair: Pair, violation: Violation) -> Trace:
         """Repeat a violation, and the sequential orders that it is compared with, without reuse."""

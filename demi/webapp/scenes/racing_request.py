@@ -114,7 +114,9 @@ class RacingRequest:
                 return
             if monotonic() > deadline and not self._is_debugged:
                 raise SceneError(
-                    f"a request neither ended nor used its database for {PATIENCE_SECONDS:.0f} s"
+                    f"a request neither ended nor used its database for {PATIENCE_SECONDS:.0f} s; it"
+                    " runs in a fork of the test, which has none of the test's other threads, so it"
+                    " may wait for one of them, or for a lock that one held at the fork"
                 )
             timeout = min(2 * timeout, 0.05) or LOCK_POLL_SECONDS
         self.pending = None

@@ -64,6 +64,7 @@ def serve(descriptor: str, options_json: str) -> None:
     with suppress(KeyboardInterrupt, BrokenPipeError), closing(Copies()) as copies:
         while isinstance(offer := channel.receive(), SceneOffer):
             report, reason = SceneReport(), ""
+            is_failure = False
             try:
                 with (
                     closing(Channel(channel.descriptors[0])) as fork,
@@ -78,6 +79,10 @@ def serve(descriptor: str, options_json: str) -> None:
             except Exception as error:  # One scene must not end the session.
                 frame = traceback.extract_tb(error.__traceback__)[-1]
                 reason = f"demi failed with {error!r} at {Path(frame.filename).name}:{frame.lineno}"
+                is_failure = True
             if reason:
-                report.skips.add(Skip(reason, offer.observed.request.operation, bool(report.raced)))
+                operation = offer.observed.request.operation
+                report.skips.add(
+                    Skip(reason, operation, bool(report.raced) or is_failure, is_failure)
+                )
             channel.send(report)

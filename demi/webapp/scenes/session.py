@@ -8,6 +8,7 @@ import unittest
 from pathlib import Path
 from typing import Any
 
+from demi.confinement.scratch import ScratchFolder
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.outside.rules import load_rules
 from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
@@ -16,6 +17,7 @@ from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.tracking import ImportHooks
 from demi.webapp.scenes.messages import REPLAY_VARIABLE, Channel, RaceOptions, SceneReport
 from demi.webapp.scenes.service import SchedulerProcess
+from demi.webapp.scenes.spool import spooled_races
 
 
 def _install_hooks(recorder: Recorder) -> None:
@@ -49,6 +51,7 @@ class RaceSession:
         load_rules(Path(options.root))
         AcceptedList.load(Path(options.root))  # A malformed entry is reported before any test runs.
         self._scheduler: SchedulerProcess | None = None
+        self._spool: ScratchFolder | None = None
         replay = os.environ.pop(REPLAY_VARIABLE, "")
         self.is_replay = bool(replay)
         self.recorder = Recorder(options)
@@ -59,9 +62,18 @@ class RaceSession:
             self.recorder.wanted = [(test, number) for test, number in wanted]
         _install_hooks(self.recorder)
 
-    def start_scheduler(self) -> None:
-        """Start the scheduler process. Call this before the first test, whose mocks could interfere."""
+    def spool_folder(self) -> str:
+        """Return the folder whose races `finish` adds to the report, making it if necessary."""
+        self._spool = self._spool or ScratchFolder("demi-found-")
+        return str(self._spool.path)
+
+    def start_scheduler(self, spool: str = "") -> None:
+        """Start the scheduler process. Call this before the first test, whose mocks could interfere.
+
+        `spool` is the `spool_folder` of the session that reports the races, if that is another one.
+        """
         if self.recorder.scheduler is None:
+            self._options.spool = spool or self.spool_folder()
             self._scheduler = SchedulerProcess(self._options)
             self.recorder.scheduler = self._scheduler.channel
 
@@ -82,9 +94,18 @@ class RaceSession:
 
         setattr(unittest.TestCase, "_callTestMethod", call_test_method)  # noqa: B010
 
+    def take_report(self) -> SceneReport:
+        """Return the report of the scenes since the last call."""
+        report, self.recorder.report = self.recorder.report, SceneReport()
+        return report
+
     def finish(self) -> SceneReport:
-        """Stop the scheduler, and return the report of all scenes."""
+        """Stop the scheduler, and return the report that has not been taken, with all spooled races."""
         self.recorder.end_test(has_passed=False)
         if self._scheduler is not None:
             self._scheduler.close()
-        return self.recorder.report
+        report = self.take_report()
+        if self._spool is not None:
+            with self._spool as folder:
+                report.add(SceneReport(races=spooled_races(folder)))
+        return report

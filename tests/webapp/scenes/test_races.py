@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import time
+from inspect import isfunction
 from pathlib import Path
 
 import psutil
@@ -16,8 +17,12 @@ import pytest
 from imitations import like_docker, macos_environment
 from scratch_servers import run_client, scratch_server
 
+from demi import pytest_plugin
 from demi.core.errors import ExitCode
 from demi.core.invariant import Severity
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
+from demi.pytest_races import RacePlugin
 from demi.trace.codec import load
 
 PROJECTS = Path(__file__).parent / "projects"
@@ -332,3 +337,43 @@ def test_manage_py_on_postgres(tmp_path, postgres):
     assert any(key.endswith("in borrow") for key in traces)
     assert not any("Stock" in trace.header.config["test"] for trace in traces.values())
     assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+
+
+def purse(folder, **variables):
+    pytest.importorskip("flask")
+    return Project("purse", folder, **variables)
+
+
+@pytest.mark.slow
+def test_a_token_in_a_response_is_masked_in_every_output(tmp_path):
+    project = purse(tmp_path)
+    outputs = [project.race("-k", "spend").stdout]
+    (path,) = project.folder.glob("traces/*")
+    token = "made-up-token-" + "1234567"
+    assert token in path.read_text()
+    commands = ["report 1", "view 1", "--json replay 1", "findings show 1"]
+    outputs += [project.demi(*command.split()).stdout for command in commands]
+    trace = load(path)
+    outputs += [write(Source(trace, "race")) for write in (FORMATS[name].write for name in FORMATS)]
+    assert all(outputs) and not [text for text in outputs if token in text]
+    assert all("***" in text for text in outputs[:4])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("ending", "options"), [("crash", ["-n1"]), ("interrupt", []), ("interrupt", ["-n1"])]
+)
+def test_no_race_is_lost_when_the_session_is_cut_short(tmp_path, ending, options):
+    project = purse(tmp_path, PURSE_ENDING=ending)
+    done = project.race(*options, wrap=lambda command: ["setsid", "-w", *command])
+    assert done.returncode != ExitCode.OK and "wallet in spend" in done.stdout
+    assert list(project.traces()) == ["wallet in spend"]
+    assert not list(tmp_path.glob("tmp/demi-found-*"))
+
+
+def test_the_plugin_uses_only_what_an_old_pluggy_has():
+    hooks = [*vars(pytest_plugin).values(), *vars(RacePlugin).values()]
+    options = [
+        hook.pytest_impl for hook in hooks if isfunction(hook) and hasattr(hook, "pytest_impl")
+    ]
+    assert options and not any(option.get("wrapper") for option in options)

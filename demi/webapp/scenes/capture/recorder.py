@@ -208,7 +208,8 @@ class Recorder:
                 self._failed_once.add(operation)
                 self._shapes[operation].discard(_shape(observed))
         else:
-            self._skip(observed, "demi's scheduling process has ended")
+            reason = "demi's scheduling process has ended"
+            self.report.skips.add(Skip(reason, observed.request.operation, True, is_failure=True))
 
 
 def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
