@@ -28,6 +28,8 @@ class Rules:
 
     all_threads_nap: bool = False
     """Any sleep of at most 10 ms is a nap, which may last until the node's next event."""
+    monitors_blocked_readers: bool = False
+    """Go's monitor thread wakes on time as long as a goroutine is blocked in a call, such as a read."""
     merges_only_slow_ticks: bool = False
     """Silent timeouts less than 0.2 s apart are separate events, and so use up the steps of a run."""
     rereads_blocking_mode: bool = False
@@ -141,6 +143,7 @@ NEWEST = Rules()
 _VERSION_3 = Rules(
     machine=3,
     all_threads_nap=True,
+    monitors_blocked_readers=True,
     merges_only_slow_ticks=True,
     rereads_blocking_mode=True,
     free_system_calls=True,

@@ -525,6 +525,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         """
         starting = {host.name for host in self.hosts if host is not None and self._starting(host)}
         return RunDiagnostics(
+            listening_nodes=self.wires.listening_nodes(self.names),
             unseen_errors=self.unseen_errors(),
             timers_past_horizon=self.timers.cut_off(),
             unobserved_nodes=sorted(starting.intersection(self._view.asked)),

@@ -10,7 +10,7 @@ Source: `sysmon`, `notesleep` and `netpoll` in Go's `runtime` package.
 
 from __future__ import annotations
 
-from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.node import CALLING, ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
 from demi.interpose.processes.ptrace import NR, NUMBERS, RDX, RSI
 
@@ -39,6 +39,17 @@ def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
         return
     if is_of_go(process):
         process.monitor = thread
+
+
+def note_parking(node: ProcessNode, monitor: Thread) -> None:
+    """Note that a monitor has begun a timed wait on a futex.
+
+    It parks like that only while no thread holds a processor. A thread that is blocked now, as in a read of
+    the standard input, has therefore handed over its work, and needs no monitor until its call returns.
+    """
+    if not node.network.rules.monitors_blocked_readers:
+        for thread in monitor.process.threads.values():
+            thread.rests |= thread.waits and thread.name in CALLING
 
 
 def time_monitors(node: ProcessNode) -> bool:

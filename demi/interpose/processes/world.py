@@ -307,6 +307,13 @@ class ProcessWorld(ProcessInspection):
         return RunDiagnostics(
             last_log_lines=self._last_log_lines(),
             loopback_only_listeners=[*self.net.out_of_reach],
+            listening_nodes=self.net.listening_nodes(self.names),
+            finished_programs=[self.names[node] for node in sorted(self.finished)],
+            unfinished_programs=[
+                host.name
+                for host, server in zip(self.kernel.hosts, self._servers, strict=True)
+                if server.ends and host.up
+            ],
             replies=[reply for output in self.speech for reply in output.replies],
             reached_assertions=dict.fromkeys(self.declared_assertions, False)
             | self.assertions.goals,

@@ -12,6 +12,7 @@ import os
 import signal
 import struct
 
+from demi.interpose.processes.go_monitor import note_parking
 from demi.interpose.processes.process import INFO, Process, Thread
 from demi.interpose.processes.ptrace import FIRST_FD, RAX, RDI, VFORK, WALL, signed
 from demi.interpose.processes.signals import how_ended
@@ -281,6 +282,8 @@ def _wait(
     thread.futex = node.futexes.setdefault(key, [])
     thread.futex.append(thread)
     thread.bits, thread.name = bits, "futex"
+    if timeout and thread is process.monitor:
+        note_parking(node, thread)
     return None
 
 
