@@ -35,6 +35,7 @@ from demi.authoring.properties import (
     Transition,
     state_invariant,
 )
+from demi.authoring.readiness import START_SECONDS, Readiness
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External
 from demi.core.invariant import Invariant, View
@@ -121,6 +122,7 @@ class TargetBuilder:
         self._states: Callable[[Config], Iterable[State]] | None = None
         self._conjectures: list[Conjecture] = []
         self._undecorated: list[Premise] = []  # of `leads_to`
+        self._readiness: list[Readiness] = []
         self._abstract: Callable[[View], object] | None = None
         adapter.prepare(self._settings)
         self.check(*(ModelCovers(service, model) for service, model in models.items()))
@@ -250,6 +252,37 @@ class TargetBuilder:
             return drawn(Draw(below, names, i))
 
         self._choices.append(Choice(name, weight, make))
+
+    @overload
+    def ready(self, function: F, /) -> F: ...
+
+    @overload
+    def ready(self, /, *, within: float = START_SECONDS) -> Callable[[F], F]: ...
+
+    def ready(self, function: Any = None, /, *, within: float = START_SECONDS) -> Any:
+        """Let every run wait for the decorated function of the view, before any input or fault.
+
+        It returns None once the system is ready, and until then a text that says what is missing. If
+        that takes more than `within` virtual seconds, the search ends with that text as an error. Only
+        for `demi.processes`.
+        """
+        if self._adapter.what != "processes":
+            raise TargetError(
+                f"ready is not available for {self._adapter.what}",
+                where=user_line(),
+                remedy="begin the runs with prefix=[demi.Wait()]",
+            )
+        _obligation_factory(None, within, 0)  # for its check of the limit
+
+        def declare(function: F) -> F:
+            bind(function, (), "the function under ready,", 1)
+            title = name_of(function)
+            judge = Property(title, "the system becomes ready", function, place_of(function))
+            self._readiness.append(Readiness(judge, within))
+            self.check(self._readiness[-1])
+            return function
+
+        return declare if function is None else declare(function)
 
     # ---- what must hold
 
@@ -560,6 +593,7 @@ class TargetBuilder:
             allowed=self._options.get("allowed", NOTHING),
             since=self._options.get("since", NOTHING),
             abstract=self._abstract,
+            conditions={check.name: check.holds for check in self._readiness},
             bugs={bug.name: bug for bug in self._options.get("bugs", ())},
             pipeline=self._adapter.pipeline,
             states=self._states,
@@ -581,7 +615,7 @@ class TargetBuilder:
         """Build the fuzzing profile from the options and the declared inputs and faults."""
         options = self._options
         return Profile(
-            prefix=tuple(options.get("prefix", ())),
+            prefix=(*(check.wait for check in self._readiness), *options.get("prefix", ())),
             choices=tuple(self._choices),
             items=options.get("items", (1, 5)),
             spacing=options.get("spacing", (0, 5)),

@@ -74,6 +74,13 @@ def bind(
     return InputCall(function, tuple(names))
 
 
+def with_parameters(names: Sequence[str], function: Callable[..., object]) -> Callable[..., Any]:
+    """Give a function a signature with these keyword-only parameters, and return it."""
+    parameters = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
+    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+    return function
+
+
 def _parameters(function: Callable[..., object]) -> Mapping[str, inspect.Parameter]:
     """Return a function's parameters, or none if its signature cannot be inspected."""
     try:

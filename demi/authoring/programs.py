@@ -398,7 +398,9 @@ class _ProcessBuilder(TargetBuilder):
                 *[Assertions()] * bool(self._adapter.sdk_files({**self._settings, **config})),
             ]
 
-        return replace(plain, invariants=invariants, conditions={SETUP_COMPLETE: is_set_up})
+        return replace(
+            plain, invariants=invariants, conditions={**plain.conditions, SETUP_COMPLETE: is_set_up}
+        )
 
 
 _BRACES = "to pass literal braces to the program, double them"

@@ -341,6 +341,15 @@ class RunFacts(Protocol):
     def printed(self, node: int) -> list[str]:
         """Return the lines that a node has printed."""
 
+    def read_since(
+        self, mark: object
+    ) -> tuple[object, bool, list[tuple[int, Sequence[str], bool]]]:
+        """Return the steps with output or a fault since an earlier call, which has returned `mark`.
+
+        The result is the new mark, whether the old one lies on this run (if not, all steps follow), and
+        for each step its node, its lines and whether it was a fault or a repair.
+        """
+
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now."""
 

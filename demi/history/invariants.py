@@ -313,6 +313,13 @@ class Linearizable(_HistoryInvariant):
         progress, events = read_new_events(view, progress, self.read)
         if not events:
             return (memory if progress is memory[0] else (progress, keys)), None
+        keys, detail = self.check_events(keys, events)
+        return ((progress, keys) if detail is None else memory), detail
+
+    def check_events(
+        self, keys: tuple[_Key, ...], events: Sequence[tuple[str, ClientEvent]]
+    ) -> tuple[tuple[_Key, ...], Detail | None]:
+        """Advance the state of each key, which is () at first, by the events of some nodes."""
         for node, event in events:
             index = next((i for i, entry in enumerate(keys) if entry.key == event.key), len(keys))
             before = (
@@ -320,9 +327,9 @@ class Linearizable(_HistoryInvariant):
             )
             after, detail = self._apply_event(before, node, event)
             if detail is not None:
-                return memory, detail
+                return keys, detail
             keys = (*keys[:index], after, *keys[index + 1 :])
-        return (progress, keys), None
+        return keys, None
 
     def _apply_event(self, key: _Key, node: str, event: ClientEvent) -> tuple[_Key, Detail | None]:
         """Update one key's checker with a client event, and return it with any violation."""

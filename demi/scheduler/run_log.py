@@ -102,6 +102,16 @@ class RunLog:
         lines = (line for chunk in reversed(chunks) for line in chunk)
         return [line for line in lines if not line.startswith(THREAD_STOPPED_PREFIX)]
 
+    def read_since(
+        self, mark: object
+    ) -> tuple[object, bool, list[tuple[int, Sequence[str], bool]]]:
+        steps, entry = [], self.entry
+        while entry is not mark and entry.previous is not None:
+            is_fault = entry.last_fault_step != entry.previous.last_fault_step
+            steps.append((entry.node, entry.lines, is_fault))
+            entry = entry.previous
+        return self.entry, entry is mark, steps[::-1]
+
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now."""
         return self._world.enabled()

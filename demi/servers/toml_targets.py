@@ -22,7 +22,6 @@ Commands and patterns are plain data, and each invariant is an expression over w
 from __future__ import annotations
 
 import ast
-import inspect
 import os
 import re
 import tomllib
@@ -35,14 +34,17 @@ from typing import Any
 from msgspec import ValidationError, convert
 
 from demi.authoring.builder import TargetBuilder
+from demi.authoring.inputs import with_parameters
 from demi.authoring.options import faults_of, places_of
 from demi.authoring.programs import DEFAULT_TIMERS, processes_in
+from demi.authoring.workloads.builder import DEFAULT_SECONDS, OPERATIONS, replicated_in
+from demi.authoring.workloads.checks import Promises
 from demi.core.errors import DemiError, TargetError, nearest
 from demi.core.invariant import View
 from demi.core.text_files import read_text
 from demi.history.invariants import Linearizable
 from demi.history.models import find_model
-from demi.interpose.framing.base import Lines
+from demi.interpose.framing.base import Lines, MakeDecoder
 from demi.interpose.processes.program import Server, unknown_names
 
 Table = dict[str, Any]
@@ -57,6 +59,7 @@ _TOP = (
     "faults",
     "invariants",
     "linearizable",
+    "workload",
     *_OPTIONS,
 )
 _FUNCTIONS: Table = {
@@ -101,20 +104,18 @@ class TargetFile:
         options.setdefault("doc", f"processes, from {self._path.name}")
         framing = {port: Lines() for port in every.get("lines", ())}
         name = every.get("name", self._path.stem)
-        made: TargetBuilder = self._at(
-            (),
-            lambda: processes_in(
-                self._path.parent,
-                name,
-                servers,
-                framing,
-                every.get("timers", DEFAULT_TIMERS),
-                options,
-            ),
-        )
+        if "workload" in every:
+            made = self._workload(name, servers, framing, options)
+        else:
+            timers = every.get("timers", DEFAULT_TIMERS)
+            folder = self._path.parent
+            made = self._at(
+                (), lambda: processes_in(folder, name, servers, framing, timers, options)
+            )
         for label in self._table("inputs"):
             self._input(made, label)
-        self._faults(made)
+        if "workload" not in every:
+            self._faults(made)
         for label in self._table("invariants"):
             self._invariant(made, label, [*servers])
         if "linearizable" in every:
@@ -126,6 +127,21 @@ class TargetFile:
         return made
 
     # ---- the parts
+
+    def _workload(
+        self, name: str, servers: Table, framing: Mapping[int, MakeDecoder], options: Any
+    ) -> TargetBuilder:
+        """Begin a target with the ready-made workload of `[workload]`; see `demi.replicated`."""
+        given, promised = self._table("workload"), [field.name for field in fields(Promises)]
+        self.know(given, [*OPERATIONS, *promised, *DEFAULT_SECONDS], "workload")
+        if "faults" in self._all:
+            options["faults"] = self._all["faults"]
+        operations = {label: given.get(label) for label in OPERATIONS}
+        promises = Promises(**{field: given[field] for field in promised if field in given})
+        seconds = {field: given.get(field, usual) for field, usual in DEFAULT_SECONDS.items()}
+        arguments = self._path, name, servers, operations, promises, seconds, framing, options
+        made: TargetBuilder = self._at(("workload",), lambda: replicated_in(*arguments))
+        return made
 
     def _server(self, name: str) -> Server | Callable[..., Server]:
         """Return a node's `Server`, or a function of the settings if its fields mention any."""
@@ -139,7 +155,7 @@ class TargetFile:
         used = [setting for setting in settings if f"{{{setting}}}" in str(given)]
         if not used:
             return server
-        return _taking(used, lambda **values: self._made(_filled(given, values), name))
+        return with_parameters(used, lambda **values: self._made(_filled(given, values), name))
 
     def _made(self, given: Table, name: str) -> Server:
         """Convert a server's table to a `Server`, checking the types of its fields."""
@@ -168,7 +184,7 @@ class TargetFile:
         self._check_names(texts, known, "inputs", label, "run")
         used = [*given, *(name for name in settings if f"{{{name}}}" in str(run))]
 
-        function = _taking(used, lambda **values: _filled(run, values))
+        function = with_parameters(used, lambda **values: _filled(run, values))
         function.__name__ = label
         self._at(("inputs", label), lambda: made.input(*to, weight=weight, **given)(function))
 
@@ -277,13 +293,6 @@ def _free_names(expression: str) -> list[str]:
     ]
     given = {node.id for node in names if isinstance(node.ctx, ast.Store)}
     return [node.id for node in names if node.id not in given]
-
-
-def _taking(names: Sequence[str], function: Callable[..., object]) -> Callable[..., Any]:
-    """Give a function a signature with these keyword-only parameters, and return it."""
-    parameters = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
-    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
-    return function
 
 
 def _filled(text: object, values: Mapping[str, object]) -> Any:

@@ -26,6 +26,7 @@ KINDS = {
     "asyncio": "locked",
     "threads": "safe",
     "process": "atomic",
+    "cluster": "resend",
     "openflow": "forgets",
 }
 """For each kind, the setting that fixes the bug of its template."""
@@ -42,7 +43,7 @@ def init(
     kind: Annotated[
         str,
         typer.Argument(
-            help="The kind of system: actor, fastapi, asyncio, threads, process or openflow.",
+            help="The kind of system: actor, fastapi, asyncio, threads, process, cluster or openflow.",
             metavar="[KIND]",
         ),
     ] = "actor",

@@ -1,0 +1,45 @@
+"""Wait until a system is ready, and report one that never is."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from demi.authoring.properties import PropertyInvariant
+from demi.core.errors import TargetError
+from demi.core.events import Wait
+from demi.core.invariant import Detail, Memory, View
+
+START_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Readiness(PropertyInvariant):
+    """Raises TargetError unless a function of the view returns None within so many virtual seconds.
+
+    A system that does not start has shown nothing, so that is no violation. The memory is whether the
+    system has been ready.
+    """
+
+    seconds: float = START_SECONDS
+
+    @property
+    def wait(self) -> Wait:
+        """The item with which a run begins."""
+        return Wait(condition=self.name)
+
+    def holds(self, view: View) -> bool:
+        return self.judge.evaluate(view, view) is None
+
+    def start(self) -> Memory:
+        return False
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        missing = None if memory else self.judge.evaluate(view, view)
+        if missing is None:
+            return True, None
+        if view.run_facts().now() < self.seconds and not view.quiescent():
+            return False, None
+        raise TargetError(
+            f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}",
+            remedy="correct the commands, or allow more time for a system that is slow to start",
+        )

@@ -1,0 +1,298 @@
+"""Build the target of a replicated system from its servers and a few operations."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Unpack
+
+from demi.authoring.builder import TargetBuilder
+from demi.authoring.faults import crash, cut, heal, restart
+from demi.authoring.inputs import Draw, bind, with_parameters
+from demi.authoring.options import TargetOptions, faults_of
+from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
+from demi.authoring.workloads import client
+from demi.authoring.workloads.checks import CHECKERS, Promises
+from demi.authoring.workloads.ledger import CLIENT, Ledger, LedgerReader
+from demi.core.errors import TargetError, nearest, user_frame, user_line
+from demi.core.events import External
+from demi.core.invariant import Detail, View
+from demi.history.cycles import LEVELS
+from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.processes.program import Server, split_command, unknown_names
+
+Operation = str | Sequence[str] | Callable[..., object] | None
+
+WORKLOADS = {
+    "set": ("add", "read"),
+    "register": ("write", "read"),
+    "log": ("append", "read"),
+    "queue": ("enqueue", "dequeue"),
+    "lock": ("acquire", "release"),
+    "transactions": ("transact",),
+}
+"""The operations that make up each kind of workload."""
+OPERATIONS = (
+    *dict.fromkeys(name for names in WORKLOADS.values() for name in names),
+    "connect",
+    "setup",
+)
+DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": 40.0, "startup": 60.0}
+_ARGUMENTS = {
+    **dict.fromkeys(("add", "append", "enqueue"), ("value",)),
+    **dict.fromkeys(("acquire", "release"), ("owner",)),
+    "write": ("key", "value"),
+    "transact": ("steps",),
+}
+DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
+_CLIENT_FILE = "demi_workload.py"
+_FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
+
+
+def replicated(
+    name: str,
+    servers: Mapping[str, Command],
+    *,
+    add: Operation = None,
+    write: Operation = None,
+    append: Operation = None,
+    read: Operation = None,
+    enqueue: Operation = None,
+    dequeue: Operation = None,
+    acquire: Operation = None,
+    release: Operation = None,
+    transact: Operation = None,
+    connect: Operation = None,
+    setup: Operation = None,
+    fresh_reads: bool = False,
+    exactly_once: bool = False,
+    level: str = "serializable",
+    period: float = DEFAULT_SECONDS["period"],
+    timeout: float = DEFAULT_SECONDS["timeout"],
+    recovery: float = DEFAULT_SECONDS["recovery"],
+    startup: float = DEFAULT_SECONDS["startup"],
+    framing: Mapping[int, MakeDecoder] | None = None,
+    **options: Unpack[TargetOptions],
+) -> TargetBuilder:
+    """Begin the target of a replicated system, with a ready-made workload, faults and checkers.
+
+    The operations that are given select the workload: `add` and `read` a set, `write` and `read`
+    registers, `append` and `read` a log, `enqueue` and `dequeue` a queue, `acquire` and `release` a lock,
+    and `transact` list-append transactions. Each is a function, which may be `async`, or a command.
+    It takes what it needs by name: `host`, `hosts`, `client`, `key`, `value`, `owner`, `steps` and the
+    settings. An exception leaves the outcome unknown, except that `demi.Refused` rules out any effect.
+
+    Args:
+        servers: The command of each server, as for `demi.processes`.
+        connect: Returns the `client` for a `host`. It is called again after any error or timeout.
+        setup: Is repeated on the first server until it succeeds, before any other operation.
+        fresh_reads: A read of a set or log must have every write that was acknowledged before it.
+        exactly_once: A value of a log or queue must not appear twice.
+        level: The isolation level of transactions.
+        period: The average virtual seconds between two rounds of one client.
+        timeout: The seconds after which the outcome of an operation counts as unknown.
+        recovery: The seconds after the last repair in which every server must serve every operation
+            again, and have every acknowledged write.
+        startup: The seconds in which every operation must succeed once on every server.
+        options: As for `demi.processes`. `faults` may also name `isolate` and `crash_all`, and faults
+            hit only the servers.
+    """
+    frame = user_frame()
+    file = Path(frame.f_code.co_filename) if frame is not None else Path("target.py")
+    operations = {
+        **{"add": add, "write": write, "append": append, "read": read, "transact": transact},
+        **{"enqueue": enqueue, "dequeue": dequeue, "acquire": acquire, "release": release},
+        **{"connect": connect, "setup": setup},
+    }
+    seconds = {"period": period, "timeout": timeout, "recovery": recovery, "startup": startup}
+    promises = Promises(fresh_reads, exactly_once, level)
+    return replicated_in(file, name, servers, operations, promises, seconds, framing, options)
+
+
+def replicated_in(
+    file: Path,
+    name: str,
+    servers: Mapping[str, Command],
+    operations: Mapping[str, Operation],
+    promises: Promises,
+    seconds: Mapping[str, float],
+    framing: Mapping[int, MakeDecoder] | None,
+    options: TargetOptions,
+) -> TargetBuilder:
+    """Do the work of `replicated` for a target that is defined in `file`."""
+    given = {label: how for label, how in operations.items() if how is not None}
+    kind, names = _kind_of(given), [*servers]
+    _validate(names, promises, seconds)
+    settings = [*options.get("settings", {})]
+    described = {
+        label: _describe(label, how, kind, file, settings, names, "connect" in given)
+        for label, how in given.items()
+    }
+    plan = {"name": name, "kind": kind, "servers": names, "operations": described, **seconds}
+    nodes = {**servers, CLIENT: with_parameters(settings, partial(_make_client, plan, file.parent))}
+    faults = faults_of(options.get("faults", DEFAULT_FAULTS))
+    # Episodes suit any number of servers here, since the client keeps the system busy.
+    options = {"strategy": "episodes", "steps": 3000, **options, "faults": ()}
+    target = processes_in(file.parent, name, nodes, framing, DEFAULT_TIMERS, options)
+    for word, (places, weight) in faults.items():
+        among = [*(places or names)]
+        if word in _SCENARIOS:
+            target.external(weight=weight)(_SCENARIOS[word](among, names))
+        elif word != "cut" or len(among) > 1:
+            target.fault(word, *among, weight=weight)
+    _add_checks(target, LedgerReader(partial(CHECKERS[kind], names, promises)), seconds)
+    return target
+
+
+def _kind_of(given: Mapping[str, Operation]) -> str:
+    names = given.keys() - {"connect", "setup"}
+    for kind, needed in WORKLOADS.items():
+        if names == set(needed):
+            return kind
+    known = "; ".join(f"{' and '.join(needed)} ({kind})" for kind, needed in WORKLOADS.items())
+    raise TargetError(
+        f"no workload has the operations {', '.join(sorted(names))}"
+        if names
+        else "the workload has no operations",
+        where=user_line(),
+        remedy=f"give one of these: {known}",
+    )
+
+
+def _validate(servers: Sequence[str], promises: Promises, seconds: Mapping[str, float]) -> None:
+    if not servers or CLIENT in servers:
+        raise TargetError(
+            f"a workload needs servers, and none of them may be called {CLIENT!r}",
+            where=user_line(),
+            remedy='as in {"n1": "./server {n2}", "n2": "./server {n1}"}; demi adds the client',
+        )
+    if promises.level not in LEVELS:
+        what = f"unknown isolation level {promises.level!r}"
+        raise TargetError(what, where=user_line(), remedy=nearest(str(promises.level), LEVELS))
+    for name, value in seconds.items():
+        if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value < 1e9:
+            remedy = f"give a positive number of virtual seconds, as in {name}=2"
+            raise TargetError(f"{name}={value!r}"[:200], where=user_line(), remedy=remedy)
+
+
+def _describe(
+    label: str,
+    how: Operation,
+    kind: str,
+    file: Path,
+    settings: Sequence[str],
+    servers: Sequence[str],
+    has_connect: bool,
+) -> dict[str, object]:
+    """Check an operation, and return how the client finds it."""
+    arguments = ("key",) if (kind, label) == ("register", "read") else _ARGUMENTS.get(label, ())
+    offered = ["host", "hosts", *arguments, *settings]
+    if callable(how):
+        bind(how, [*offered, *["client"] * (has_connect and label != "connect")], "the operation")
+        code, function = getattr(how, "__code__", None), getattr(how, "__name__", "")
+        if code is not None and getattr(how, "__globals__", {}).get(function) is how:
+            return {"file": _path_from(file.parent, Path(code.co_filename)), "function": function}
+        return {"file": file.name, "function": ""}
+    if isinstance(how, str) and (found := _FUNCTION_IN_FILE.fullmatch(how)):
+        if not (file.parent / found[1]).is_file():
+            remedy = "give its path relative to the target's file"
+            raise TargetError(
+                f"{label}: there is no file {found[1]}", where=user_line(), remedy=remedy
+            )
+        return {"file": found[1], "function": found[2]}
+    words = split_command(how) if isinstance(how, str | list | tuple) else []
+    if not words or label == "connect":
+        raise TargetError(
+            f"the operation {label} is {how!r}"[:200],
+            where=user_line(),
+            remedy="give a function" + ", or a command" * (label != "connect"),
+        )
+    for wrong in unknown_names(words, [*offered, *servers]):
+        raise TargetError(
+            f"the command of {label} has the unknown placeholder {{{wrong}}}",
+            where=user_line(),
+            remedy=nearest(wrong, [*offered, *servers]),
+        )
+    return {"command": words}
+
+
+def _path_from(folder: Path, file: Path) -> str:
+    """Return the path by which the client opens a file. One in the target's folder is copied for it."""
+    file, folder = file.resolve(), folder.resolve()
+    return str(file.relative_to(folder) if file.is_relative_to(folder) else file)
+
+
+def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
+    described = plan["operations"].values()
+    words = [word for how in described for word in how.get("command") or [how["file"]]]
+    # The client ignores these arguments. Files that a command names are copied into its node's folder.
+    files = [
+        word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
+    ]
+    return Server(
+        ["python3", _CLIENT_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
+        files={  # As bytes, since a text would have the names of nodes replaced.
+            _CLIENT_FILE: Path(client.__file__).read_bytes(),
+            client.PLAN_FILE: json.dumps({**plan, "settings": settings}).encode(),
+        },
+    )
+
+
+def _make_isolate(among: Sequence[str], servers: Sequence[str]) -> Callable[[Draw], list[External]]:
+    def isolate(draw: Draw) -> list[External]:
+        one = draw.choice(among)
+        links = [sorted((one, other)) for other in servers if other != one]
+        return [cut(*link) for link in links] + [heal(*link) for link in links]
+
+    return isolate
+
+
+def _make_crash_all(
+    among: Sequence[str], servers: Sequence[str]
+) -> Callable[[Draw], list[External]]:
+    def crash_all(draw: Draw) -> list[External]:
+        return [*map(crash, among), *map(restart, among)]
+
+    return crash_all
+
+
+_SCENARIOS = {"isolate": _make_isolate, "crash_all": _make_crash_all}
+
+
+def _add_checks(
+    target: TargetBuilder, reader: LedgerReader[Any], seconds: Mapping[str, float]
+) -> None:
+    def read(view: View) -> Ledger:
+        ledger: Ledger = reader.read(view)
+        if (call := ledger.malformed) is not None:
+            raise TargetError(
+                f"{call} has a result of the wrong shape: {call.reason}",
+                remedy=f"correct the operation {call.name}; it should raise an exception if it fails",
+            )
+        return ledger
+
+    @target.ready(within=seconds["startup"])
+    def serves_every_operation(view: View) -> str | None:
+        return read(view).find_unready()
+
+    @target.invariant
+    def consistent(view: View) -> Detail | None:
+        """What the clients read is explained by what they have written."""
+        return read(view).anomaly
+
+    @target.eventually(within=seconds["recovery"])
+    def nothing_lost(view: View) -> Detail | None:
+        """Once all faults are repaired, every server has every acknowledged write."""
+        ledger = read(view)
+        # What a server that is down last returned says nothing about what it has now.
+        return None if ledger.find_unready() or ledger.find_outage() else ledger.find_loss()
+
+    @target.eventually(within=seconds["recovery"])
+    def available(view: View) -> Detail | None:
+        """Once all faults are repaired, every server serves every operation."""
+        ledger = read(view)
+        return None if ledger.find_unready() else ledger.find_outage()

@@ -1,0 +1,298 @@
+"""Check the history of each kind of workload.
+
+An operation with an unknown outcome may take effect at any later time, or never. Every checker allows
+both, so a timeout alone is never an anomaly. The key of an anomaly names its class, which keeps the
+minimizer from drifting to another one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from demi.authoring.workloads.client import FAILS, KEYS, OK, UNKNOWN, from_ranges, to_ranges
+from demi.authoring.workloads.ledger import Call, Ledger
+from demi.core.invariant import Detail
+from demi.history import operations as history
+from demi.history.invariants import Linearizable, find_anomalies
+from demi.history.models import Register
+
+_EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
+
+
+@dataclass(frozen=True, slots=True)
+class Promises:
+    """What the system guarantees beyond keeping acknowledged writes; see `demi.replicated`."""
+
+    fresh_reads: bool = False
+    exactly_once: bool = False
+    level: str = "serializable"
+
+
+class _Checker(Ledger):
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers)
+        self.promises = promises
+
+
+class _Values(_Checker):
+    """The base of the workloads that write unique values and expect to get them back."""
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self.writes: dict[int, Call] = {}
+        self.first_reads: dict[int, Call] = {}
+
+    def begin(self, call: Call) -> None:
+        if call.name == self.operations[0]:
+            self.writes[call.arguments[0]] = call
+
+    def note_read(self, read: Call, values: Iterable[int]) -> Detail | None:
+        """Remember who has read these values, and return one that cannot have been there."""
+        for value in values:
+            if value not in self.writes:
+                text = f"{read.server} returned {value}, which no client has written"
+                return Detail((read.server,), text, "never written")
+            self.first_reads.setdefault(value, read)
+            if self.writes[value].status == FAILS:
+                text = f"{read.server} returned {value}, although its write was refused"
+                return self.describe(value, read, text, "refused, then read", "has it")
+        return None
+
+    def find_missing(self, present: Iterable[int], position: int) -> list[int]:
+        """Return the values that were acknowledged before a position, and are not present."""
+        due = {
+            v for v, write in self.writes.items() if write.status == OK and write.ended <= position
+        }
+        return sorted(due.difference(present))
+
+    def describe(self, value: int, read: Call, text: str, key: str, result: str) -> Detail:
+        """Return an anomaly with the story of its value."""
+        write, first = self.writes[value], self.first_reads.get(value)
+        rows = [("written", str(write), write.outcome)]
+        if first is not None and first is not read:
+            rows.append(("first read", str(first), f"has {value}"))
+        rows.append(("last read", str(read), result))
+        return Detail((read.server,), text, key, rows=tuple(rows))
+
+
+class SetChecker(_Values):
+    """Every server ends up with every acknowledged value, and none that was not written."""
+
+    operations = "add", "read"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._reads: dict[str, tuple[Call, set[int]]] = {}
+        self._missing: dict[str, list[int]] = {}
+
+    def end(self, call: Call) -> Detail | None:
+        if call.name != "read" or call.status != OK:
+            return None
+        values, previous = from_ranges(call.result), self._reads.get(call.server)
+        # Replication takes time, so a value is due once it is older than the read before, or a fault.
+        due = min(call.began, max(previous[0].began if previous else 0, self.last_fault))
+        self._reads[call.server] = call, set(values)
+        self._missing[call.server] = self.find_missing(values, due)
+        return (
+            self.note_read(call, values)
+            or self.check_sequence(call, values)
+            or self._check_freshness(call, values)
+        )
+
+    def check_sequence(self, read: Call, values: list[int]) -> Detail | None:
+        repeated = [value for value, count in Counter(values).items() if count > 1]
+        if not (repeated and self.promises.exactly_once):
+            return None
+        text = f"{read.server} returned {repeated[0]} twice, although it was written once"
+        return self.describe(repeated[0], read, text, "duplicate", "has it twice")
+
+    def _check_freshness(self, read: Call, values: list[int]) -> Detail | None:
+        for value in self.find_missing(values, read.began) if self.promises.fresh_reads else ():
+            text = f"a read of {read.server} lacks {value}, which was acknowledged before it began"
+            return self.describe(value, read, text, "stale read", f"lacks {value}")
+        return None
+
+    def find_loss(self) -> Detail | None:
+        lacking = [(missing[0], server) for server, missing in self._missing.items() if missing]
+        if not lacking:
+            return None
+        value, server = min(lacking)
+        if any(value in values for _, values in self._reads.values()):
+            key, text = "missing on a server", f"{server} lacks it, although other servers have it"
+        elif value in self.first_reads:
+            key, text = "read, then lost", "read back, but now no server has it"
+        else:
+            key, text = "never read", "no server has ever returned it"
+        text = f"{value} was acknowledged, and {text}"
+        return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
+
+
+class LogChecker(SetChecker):
+    """A set whose values also have one order, on which all reads agree."""
+
+    operations = "append", "read"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._orders: dict[str, list[int]] = {}
+
+    def check_sequence(self, read: Call, values: list[int]) -> Detail | None:
+        order = [*dict.fromkeys(values)]
+        # Values that one read lacks are a loss or a delay, and are judged as that.
+        for server, earlier in self._orders.items():
+            common = set(order).intersection(earlier)
+            now, then = ([value for value in one if value in common] for one in (order, earlier))
+            for first, second in zip(now, then, strict=True):
+                if first != second:
+                    text = f"{read.server} has {first} before {second}, but {server} had it after"
+                    return self.describe(first, read, text, "order", f"has it before {second}")
+        self._orders[read.server] = order
+        return super().check_sequence(read, values)
+
+
+class QueueChecker(_Values):
+    """Every acknowledged value is dequeued in the end, and none that was not enqueued."""
+
+    operations = "enqueue", "dequeue"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._unknown_dequeues = 0
+        self._emptied: Call | None = None
+
+    def end(self, call: Call) -> Detail | None:
+        if call.name != "dequeue":
+            return None
+        self._unknown_dequeues += call.status == UNKNOWN
+        if call.status == OK and call.result is None:
+            self._emptied = call
+        if call.result in self.first_reads and self.promises.exactly_once:
+            text = f"{call.result} was dequeued twice, although it was enqueued once"
+            return self.describe(call.result, call, text, "duplicate", f"has {call.result}")
+        return self.note_read(call, [] if call.result is None else [call.result])
+
+    def find_loss(self) -> Detail | None:
+        if self._emptied is None:
+            return None
+        missing = self.find_missing(self.first_reads, self._emptied.began)
+        # Each dequeue whose response was lost, or is still in flight, may have taken one value.
+        excused = self._unknown_dequeues + sum(c.name == "dequeue" for c in self.pending.values())
+        if len(missing) <= excused:
+            return None
+        text = f"{missing[0]} was acknowledged but never dequeued, and the queue is empty"
+        return self.describe(missing[0], self._emptied, text, "never read", "is empty")
+
+    def find_outage(self) -> Detail | None:
+        if self.last_fault and (self._emptied is None or self._emptied.began <= self.last_fault):
+            return super().find_outage() or Detail((), "the queue never becomes empty")
+        return super().find_outage()
+
+
+class RegisterChecker(_Checker):
+    """The reads and writes of each key are linearizable."""
+
+    operations = "write", "read"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._invariant = Linearizable(Register())
+        self._keys: Any = ()
+
+    def begin(self, call: Call) -> None:
+        if call.name in self.operations:
+            self._check(call, history.INVOKE, call.arguments[1] if call.name == "write" else None)
+
+    def end(self, call: Call) -> Detail | None:
+        return self._check(call, _EVENT_TYPES[call.status], call.result)
+
+    def _check(self, call: Call, kind: str, value: object) -> Detail | None:
+        event = history.ClientEvent(call.server, kind, call.name, value, call.arguments[0])
+        self._keys, anomaly = self._invariant.check_events(self._keys, [(call.server, event)])
+        return anomaly
+
+
+class LockChecker(_Checker):
+    """No client is granted the lock while another holds it, and the lock does not stay taken."""
+
+    operations = ("acquire",)
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._holder: Call | None = None
+        self._last_grant = 0
+
+    def begin(self, call: Call) -> None:
+        if call.name == "release" and self._holder and self._holder.server == call.server:
+            self._holder = None
+
+    def end(self, call: Call) -> Detail | None:
+        if call.name != "acquire" or not call.result:
+            return None
+        holder, self._holder, self._last_grant = self._holder, call, call.began
+        if holder is None:
+            return None
+        text = f"{call.server} granted the lock while the client of {holder.server} held it"
+        rows = ("holds", str(holder), "granted"), ("then", str(call), "granted")
+        return Detail((holder.server, call.server), text, "two holders", rows=rows)
+
+    def find_unready(self) -> str | None:
+        return super().find_unready() or (
+            None if self._last_grant else "acquire never returned True"
+        )
+
+    def find_outage(self) -> Detail | None:
+        if 0 < self._last_grant <= self.last_fault:
+            return super().find_outage() or Detail((), "no client gets the lock any more", "stuck")
+        return super().find_outage()
+
+
+class TransactionChecker(_Checker):
+    """List-append transactions satisfy an isolation level, and acknowledged appends stay."""
+
+    operations = ("transact",)
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._events: list[history.ClientEvent] = []
+        self._lists = {key: SetChecker(servers, Promises()) for key in KEYS}
+
+    def begin(self, call: Call) -> None:
+        if call.name in self.operations:
+            self._record(call, history.INVOKE, call.arguments[0])
+            for f, key, value in call.arguments[0]:
+                if f == "append":
+                    self._lists[key].writes[value] = call
+
+    def end(self, call: Call) -> Detail | None:
+        self._record(call, _EVENT_TYPES[call.status], call.result)
+        if call.status == UNKNOWN:
+            return None
+        for f, key, values in call.result or ():
+            if f == "r":
+                self._lists[key].last_fault = self.last_fault
+                self._lists[key].end(
+                    replace(call, name="read", arguments=[key], result=to_ranges(values))
+                )
+        for anomaly in find_anomalies(history.pair(self._events), self.promises.level):
+            servers = tuple(dict.fromkeys(one.process for one in anomaly.transactions))
+            return Detail(servers, anomaly.sentence, anomaly.name)
+        return None
+
+    def find_loss(self) -> Detail | None:
+        return next(filter(None, (one.find_loss() for one in self._lists.values())), None)
+
+    def _record(self, call: Call, kind: str, steps: object) -> None:
+        self._events.append(history.ClientEvent(call.server, kind, "txn", history.hashable(steps)))
+
+
+CHECKERS: dict[str, type[_Checker]] = {
+    "set": SetChecker,
+    "register": RegisterChecker,
+    "log": LogChecker,
+    "queue": QueueChecker,
+    "lock": LockChecker,
+    "transactions": TransactionChecker,
+}

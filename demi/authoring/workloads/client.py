@@ -1,0 +1,401 @@
+"""The client of a ready-made workload: one steady thread for each server, which logs its operations.
+
+This file runs as a node of the system under test, so it imports only the standard library. Stored traces
+contain its timers and lines. A change to either needs a new setting that old traces lack.
+
+    n1 add(700001) begins
+    n1 add(700001) ok                  it took effect
+    n1 add(700001) fails: REASON       it certainly had no effect
+    n1 add(700001) unknown: REASON     it may have taken effect, or may do so later
+    n1 read() ok: "700001-700004 700006"
+    n1 read() malformed: REASON        the user's operation returned something of the wrong shape
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib.util
+import inspect
+import itertools
+import json
+import os
+import random
+import re
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterable
+from typing import Any
+
+PLAN_FILE = "demi_workload.json"
+BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "malformed"
+FIRST_VALUE = 700_001
+"""Values have six digits, so that they stand out in the servers' messages and logs."""
+KEYS = "k1", "k2"
+DRAIN_ROUNDS = 5
+"""A queue is emptied only in every so many rounds, since it can lose only what rests in it."""
+REASON_CHARACTERS = 200
+READ_ONLY = ("read",)
+Operation = Callable[[dict[str, Any]], Any]
+
+
+class Abandoned(BaseException):
+    """Ends a thread whose operation has timed out, and which another thread has replaced."""
+
+
+class NoEffectError(Exception):
+    """An operation failed before it was sent."""
+
+
+class Inert:
+    """Stands for the target while its file is imported for the operations alone."""
+
+    def __getattr__(self, name: str) -> Inert:
+        return self
+
+    def __call__(self, *args: object, **options: object) -> Inert:
+        return self
+
+
+# ---- The user's operations
+
+
+class Operations:
+    """Turns the description of each operation in the plan into a function of its arguments."""
+
+    def __init__(self, plan: dict[str, Any]) -> None:
+        self._plan = plan
+        self._modules: dict[str, Any] = {}
+        self._passed: dict[str, Any] = {}
+        self.by_name = {name: self._make(name, how) for name, how in plan["operations"].items()}
+
+    def _make(self, name: str, how: dict[str, Any]) -> Operation:
+        if "command" in how:
+            return functools.partial(self._run_command, how["command"])
+        module = self._import(how["file"])
+        function = getattr(module, how["function"]) if how["function"] else self._passed[name]
+        names = [*inspect.signature(function).parameters]
+        return lambda given: function(**{name: given[name] for name in names if name in given})
+
+    def _import(self, file: str) -> Any:
+        if file not in self._modules:
+            with contextlib.suppress(ImportError):
+                vars(importlib.import_module("demi"))["replicated"] = self._capture
+            sys.path.insert(0, os.path.dirname(os.path.abspath(file)))
+            spec = importlib.util.spec_from_file_location(f"operations_{len(self._modules)}", file)
+            assert spec is not None and spec.loader is not None
+            module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(module)
+            self._modules[file] = module
+        return self._modules[file]
+
+    def _capture(self, name: str, *args: object, **options: object) -> Inert:
+        """Replace `demi.replicated`, to get hold of operations that have no name, such as lambdas."""
+        if name == self._plan["name"]:
+            self._passed = options
+        return Inert()
+
+    def _run_command(self, words: list[str], given: dict[str, Any]) -> object:
+        def fill(found: re.Match[str]) -> str:
+            if found[1] not in given:
+                return found[0]
+            value = given[found[1]]
+            return value if isinstance(value, str) else json.dumps(value)
+
+        given = {**self._plan["hosts"], **given, "hosts": ",".join(given["hosts"])}
+        command = [re.sub(r"\{([\w.-]+)\}", fill, word) for word in words]
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=self._plan["timeout"],
+            check=False,
+        )
+        if done.returncode:
+            output = (done.stderr or done.stdout).strip()
+            raise RuntimeError(f"{' '.join(command)} exited with {done.returncode}: {output}")
+        try:
+            return json.loads(done.stdout)
+        except ValueError:
+            return CommandOutput(done.stdout.strip())
+
+
+class CommandOutput(str):
+    """What a command has printed, if that is not JSON."""
+
+    __slots__ = ()
+
+
+# ---- The shapes of results
+
+
+def to_value(result: Any) -> int | None:
+    """Return the one value that an operation has read. Raise ValueError or TypeError for anything else."""
+    if result is None or result in ("", b""):
+        return None
+    if isinstance(result, bool | float):
+        raise TypeError
+    return int(result)
+
+
+def to_ranges(result: Any) -> str:
+    """Return the values that an operation has read, in their order, with runs joined as in `1-4 6`."""
+    if isinstance(result, CommandOutput):
+        result = result.replace(",", " ").split()
+    elif isinstance(result, int) and not isinstance(
+        result, bool
+    ):  # a command that printed one value
+        result = [result]
+    if isinstance(result, str | bytes):
+        raise TypeError
+    values = [int(value) for value in result]
+    if isinstance(result, set | frozenset):
+        values.sort()
+    runs: list[list[int]] = []
+    for value in values:
+        if runs and runs[-1][1] + 1 == value:
+            runs[-1][1] = value
+        else:
+            runs.append([value, value])
+    return " ".join(str(first) if first == last else f"{first}-{last}" for first, last in runs)
+
+
+def from_ranges(text: str) -> list[int]:
+    """Return the values of a result of `to_ranges`."""
+    runs = re.findall(r"(-?\d+)(?:-(-?\d+))?", text)
+    return [value for first, last in runs for value in range(int(first), int(last or first) + 1)]
+
+
+def to_decision(result: Any) -> bool:
+    """Return whether a lock was granted. None is no decision: it is what a forgotten `return` gives."""
+    if result is None:
+        raise TypeError
+    return bool(result)
+
+
+def to_steps(steps: list[list[Any]], reads: Any) -> list[list[Any]]:
+    """Return the steps of a transaction with the lists that its reads have returned."""
+    lists = [from_ranges(to_ranges(() if read is None else read)) for read in reads]
+    if len(lists) != sum(step[0] == "r" for step in steps):
+        raise ValueError
+    return [[f, key, lists.pop(0) if f == "r" else value] for f, key, value in steps]
+
+
+# ---- The clients
+
+
+class Workload:
+    """What the clients share. Its lock orders their lines as their operations happened."""
+
+    def __init__(self, plan: dict[str, Any]) -> None:
+        self.plan, self.operations = plan, Operations(plan).by_name
+        self.values = itertools.count(FIRST_VALUE)
+        self.lock = threading.Lock()
+        self.pending: dict[Client, tuple[float, str]] = {}
+        """The deadline and the description of each operation in progress."""
+        self.lock_owners: set[str] = set()
+        """The clients that may hold the lock of the workload `lock`."""
+        self.rounds = dict.fromkeys(plan["hosts"], 0)
+
+    def run(self) -> None:
+        """Start the clients, and replace each one whose operation has timed out."""
+        timeout = self.plan["timeout"]
+        Client(self, next(iter(self.plan["hosts"]))).start(is_set_up="setup" not in self.operations)
+        while True:
+            with self.lock:
+                now = time.monotonic()
+                for client, (deadline, call) in [*self.pending.items()]:
+                    if deadline <= now:
+                        del self.pending[client]
+                        log(call, UNKNOWN, f"no response within {timeout:g} s")
+                        Client(self, client.server).start(is_set_up=client.is_set_up)
+                deadlines = [deadline for deadline, _ in self.pending.values()]
+            time.sleep(min(deadlines, default=now + timeout) - now)
+
+
+def log(call: str, status: str, detail: str = "") -> None:
+    os.write(1, f"{call} {status}{': ' * bool(detail)}{detail}\n".encode())
+
+
+def describe_error(error: BaseException) -> str:
+    """Describe an exception in one line, with the last place in the user's own files."""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [
+        frame for frame in frames if os.path.dirname(os.path.abspath(frame.filename)) == os.getcwd()
+    ]
+    own = [frame for frame in own if os.path.abspath(frame.filename) != os.path.abspath(__file__)]
+    place = f" ({os.path.basename(own[-1].filename)}:{own[-1].lineno})" if own else ""
+    return " ".join(f"{type(error).__name__}: {error}".split())[:REASON_CHARACTERS] + place
+
+
+class Client:
+    """One thread that works with one server, until an operation times out."""
+
+    def __init__(self, workload: Workload, server: str) -> None:
+        self.workload, self.server, self.is_set_up = workload, server, False
+        self._plan = workload.plan
+        self._random = random.Random()  # Under demi, its seed comes from the seed of the run.
+        self._connection: Any = None
+        self._loop: Any = None
+
+    def start(self, is_set_up: bool) -> None:
+        self.is_set_up = is_set_up
+        threading.Thread(target=self._run, name=self.server, daemon=True).start()
+
+    def _run(self) -> None:
+        workload = self.workload
+        try:
+            while not self.is_set_up:
+                self.is_set_up = self.perform("setup")[0] == OK
+                if not self.is_set_up:
+                    self._sleep(1)
+            with workload.lock:
+                is_first = not any(workload.rounds.values())
+                workload.rounds.update(dict.fromkeys(workload.rounds, 1) if is_first else {})
+            for server in [*workload.rounds][1:] if is_first else ():
+                Client(workload, server).start(is_set_up=True)
+            while True:
+                workload.rounds[self.server] += 1
+                getattr(self, f"_use_{self._plan['kind']}")()
+                self._sleep(1)
+        except Abandoned:
+            self._disconnect()
+        except BaseException:  # A client that stopped silently would look like a dead server.
+            traceback.print_exc()
+            os._exit(1)
+
+    def _sleep(self, periods: float) -> None:
+        """Wait for about so many periods. The jitter lets the operations of clients meet."""
+        seconds = periods * self._plan["period"] * self._random.uniform(0.5, 1.5)
+        if self._loop is None:
+            time.sleep(seconds)
+        else:  # An asynchronous library answers heartbeats only while its loop runs.
+            self._wait(importlib.import_module("asyncio").sleep(seconds))
+
+    # ---- one round of each kind of workload
+
+    def _use_set(self) -> None:
+        self.perform("read", shape=(to_ranges, "the values, as a list or a set"))
+        self.perform("add", value=next(self.workload.values))
+
+    def _use_log(self) -> None:
+        self.perform("read", shape=(to_ranges, "the values, as a list"))
+        self.perform("append", value=next(self.workload.values))
+
+    def _use_register(self) -> None:
+        key = self._random.choice(KEYS)
+        # A write hides the loss of the one before, so it mostly follows a successful read.
+        status, _ = self.perform("read", key=key, shape=(to_value, "the value, or None"))
+        if status == OK or self._random.random() < 0.5:
+            self.perform("write", key=key, value=next(self.workload.values))
+
+    def _use_queue(self) -> None:
+        is_draining = self.workload.rounds[self.server] % DRAIN_ROUNDS == 2
+        while is_draining:
+            is_draining = (
+                self.perform("dequeue", shape=(to_value, "a value, or None"))[1] is not None
+            )
+        self.perform("enqueue", value=next(self.workload.values))
+
+    def _use_lock(self) -> None:
+        owners = self.workload.lock_owners
+        if self.server in owners:
+            self._release()
+        owners.add(self.server)
+        status, is_granted = self.perform("acquire", shape=(to_decision, "True or False"))
+        if is_granted:
+            self._sleep(0.5)
+            self._release()
+        elif status != UNKNOWN:
+            owners.discard(self.server)
+
+    def _release(self) -> None:
+        if self.perform("release")[0] == OK:
+            self.workload.lock_owners.discard(self.server)
+
+    def _use_transactions(self) -> None:
+        keys = [self._random.choice(KEYS) for _ in range(self._random.randint(1, 3))]
+        steps: list[list[Any]] = [["r", key, None] for key in KEYS if self._random.random() < 0.7]
+        steps += [["append", key, next(self.workload.values)] for key in keys[1:]]
+        steps.append(["r", keys[0], None])
+        shape = functools.partial(to_steps, steps), "a list with one list of values for each read"
+        self.perform("transact", shape=shape, steps=steps)
+
+    # ---- one operation
+
+    def perform(
+        self, name: str, shape: tuple[Callable[[Any], Any], str] | None = None, **arguments: Any
+    ) -> tuple[str, Any]:
+        """Perform and log an operation, and return its status and its result."""
+        workload = self.workload
+        call = f"{self.server} {name}({json.dumps([*arguments.values()])[1:-1]})"
+        with workload.lock:
+            workload.pending[self] = time.monotonic() + self._plan["timeout"], call
+            log(call, BEGINS)
+        status, result, detail = OK, None, ""
+        try:
+            returned = self._call(name, json.loads(json.dumps(arguments)))
+        except Exception as error:
+            is_refused = any(kind.__name__ == "Refused" for kind in type(error).__mro__)
+            has_no_effect = is_refused or name in READ_ONLY or isinstance(error, NoEffectError)
+            status = FAILS if has_no_effect else UNKNOWN
+            detail = str(error) if isinstance(error, NoEffectError) else describe_error(error)
+            if not is_refused:  # A late response must not be taken for that of the next request.
+                self._disconnect()
+        else:
+            try:
+                result = shape[0](returned) if shape else None
+                detail = json.dumps(result) if shape else ""
+            except (TypeError, ValueError):
+                assert shape is not None
+                status = MALFORMED
+                detail = f"it returned {repr(returned)[:REASON_CHARACTERS]}, and not {shape[1]}"
+        with workload.lock:
+            if workload.pending.pop(self, None) is None:
+                raise Abandoned
+            log(call, status, detail)
+        return status, result
+
+    def _call(self, name: str, arguments: dict[str, Any]) -> Any:
+        hosts, operations = self._plan["hosts"], self.workload.operations
+        given = {**self._plan["settings"], "host": hosts[self.server], "hosts": [*hosts.values()]}
+        if "connect" in operations and self._connection is None:
+            try:
+                self._connection = self._wait(operations["connect"](given))
+            except Exception as error:
+                raise NoEffectError(f"connect raised {describe_error(error)}") from error
+        given |= {"client": self._connection, "owner": self.server, **arguments}
+        result = self._wait(operations[name](given))
+        # A generator does its requests, and may fail, only when it is read.
+        return [*result] if inspect.isgenerator(result) or isinstance(result, map) else result
+
+    def _wait(self, result: Any) -> Any:
+        """Return the result of an operation, after running it if it is a coroutine."""
+        if not inspect.isawaitable(result):
+            return result
+        self._loop = self._loop or importlib.import_module("asyncio").new_event_loop()
+        return self._loop.run_until_complete(result)
+
+    def _disconnect(self) -> None:
+        connection, self._connection = self._connection, None
+        closers: Iterable[Any] = (getattr(connection, name, None) for name in ("aclose", "close"))
+        for close in itertools.islice(filter(None, closers), 1):
+            with contextlib.suppress(Exception):
+                self._wait(close())
+
+
+def main() -> None:
+    sys.stdout = sys.stderr  # What the user's operations print must not break the log's lines.
+    with open(PLAN_FILE, encoding="utf-8") as file:
+        plan = json.load(file)
+    plan["hosts"] = dict(zip(plan["servers"], sys.argv[1:], strict=False))
+    Workload(plan).run()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,146 @@
+"""Read the log of a workload's client as a history of operations."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from demi.authoring.workloads.client import BEGINS, MALFORMED, OK
+from demi.core.invariant import Detail, View
+
+CLIENT = "client"
+"""The name of the node that performs the operations."""
+_LINE = re.compile(r"(\S+) (\w+)\((.*?)\) (begins|ok|fails|unknown|malformed)(?:: (.*))?")
+
+
+@dataclass(slots=True)
+class Call:
+    """One operation of a client. Its positions count the lines of the history, from 1."""
+
+    server: str
+    name: str
+    arguments: list[Any]
+    began: int
+    ended: int = 0
+    status: str = BEGINS
+    result: Any = None
+    reason: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.server} {self.name}({', '.join(map(str, self.arguments))})"
+
+    @property
+    def outcome(self) -> str:
+        """The status, with the reason for a failure."""
+        return (
+            f"{self.status}: {self.reason}"
+            if self.reason
+            else self.status.replace(BEGINS, "pending")
+        )
+
+
+class Ledger:
+    """The operations of a run so far. A subclass checks those of one kind of workload."""
+
+    operations: Sequence[str] = ()
+    """The names of the operations that every server must serve."""
+
+    def __init__(self, servers: Sequence[str]) -> None:
+        self.servers = servers
+        self.position = 0
+        self.last_fault = 0
+        """The position at which a fault last began or was repaired."""
+        self.anomaly: Detail | None = None
+        """The first thing that has happened and that no later operation can explain."""
+        self.malformed: Call | None = None
+        self.pending: dict[str, Call] = {}
+        self.latest: dict[tuple[str, str], Call] = {}
+        """The call that has ended last, by server and operation."""
+        self._served: set[tuple[str, str]] = set()
+
+    def add_line(self, line: str) -> None:
+        found = _LINE.fullmatch(line)
+        if found is None or found[1] not in self.servers:
+            return  # The user's operations have printed it.
+        server, name, arguments, status, detail = found.groups("")
+        self.position += 1
+        if status == BEGINS:
+            self.pending[server] = Call(server, name, json.loads(f"[{arguments}]"), self.position)
+            self.begin(self.pending[server])
+            return
+        call = self.latest[server, name] = self.pending.pop(server)
+        call.ended, call.status = self.position, status
+        if status == OK:
+            call.result = json.loads(detail or "null")
+            self._served.add((server, name))
+        else:
+            call.reason = detail
+        if status == MALFORMED:
+            self.malformed = self.malformed or call
+        elif name != "setup":
+            self.anomaly = self.anomaly or self.end(call)
+
+    def begin(self, call: Call) -> None:
+        """Note that an operation has begun."""
+
+    def end(self, call: Call) -> Detail | None:
+        """Note that an operation has ended, and return the anomaly that it shows, if any."""
+        return None
+
+    def find_loss(self) -> Detail | None:
+        """Return an acknowledged write that is missing now, but may still appear."""
+        return None
+
+    def find_unready(self) -> str | None:
+        """Return which operation has never succeeded, with its last outcome."""
+        setup = self.latest.get((self.servers[0], "setup"))
+        if setup is not None and setup.status != OK:
+            return f"setup never succeeded; last: {setup.outcome}"
+        for server in self.servers:
+            for name in self.operations:
+                if (server, name) not in self._served:
+                    last = self.latest.get((server, name))
+                    outcome = last.outcome if last else "it was not attempted"
+                    return f"{name} never succeeded on {server}; last: {outcome}"
+        return None
+
+    def find_outage(self) -> Detail | None:
+        """Return an operation that a server has not served since the last fault.
+
+        Until then a run may not end, which makes the last read of each server a final one.
+        """
+        for server in self.servers:
+            for name in self.operations:
+                last = self.latest.get((server, name))
+                if last is not None and (last.status != OK or last.began <= self.last_fault):
+                    # The text must stay the same while the errors vary, since a new one is progress.
+                    text = f"{server} does not serve {name}, although all faults are repaired"
+                    return Detail((server,), text, rows=(("last", str(last), last.outcome),))
+        return None
+
+
+Kind = TypeVar("Kind", bound=Ledger)
+
+
+class LedgerReader(Generic[Kind]):
+    """Returns the ledger of the run that a view shows, and reads only what is new since the last time."""
+
+    def __init__(self, make: Callable[[], Kind]) -> None:
+        self._make = make
+        self._ledger = make()
+        self._mark: object = None
+
+    def read(self, view: View) -> Kind:
+        self._mark, continues, news = view.run_facts().read_since(self._mark)
+        if not continues:
+            self._ledger = self._make()
+        ledger = self._ledger
+        for node, lines, is_fault in news:
+            if is_fault:
+                ledger.last_fault = ledger.position
+            for line in lines if node >= 0 and view.names[node] == CLIENT else ():
+                ledger.add_line(line)
+        return ledger
