@@ -24,8 +24,11 @@ START_ATTEMPTS = 1200
 
 
 @contextlib.contextmanager
-def scratch_server(name: str) -> Iterator[list[str]]:
-    """Run a server with the database `shop`, and yield the command of a client that reads from stdin."""
+def scratch_server(name: str, checks_rights: bool = False) -> Iterator[list[str]]:
+    """Run a server with the database `shop`, and yield the command of a client that reads from stdin.
+
+    MariaDB lets everyone do everything, unless it `checks_rights`.
+    """
     kind = DATABASES[name]
     program = installed(kind.program) or pytest.skip(f"{kind.program} is not installed")
     with tempfile.TemporaryDirectory() as path:
@@ -45,7 +48,7 @@ def scratch_server(name: str) -> Iterator[list[str]]:
             ),
             "mariadb": (
                 [
-                    *kind.options,
+                    *(o for o in kind.options if o != "--skip-grant-tables" or not checks_rights),
                     f"--datadir={path}/data",
                     "--skip-networking",
                     f"--user={getuser()}",
@@ -55,6 +58,7 @@ def scratch_server(name: str) -> Iterator[list[str]]:
                         "mariadb",
                         "--no-defaults",
                         f"--socket={path}/data/db.sock",
+                        "--user=root",
                         "--batch",
                         "--raw",
                     ),

@@ -450,8 +450,8 @@ NAMES: dict[str, dict[str, str]] = {
         "Turns": "demi.interpose.asyncio.timers:Turns",
     },
     "demi.authoring.databases": {
-        "DONE": "demi.servers.rows.base:DONE",
-        "shown": "demi.servers.rows.base:shown",
+        "DONE": "demi.databases.rows:DONE",
+        "shown": "demi.databases.rows:shown",
         "place_of_program": "demi.servers.installed:require_program",
     },
     "demi.interpose.black_box": {

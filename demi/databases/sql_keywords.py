@@ -37,3 +37,9 @@ def guess_reads(text: str) -> list[str]:
             name.split(".")[-1].strip('"`') for name in re.findall(r", (\S+?)(?=[ ,]|$)", found[3])
         ]
     return [name.lower() for name in names if name.upper() != "SELECT"]
+
+
+def guess_calls(text: str) -> frozenset[str]:
+    """Return the names that follow CALL or precede a parenthesis, in lower case."""
+    found = re.findall(rf"\bcall\s+{_NAME}|{_NAME}\s*\(", text.lower())
+    return frozenset("".join(names) for names in found)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
-from demi.databases.sql_keywords import guess_reads, guess_writes
+from demi.databases.sql_keywords import guess_calls, guess_reads, guess_writes
 from demi.databases.sql_parser import parse_tables
 
 ANY_TABLE = "*"
@@ -25,7 +25,6 @@ _WITHOUT_ROWS = (
     *("ANALYZE", "VACUUM", "COMMENT", "GRANT", "REVOKE"),
 )
 _QUERIES = ("SELECT", "WITH", "VALUES", "DECLARE", "EXPLAIN")
-_WORD = re.compile(r'"([^"]+)"|`([^`]+)`|\[([^]]+)]|([\w$]+)')
 _COMMENT_OR_VALUE = re.compile(
     r"""("[^"]*"|`[^`]*`)|(--[^\n]*|/\*.*?\*/)"""
     r"""|(?:\b[EXB]|\b_binary ?)?'(?:[^'\\]|''|\\'(?![\s,)]|$)|\\\\|\\)*'"""
@@ -56,8 +55,8 @@ class Statement:
     writes: frozenset[str] = frozenset()
     locks: frozenset[str] = frozenset()
     """The tables that it writes or locks."""
-    words: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
-    """All names in it, in lower case, among which a `Catalog` looks for functions."""
+    calls: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """The names that may be those of functions which it calls."""
 
     @property
     def label(self) -> str:
@@ -103,12 +102,6 @@ def read_tables(sql: str) -> set[str]:
     return {*statement.reads} - statement.writes - {ANY_TABLE}
 
 
-def words_of(sql: str) -> frozenset[str]:
-    """Return all keywords and names in a piece of SQL, in lower case and without their quotes."""
-    quoted = ("".join(found) for found in _WORD.findall(sql.lower()))
-    return frozenset((*quoted, *re.findall(r"\w+", sql.lower())))
-
-
 def _without_values(sql: str) -> str:
     """Return SQL on one line, without comments, and with a question mark for each value."""
     text = _COMMENT_OR_VALUE.sub(lambda found: found[1] or (" " if found[2] else "?"), sql)
@@ -122,7 +115,7 @@ def _parse_text(text: str) -> Statement:
     parts = [_parse_statement(piece.strip()) for piece in pieces]
     main = max(parts, key=lambda part: (bool(part.writes), bool(part.tables)))
     if not main.tables:
-        return replace(main, words=words_of(text) if main.verb not in _DEFINITIONS else frozenset())
+        return replace(main, calls=guess_calls(text) if main.verb in _QUERIES else frozenset())
     return Statement(
         main.verb,
         _shorten(text),
@@ -130,7 +123,7 @@ def _parse_text(text: str) -> Statement:
         frozenset().union(*(part.reads for part in parts)),
         frozenset().union(*(part.writes for part in parts)),
         frozenset().union(*(part.locks for part in parts)),
-        words_of(text),
+        guess_calls(text),
     )
 
 

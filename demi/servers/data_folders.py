@@ -20,10 +20,10 @@ from hashlib import blake2b
 from pathlib import Path
 
 from demi.core.errors import TargetError
+from demi.databases.model import quote_name
 from demi.interpose.processes.launch import ids_of
 from demi.interpose.processes.project_files import copy_data
 from demi.servers.installed import installed
-from demi.servers.rows.base import quote_name
 from demi.servers.sql_scripts import mysql_statements, postgres_statements
 
 SMALL_MARIADB_LOG = "--innodb-log-file-size=4M"

@@ -10,15 +10,15 @@ from getpass import getuser
 from urllib.parse import unquote
 
 from demi.core.errors import TargetError, nearest
+from demi.databases.mysql.rows import MariadbRows
+from demi.databases.postgres.rows import PostgresRows
+from demi.databases.redis.rows import RedisRows
+from demi.databases.rows import StoredRows
 from demi.interpose.processes.program import INSTALLS, Server
 from demi.machine.addresses import is_local
 from demi.servers import data_folders
 from demi.servers.data_folders import Data
 from demi.servers.installed import installed, require_program
-from demi.servers.rows.base import StoredRows
-from demi.servers.rows.mariadb import MariadbRows
-from demi.servers.rows.postgres import PostgresRows
-from demi.servers.rows.redis import RedisRows
 
 
 @dataclass(frozen=True, slots=True)

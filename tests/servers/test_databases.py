@@ -12,12 +12,12 @@ import pytest
 import demi
 from demi.core.events import External, Kind
 from demi.core.target import as_target, configure
+from demi.databases.rows import DONE, shown
 from demi.interpose.processes.project_files import copy_data
 from demi.scheduler.execute import Subject
 from demi.servers.data_folders import Data
 from demi.servers.databases import DatabaseAddress, DatabaseKind, database_kind
 from demi.servers.installed import installed
-from demi.servers.rows.base import DONE, shown
 
 pytestmark = pytest.mark.needs("ptrace")
 

@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 from scratch_servers import run_client, scratch_server
 
+from demi.databases.rows import DONE, is_error_line, shown
 from demi.servers.databases import DATABASES
-from demi.servers.rows.base import DONE, is_error_line, shown
 
 # name -> the setup, a change, and a query whose result a restore must bring back
 POSTGRES = {

@@ -2,7 +2,7 @@
 
 import pytest
 
-from demi.servers.rows.redis import TABLE
+from demi.databases.redis.rows import TABLE
 from demi.webapp.multiprocess.recorded import state_results
 from demi.webapp.multiprocess.traffic import (
     PreparedStatements,

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from demi.core.errors import TargetError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step
+from demi.databases.rows import DONE, KEPT, StoredRows, is_error_line, shown
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
@@ -37,7 +38,6 @@ from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
-from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS

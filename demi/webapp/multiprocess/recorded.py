@@ -10,12 +10,12 @@ from typing import Any
 
 from demi.core.invariant import Detail, Memory, View
 from demi.core.target import Config
+from demi.databases.redis.rows import TABLE as REDIS_KEYS
 from demi.history.operations import INVOKE
 from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, ServiceRun
 from demi.history.serial_invariant import Serial
 from demi.history.serial_runs import SequentialRunNotRecorded
 from demi.importers.http_session import HttpSession
-from demi.servers.rows.redis import TABLE as REDIS_KEYS
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import CLIENTS, GRADED_RULES, RULES
 from demi.webapp.multiprocess.task_queues import is_bookkeeping_key

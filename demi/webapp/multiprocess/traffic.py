@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from demi.databases.wire import PostgresStatements
 from demi.interpose.framing.base import FramingError
 from demi.interpose.framing.databases import postgres_messages
 from demi.webapp.accesses import Access, redis_accesses, sql_accesses
@@ -22,18 +24,16 @@ class PreparedStatements:
     """Remembers the text of PostgreSQL's prepared statements, which later messages only name."""
 
     def __init__(self) -> None:
-        self._texts: dict[tuple[object, bytes], str] = {}
+        self._connections: defaultdict[object, PostgresStatements] = defaultdict(PostgresStatements)
 
     def read(self, connection: object, data: bytes) -> str | None:
         """Note what a client's message prepares, and return the statement that it executes, if any."""
         executed = None
         with suppress(FramingError):  # the first message of a connection has another form
             for kind, body, _ in postgres_messages(data):
-                first, second, *_ = *body.split(b"\0", 2), b""
-                if kind == ord("P"):
-                    self._texts[connection, first] = second.decode("utf-8", "replace")
-                elif kind == ord("B"):
-                    executed = self._texts.get((connection, second))
+                sql = self._connections[connection].read(bytes([kind]), body)
+                if kind == ord("B"):
+                    executed = sql or None
         return executed
 
 

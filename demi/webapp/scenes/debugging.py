@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from demi.databases.model import SceneError
 from demi.databases.statements import TRANSACTION_ENDS
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Replayed, replay
 from demi.trace.model import Trace
 from demi.webapp.scenes.capture.gate import DEBUGGER_QUIT
 from demi.webapp.scenes.execution import Breakpoint
-from demi.webapp.scenes.messages import SceneError
 from demi.webapp.scenes.world import SceneWorld
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
+from demi.databases.model import SceneError
 from demi.databases.statements import ANY_TABLE
-from demi.webapp.scenes.messages import Request, Response, SceneError, StartWorker
+from demi.webapp.scenes.messages import Request, Response, StartWorker
 from demi.webapp.scenes.racing_request import Access, RacingRequest
 from demi.webapp.scenes.scene import Scene, StartState, Tables
 
@@ -102,7 +103,6 @@ class Execution:
         if statement.tables or (statement.ends_transaction and access.held_locks):
             self.accesses.append(access)
         link.locks = set() if statement.ends_transaction else {*access.held_locks, *statement.locks}
-        link.database.written |= statement.writes
         if len(self.accesses) > MAX_STATEMENTS:
             raise SceneError(f"its requests send more than {MAX_STATEMENTS:,} statements")
 

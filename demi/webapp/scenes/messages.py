@@ -11,12 +11,11 @@ from typing import Any
 import msgspec
 from msgspec import Struct, field
 
-from demi.core.errors import TargetError
+from demi.databases.model import Login, SceneError, Snapshot
 from demi.webapp.outside.stub import StubRule
 
 TARGET_NAME = "pytest-races"
 """The target that the traces of races name."""
-SQLITE, POSTGRES, MYSQL, REDIS = "SQLite", "PostgreSQL", "MySQL", "Redis"
 FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""
 FIRST_REFUSAL_STATUS, FIRST_ERROR_STATUS = 400, 500
@@ -27,47 +26,11 @@ REPLAY_VARIABLE = "DEMI_RACES_REPLAY"
 """Tells a test process the descriptor of its channel to `demi replay`, and which scenes to take."""
 
 
-class SceneError(TargetError):
-    """A scene cannot be raced. `reason` completes the sentence "It was skipped because ..."."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(reason)
-        self.reason = reason
-
-
 class StaleWorkerError(SceneError):
     """A worker that has served a request before no longer behaves like a new one."""
 
     def __init__(self) -> None:
         super().__init__("a reused worker has kept state from an earlier request")
-
-
-class Address(Struct, frozen=True):
-    """Where a database of the tests is. For SQLite, `database` is the path or the in-memory name."""
-
-    engine: str
-    database: str
-    host: str = ""
-    port: int = 0
-    user: str = ""
-    password: str = ""
-
-    @property
-    def key(self) -> str:
-        """The name by which a worker looks up its private copy of this database."""
-        return f"{self.engine}:{self.database}"
-
-
-class Snapshot(Struct):
-    """The content of a database at one moment."""
-
-    address: Address
-    schema: list[str] = []
-    """The statements that create the schema on a server."""
-    tables: dict[str, bytes] = {}
-    """The content of each table, in a form that only the engine's own module reads."""
-    counters: dict[str, int] = {}
-    """The next value of each sequence or auto-increment column."""
 
 
 class Request(Struct):
@@ -222,6 +185,8 @@ class PrepareScene(Struct, tag=True):
     """The folder of the SQLite copies."""
     imported: list[str]
     stub_rules: list[StubRule]
+    logins: dict[str, Login] = {}
+    """The accounts that have rights only on a copy, by `Address.key`."""
 
 
 class StartWorker(Struct, tag=True):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity, Violation
+from demi.databases.model import SceneError
 from demi.history.serial import OTHERS
 from demi.trace.codec import encode
 from demi.trace.model import Trace
@@ -18,7 +19,6 @@ from demi.webapp.scenes.messages import (
     FUNCTION,
     Race,
     RaceOptions,
-    SceneError,
     SceneReport,
     Skip,
     StaleWorkerError,

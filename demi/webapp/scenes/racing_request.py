@@ -8,13 +8,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
-from demi.databases.statements import Statement, parse_sql
+from demi.databases.model import SceneError
+from demi.databases.sqlite import SqliteCopy
+from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.base import Link, ProxyLink, wait_readable
-from demi.webapp.scenes.databases.sqlite import SqliteCopy, SqliteLink
+from demi.webapp.scenes.databases.proxy import accept_link
+from demi.webapp.scenes.databases.sqlite import SqliteLink
 from demi.webapp.scenes.messages import (
     DatabaseCall,
     Response,
-    SceneError,
     SqliteOutcome,
     SqliteStatement,
     StartWorker,
@@ -133,7 +135,7 @@ class RacingRequest:
         elif ready[0] in ends:
             self._relay_bytes(ready[0], ends[ready[0]])
         else:
-            self._proxies.append(self._scene.listeners[ready[0]].link(ready[0].accept()[0]))
+            self._proxies.append(accept_link(ready[0], self._scene.listeners[ready[0]]))
         return True
 
     def _relay_bytes(self, end: socket.socket, link: ProxyLink) -> None:
@@ -153,7 +155,8 @@ class RacingRequest:
             case DatabaseCall() as call:
                 self._call = call
             case SqliteStatement(database, sql):
-                self._sqlite[database].statement = parse_sql(sql)
+                link = self._sqlite[database]
+                link.statement = link.database.describe(sql)
             case SqliteOutcome() as outcome:
                 next(link for link in self._sqlite.values() if link.is_running).finish(outcome)
             case Response() as response:

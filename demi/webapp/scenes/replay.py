@@ -17,12 +17,12 @@ import msgspec
 from demi.core.errors import TargetError
 from demi.core.invariant import Invariant
 from demi.core.target import Config, Target
+from demi.databases.model import SceneError
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
     TARGET_NAME,
     Channel,
-    SceneError,
     SceneOffer,
     SceneReport,
 )

@@ -8,21 +8,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from demi.confinement.scratch import ScratchFolder
+from demi.databases.copies import DatabaseCopy, ServerCopy
+from demi.databases.drivers import QueryError
+from demi.databases.model import POSTGRES, REDIS, SQLITE, Row, SceneError, Snapshot, statement_name
+from demi.databases.mysql.copy import MysqlCopy
+from demi.databases.postgres.copy import PostgresCopy
+from demi.databases.redis.copy import RedisCopy
+from demi.databases.sqlite import SqliteCopy
+from demi.servers.installed import installed
 from demi.webapp.outside.rules import load_rules
-from demi.webapp.scenes.databases.base import DatabaseCopy, Row, ServerCopy, statement_name
-from demi.webapp.scenes.databases.mysql import MysqlCopy
-from demi.webapp.scenes.databases.postgres import PostgresCopy
-from demi.webapp.scenes.databases.redis import RedisCopy
-from demi.webapp.scenes.databases.sqlite import SqliteCopy
-from demi.webapp.scenes.messages import (
-    POSTGRES,
-    REDIS,
-    SQLITE,
-    Channel,
-    PrepareScene,
-    SceneOffer,
-    Snapshot,
-)
+from demi.webapp.scenes.messages import Channel, PrepareScene, SceneOffer
 from demi.webapp.scenes.workers import Workers
 
 Tables = dict[str, list[Row]]
@@ -34,35 +29,47 @@ class Copies:
     def __init__(self) -> None:
         self._scratch = ScratchFolder("demi-races-")
         self.folder = self._scratch.path
-        self._copies: dict[str, tuple[DatabaseCopy, list[str]]] = {}
+        self._copies: dict[str, tuple[DatabaseCopy, object]] = {}
         self._made = 0
+        self.guesses_tables = False
+        """Statements are described as they were when an old trace was recorded."""
 
-    def ensure_copy(self, snapshot: Snapshot) -> DatabaseCopy:
-        """Return a copy with the schema of a snapshot, making a new one if necessary."""
+    def _ensure_copy(self, snapshot: Snapshot) -> DatabaseCopy:
+        """Return the copy for a snapshot, making a new one if necessary."""
         address = snapshot.address
-        copy, schema = self._copies.get(address.key, (None, None))
-        if isinstance(copy, ServerCopy) and (copy.address, schema) == (address, snapshot.schema):
-            return copy
+        if address.key in self._copies:
+            return self._copies[address.key][0]
         self._made += 1
         path = self.folder / f"copy{self._made}"
+        copy: DatabaseCopy
         if address.engine == SQLITE:
             copy = SqliteCopy(snapshot, path)
         elif address.engine == REDIS:
-            copy = RedisCopy(snapshot, path)
+            program = installed("redis-server") or installed("valkey-server")
+            if program is None:
+                raise SceneError("a private copy of Redis needs the program redis-server")
+            copy = RedisCopy(snapshot, path, program)
         else:
             copy = PostgresCopy(snapshot) if address.engine == POSTGRES else MysqlCopy(snapshot)
-        self._copies[address.key] = copy, snapshot.schema
+        copy.guesses_tables = self.guesses_tables
+        self._copies[address.key] = copy, (snapshot.schema, snapshot.objects)
         return copy
 
     def prepare(self, snapshots: Sequence[Snapshot]) -> list[DatabaseCopy]:
         """Return a copy for each snapshot, and remove those that the scene replaces."""
-        schemas = {snapshot.address: snapshot.schema for snapshot in snapshots}
+        schemas = {each.address: (each.schema, each.objects) for each in snapshots}
         engines = {address.engine for address in schemas}
         for key, (copy, schema) in list(self._copies.items()):
             is_outdated = copy.address.engine in engines and schemas.get(copy.address) != schema
             if is_outdated or not isinstance(copy, ServerCopy):
                 self._copies.pop(key)[0].close()
-        return [self.ensure_copy(snapshot) for snapshot in snapshots]
+        return [self._ensure_copy(snapshot) for snapshot in snapshots]
+
+    def end_scene(self) -> None:
+        """Remove the copies that would be in the way of the tests."""
+        for key, (copy, _) in list(self._copies.items()):
+            if isinstance(copy, ServerCopy) and not copy.can_be_kept:
+                self._copies.pop(key)[0].close()
 
     def close(self) -> None:
         """Remove all copies."""
@@ -89,16 +96,21 @@ class Scene:
         self.observed, self.neighbours = offer.observed, offer.neighbours
         self.runs = 0
         self.workers = Workers(fork)
+        self._copies = copies
         self.databases: dict[str, DatabaseCopy] = {}
         """The copies, by the name of their node."""
         snapshots = {}
         ordered = sorted(offer.snapshots, key=lambda snapshot: snapshot.address.engine == REDIS)
-        for snapshot, copy in zip(ordered, copies.prepare(ordered), strict=True):
-            stem = "redis" if snapshot.address.engine == REDIS else "db"
-            count = sum(name.startswith(stem) for name in self.databases)
-            name = f"{stem}{count + 1}" if count else stem
-            self.databases[name], snapshots[name] = copy, snapshot
-        self.start = self._start_state(snapshots)
+        try:
+            for snapshot, copy in zip(ordered, copies.prepare(ordered), strict=True):
+                stem = "redis" if snapshot.address.engine == REDIS else "db"
+                count = sum(name.startswith(stem) for name in self.databases)
+                name = f"{stem}{count + 1}" if count else stem
+                self.databases[name], snapshots[name] = copy, snapshot
+            self.start = self._start_state(snapshots)
+        except SceneError:
+            copies.end_scene()
+            raise
         self.listeners = {
             socket.create_server(("127.0.0.1", 0)): copy
             for copy in self.databases.values()
@@ -110,9 +122,9 @@ class Scene:
             if isinstance(copy, SqliteCopy)
         }
         ports = {copy.address.key: port.getsockname()[1] for port, copy in self.listeners.items()}
-        fork.send(
-            PrepareScene(paths, ports, str(copies.folder), offer.imported, load_rules(Path.cwd()))
-        )
+        logins = {copy.address.key: copy.login for copy in self.listeners.values() if copy.login}
+        rules = load_rules(Path.cwd())
+        fork.send(PrepareScene(paths, ports, str(copies.folder), offer.imported, rules, logins))
 
     def restore(self, snapshots: Mapping[str, Snapshot]) -> None:
         """Put each copy into the state of its snapshot."""
@@ -128,16 +140,22 @@ class Scene:
 
     def capture(self, start: StartState, tables: Collection[str] | None = None) -> StartState:
         """Return `start` with what the last run has changed in these tables, or in all."""
-        snapshots = {}
+        chosen, with_parents = {}, {}
         for name, copy in self.databases.items():
-            kept = [
-                t for t in copy.changed_tables() if tables is None or statement_name(t) in tables
-            ]
-            snapshots[name] = copy.capture(start.snapshots[name], kept)
-        return self._start_state(snapshots)
+            changed = copy.changed_tables()
+            kept = [table for table in changed if tables is None or statement_name(table) in tables]
+            parents = [table for table in changed if set(kept) & {*copy.with_dependents([table])}]
+            chosen[name] = with_parents[name] = copy.capture(start.snapshots[name], kept)
+            if parents != kept:
+                with_parents[name] = copy.capture(start.snapshots[name], parents)
+        try:
+            return self._start_state(chosen)
+        except QueryError:  # A kept row refers to a new row of another table.
+            return self._start_state(with_parents)
 
     def close(self) -> None:
         """End the fork and its workers. The copies stay for the next scene."""
         self.workers.close()
         for listener in self.listeners:
             listener.close()
+        self._copies.end_scene()

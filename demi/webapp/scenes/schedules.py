@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from demi.core.events import Event
 from demi.core.world import Step, World
+from demi.databases.model import SQLITE
 from demi.databases.statements import Statement
-from demi.webapp.scenes.messages import SQLITE
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.world import SceneWorld
 

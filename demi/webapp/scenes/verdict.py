@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from demi.core.invariant import Detail, Violation
+from demi.databases.model import SQLITE, statement_name
 from demi.history.anomaly import RACE, Anomaly, Grade
 from demi.history.grading import GradedChecker
 from demi.history.racing import name_sources
 from demi.history.serial import OTHERS, TABLE, HttpResult, Scenario, ServiceRun, Statement
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.results import outgoing_results
-from demi.webapp.scenes.databases.base import statement_name
 from demi.webapp.scenes.execution import RunRecord
-from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, SQLITE, Request, Response
+from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, Request, Response
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.scene import Scene, StartState
 from demi.webapp.scenes.world import REQUEST_NODES

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from demi.databases.model import SceneError
 from demi.webapp.scenes.messages import (
     Channel,
     Message,
-    SceneError,
     StaleWorkerError,
     StartWorker,
     StopWorker,

@@ -15,10 +15,11 @@ from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.invariant import View
 from demi.core.world import Capabilities, Step
+from demi.databases.model import SQLITE
 from demi.databases.statements import ANY_TABLE
 from demi.dpor.dependence import TableAccess
 from demi.webapp.scenes.execution import Breakpoint, Execution
-from demi.webapp.scenes.messages import SQLITE, Request
+from demi.webapp.scenes.messages import Request
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.scene import Scene, StartState
 

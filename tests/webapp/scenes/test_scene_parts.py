@@ -5,11 +5,11 @@ import sqlite3
 import pytest
 
 from demi.core.errors import TargetError
+from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
+from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
 from demi.webapp.scenes import replay
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import is_local
-from demi.webapp.scenes.databases.sqlite import WHOLE_FILE, SqliteCopy
-from demi.webapp.scenes.messages import POSTGRES, SQLITE, Address, Snapshot
 
 
 def test_routes_are_learned_from_path_parameters():
@@ -57,7 +57,6 @@ def test_a_copy_keeps_only_the_chosen_tables_of_a_run(tmp_path):
     assert copy.is_locked()
     worker.commit()
     worker.close()
-    copy.written.add("a")
     assert copy.changed_tables() == ["a", "b"] and not copy.is_locked()
     copy.restore(copy.capture(start, ["a"]))
     assert copy.read(copy.tables) == {"a": [{"id": 1}], "b": []}

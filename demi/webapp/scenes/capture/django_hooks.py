@@ -5,11 +5,14 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from demi.databases.model import MYSQL, POSTGRES, Address, SceneError, Snapshot
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
-from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, SceneError, Snapshot
 
 _ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306)}
+_PLACE_OPTIONS: tuple[str, ...] = (
+    *("pool", "sslmode", "ssl", "ssl_mode", "unix_socket", "host", "hostaddr", "port"),
+)
 
 
 class DjangoSource(Source):
@@ -77,26 +80,14 @@ def _set_up_worker(gate: Gate) -> None:
     def redirect(database: Any) -> None:
         """Change a connection's settings so that it connects to the proxy of the database copy."""
         if database.vendor in _ENGINES:
-            port = gate.port_of(_configured_address(database))
-            dropped = (
-                "pool",
-                "sslmode",
-                "ssl",
-                "ssl_mode",
-                "unix_socket",
-                "host",
-                "hostaddr",
-                "port",
-            )
-            options = {
-                k: v for k, v in database.settings_dict["OPTIONS"].items() if k not in dropped
-            }
-            database.settings_dict = {
-                **database.settings_dict,
-                "HOST": "127.0.0.1",
-                "PORT": port,
-                "OPTIONS": options,
-            }
+            address = _configured_address(database)
+            settings = database.settings_dict | {"HOST": "127.0.0.1", "PORT": gate.port_of(address)}
+            dropped = _PLACE_OPTIONS
+            if login := gate.login_of(address):
+                settings |= {"USER": login.user, "PASSWORD": login.password}
+                dropped += ("user", "password", "passwd")
+            options = {k: v for k, v in settings["OPTIONS"].items() if k not in dropped}
+            database.settings_dict = settings | {"OPTIONS": options}
 
     def announce(database: Any) -> None:
         """Tell the scheduler which source line is about to use the database."""

@@ -13,13 +13,13 @@ import warnings
 from contextlib import suppress
 from os import fork, kill, waitpid
 
+from demi.databases.model import SceneError
 from demi.webapp.scenes.capture.sqlite_hooks import keep_inherited_connections
 from demi.webapp.scenes.capture.tracking import TRACKER
 from demi.webapp.scenes.capture.worker import Sender, prepare_workers, run_worker
 from demi.webapp.scenes.messages import (
     Channel,
     PrepareScene,
-    SceneError,
     StartWorker,
     StopWorker,
     WorkerFailure,

@@ -12,6 +12,7 @@ from typing import NoReturn, TypeVar
 
 from msgspec.structs import replace
 
+from demi.databases.model import Address, Login
 from demi.webapp.scenes.capture.call_sites import (
     current_stack,
     describe_frames,
@@ -20,7 +21,6 @@ from demi.webapp.scenes.capture.call_sites import (
 )
 from demi.webapp.scenes.messages import (
     FIRST_ERROR_STATUS,
-    Address,
     Channel,
     DatabaseCall,
     Message,
@@ -88,6 +88,10 @@ class Gate:
         if address.key not in self._scene.ports:
             self.fail(f"a request uses a {address.engine} database that was not copied")
         return self._scene.ports[address.key]
+
+    def login_of(self, address: Address) -> Login | None:
+        """Return the account with which to use the copy of a server, if it has one of its own."""
+        return self._scene.logins.get(address.key)
 
     def sqlite_path(self, address: Address) -> str | None:
         """Return the path of the copy of an SQLite database, or None if it was not copied."""

@@ -15,9 +15,10 @@ from typing import Any
 from demi.confinement.child import confine
 from demi.confinement.clients import loaded_database_clients
 from demi.confinement.policy import Policy
+from demi.databases.model import SceneError
 from demi.interpose.python import filesystem, patching
 from demi.machine.disk import Disk
-from demi.webapp.scenes.messages import Channel, PrepareScene, SceneError
+from demi.webapp.scenes.messages import Channel, PrepareScene
 
 LOOPBACK = "127.0.0.1"
 _LOOKUPS = ("socket.getaddrinfo", "socket.gethostbyname")

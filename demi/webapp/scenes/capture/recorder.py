@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
+from demi.databases.model import SceneError, Snapshot
 from demi.webapp.scenes.capture.fork import SceneFork
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, is_local
 from demi.webapp.scenes.capture.worker import Sender
@@ -19,11 +20,9 @@ from demi.webapp.scenes.messages import (
     Observation,
     RaceOptions,
     Request,
-    SceneError,
     SceneOffer,
     SceneReport,
     Skip,
-    Snapshot,
 )
 
 SCENES_PER_OPERATION = 3

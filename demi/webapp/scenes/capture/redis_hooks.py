@@ -8,12 +8,12 @@ import socket
 import weakref
 from typing import Any
 
+from demi.databases.model import REDIS, Address, Snapshot
+from demi.databases.redis.copy import snapshot_redis
 from demi.databases.statements import parse_redis
 from demi.interpose.framing.databases import Resp, read
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.tracking import TRACKER, Source
-from demi.webapp.scenes.databases.redis import snapshot_redis
-from demi.webapp.scenes.messages import REDIS, Address, Snapshot
 
 
 class RedisSource(Source):

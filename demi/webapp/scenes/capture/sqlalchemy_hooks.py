@@ -14,10 +14,10 @@ import weakref
 from collections.abc import Container
 from typing import Any
 
-from demi.databases.statements import parse_sql
+from demi.databases.model import MYSQL, POSTGRES, Address, Snapshot
+from demi.databases.statements import guess_sql
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
-from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, Snapshot
 
 _ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306), "mariadb": (MYSQL, 3306)}
 _connections: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -120,10 +120,16 @@ def _before_execute(
         source = _sources.get(connection.engine) or SqlalchemySource(connection)
         _sources[connection.engine] = source
         TRACKER.note(source, sql)
-    if (transaction := connection.get_transaction()) is not None:
-        statement = parse_sql(sql)
-        if statement.writes or statement.verb in ("CREATE", "ALTER", "DROP", "SET"):
-            _writers[connection] = weakref.ref(transaction)
+    transaction = connection.get_transaction() if TRACKER.gate is None else None
+    if transaction is not None and _may_write(sql):
+        _writers[connection] = weakref.ref(transaction)
+
+
+def _may_write(sql: str) -> bool:
+    """Return whether a statement may leave something in its transaction. Fixtures send too many to parse."""
+    statement = guess_sql(sql)
+    is_call = statement.verb == "SELECT" and not statement.tables and "(" in sql
+    return bool(statement.writes) or is_call or statement.verb in ("CREATE", "ALTER", "DROP", "SET")
 
 
 def _announce(connection: Any) -> None:
@@ -149,7 +155,8 @@ def _replace_pool(engine: Any, gate: Gate) -> None:
     engine.pool._demi_is_replacement = True
     if engine.dialect.name not in _ENGINES:
         return
-    port = gate.port_of(_configured_address(engine))
+    address = _configured_address(engine)
+    port, login = gate.port_of(address), gate.login_of(address)
 
     def redirect(
         dialect: object, record: object, arguments: object, options: dict[str, object]
@@ -158,6 +165,9 @@ def _replace_pool(engine: Any, gate: Gate) -> None:
         for name in ("sslmode", "ssl", "ssl_context", "unix_socket", "unix_sock", "hostaddr"):
             options.pop(name, None)
         options.update(host="127.0.0.1", port=port)
+        if login is not None:
+            options.pop("passwd", None)
+            options.update(user=login.user, password=login.password)
 
     sqlalchemy.event.listen(engine, "do_connect", redirect)
 

@@ -13,9 +13,9 @@ from functools import cache
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from demi.databases.model import SQLITE, Address, SceneError, Snapshot
+from demi.databases.sqlite import WHOLE_FILE
 from demi.webapp.scenes.capture.tracking import TRACKER, Source
-from demi.webapp.scenes.databases.sqlite import WHOLE_FILE
-from demi.webapp.scenes.messages import SQLITE, Address, SceneError, Snapshot
 
 MAX_DATABASE_BYTES = 200_000_000
 _connect = sqlite3.connect

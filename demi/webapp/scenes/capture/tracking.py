@@ -16,8 +16,10 @@ from ipaddress import ip_address
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from demi.databases.catalog import Catalog
+from demi.databases.model import POSTGRES, Address, Snapshot
 from demi.databases.statements import Statement, parse_sql
-from demi.webapp.scenes.messages import POSTGRES, Address, Observation, Snapshot
+from demi.webapp.scenes.messages import Observation
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.capture.gate import Gate
@@ -49,17 +51,21 @@ class Tracker:
         """What hooks do in a worker after a successful request. The result may be awaitable."""
         self.on_first_use: Callable[[Source], None] = lambda source: None
         """Is called before the observed request sends its first statement to a database."""
+        self.catalogs: dict[str, Catalog] = {}
+        """The schema of each database server at its last snapshot, by `Address.key`."""
 
     def note(self, source: Source, statement: str | Statement) -> None:
         """Record that a statement is about to be sent to a database in the test process."""
         if self.is_paused or (observation := self.observation) is None:
             return
-        parsed = parse_sql(statement) if isinstance(statement, str) else statement
-        observation.reads |= parsed.reads
-        observation.writes |= {(parsed.verb, table) for table in parsed.writes}
         if source.address.key not in observation.databases:
             observation.databases.append(source.address.key)
             self.on_first_use(source)
+        parsed = parse_sql(statement) if isinstance(statement, str) else statement
+        if catalog := self.catalogs.get(source.address.key):
+            parsed = catalog.resolve(parsed)
+        observation.reads |= parsed.reads
+        observation.writes |= {(parsed.verb, table) for table in parsed.writes}
 
 
 TRACKER = Tracker()
@@ -75,15 +81,18 @@ def is_local(address: Address) -> bool:
 
 def snapshot_server(address: Address, open_transaction: Any = None) -> Snapshot:
     """Read an SQL server through the DB-API connection of an open transaction, or through a new one."""
-    from demi.webapp.scenes.databases.drivers import OwnConnection
-    from demi.webapp.scenes.databases.mysql import snapshot_mysql
-    from demi.webapp.scenes.databases.postgres_snapshot import snapshot_postgres
+    from demi.databases.drivers import OwnConnection
+    from demi.databases.mysql.snapshot import snapshot_mysql
+    from demi.databases.postgres.snapshot import snapshot_postgres
 
     def read(query: Callable[[str], list[tuple[Any, ...]]]) -> Snapshot:
         """Take a snapshot of the PostgreSQL or MySQL database with this query function."""
         if address.engine == POSTGRES:
-            return snapshot_postgres(address, query, open_transaction is not None)
-        return snapshot_mysql(address, query)
+            snapshot = snapshot_postgres(address, query, open_transaction is not None)
+        else:
+            snapshot = snapshot_mysql(address, query)
+        TRACKER.catalogs[address.key] = Catalog(snapshot.objects)
+        return snapshot
 
     def query_in_transaction(sql: str) -> list[tuple[Any, ...]]:
         """Run a query inside the test's open transaction, and return its rows."""

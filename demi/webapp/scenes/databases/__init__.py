@@ -1,1 +1,1 @@
-"""Snapshots of a test's databases, private copies of them, and the proxies that lead workers there."""
+"""Relay the connections of workers to the database copies, one statement at a time."""

@@ -1,4 +1,4 @@
-"""Define what the world needs from a private copy of a database and from a connection to it."""
+"""Define a worker's connection to a database copy, whose statements are held until their turn."""
 
 from __future__ import annotations
 
@@ -6,87 +6,14 @@ import select
 import socket
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
-from demi.databases.statements import ANY_TABLE, Statement
-from demi.webapp.scenes.messages import Address, Snapshot
+from demi.databases.copies import DatabaseCopy
+from demi.databases.statements import Statement
 
-Row = dict[str, Any]
-Query = Callable[[str], list[tuple[Any, ...]]]
-"""Executes one statement without parameters and returns its rows."""
-COPY_PREFIX = "demi_scene_"
 SOCKET_TIMEOUT_SECONDS = 60.0
-
-
-class DatabaseCopy(ABC):
-    """A database that demi owns, which can be put into the state of any snapshot with the same schema."""
-
-    product: str
-    """The name and version of the engine."""
-    isolation: str = ""
-
-    def __init__(self, address: Address) -> None:
-        self.address = address
-        self.tables: list[str] = []
-        self.references: dict[str, dict[str, str]] = {}
-        """For each table, the table that each of its foreign key columns points to."""
-        self.has_triggers = False
-        self.written: set[str] = set()
-        """The tables that statements have written since the last restore."""
-
-    @abstractmethod
-    def restore(self, snapshot: Snapshot) -> None:
-        """Put the copy into the state of the snapshot."""
-
-    @abstractmethod
-    def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
-        """Return the committed rows of these tables as JSON values."""
-
-    @abstractmethod
-    def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
-        """Return `start` with these tables replaced by their present content."""
-
-    @abstractmethod
-    def close(self) -> None:
-        """Remove the copy."""
-
-    def changed_tables(self) -> list[str]:
-        """Return the tables that may differ from the last restored snapshot."""
-        if self.written and (self.has_triggers or ANY_TABLE in self.written):
-            return self.tables
-        named = [table for table in self.tables if statement_name(table) in self.written]
-        return self.with_dependents(named)
-
-    def indirectly_written(self, written: Collection[str]) -> set[str]:
-        """Return the tables that writing these may change through triggers and foreign keys."""
-        if written and self.has_triggers:
-            return {ANY_TABLE}
-        named = [table for table in self.tables if statement_name(table) in written]
-        return set(map(statement_name, self.with_dependents(named)))
-
-    def with_dependents(self, tables: Iterable[str]) -> list[str]:
-        """Add the tables that a cascading foreign key can reach from these."""
-        found = set(tables)
-        while more := {
-            table for table, columns in self.references.items() if found & set(columns.values())
-        }.difference(found):
-            found |= more
-        return sorted(found)
-
-
-def statement_name(table: str) -> str:
-    """Return the name under which a `Statement` knows a table."""
-    return table.rpartition(".")[2].lower()
-
-
-class ServerCopy(DatabaseCopy):
-    """A copy on a database server, which workers reach through a proxy."""
-
-    @abstractmethod
-    def link(self, client: socket.socket) -> ProxyLink:
-        """Connect a worker's socket to the copy."""
 
 
 class Link(ABC):
@@ -194,8 +121,3 @@ def connect_socket(host: str, port: int, unix_path: str) -> socket.socket:
     server = socket.socket(socket.AF_UNIX)
     server.connect(unix_path)
     return server
-
-
-def quote_name(name: str, mark: str = '"') -> str:
-    """Quote an SQL identifier."""
-    return mark + name.replace(mark, mark * 2) + mark

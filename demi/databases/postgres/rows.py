@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 
-from demi.servers.rows.base import DONE, KEPT, Ask
+from demi.databases.rows import DONE, KEPT, Ask
 
 # ONLY appears in every statement: without it, the rows of inheriting tables would count twice.
 _RELATIONS = f"""

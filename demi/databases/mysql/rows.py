@@ -6,7 +6,8 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from demi.servers.rows.base import DONE, KEPT, Ask, quote_name
+from demi.databases.model import quote_name
+from demi.databases.rows import DONE, KEPT, Ask
 
 # JSON aggregates are cut at this length, by default at 1 MB, which would hide rows.
 _NO_TRUNCATION = "set group_concat_max_len = 1073741824"

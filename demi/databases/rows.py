@@ -1,4 +1,9 @@
-"""Define the interface for saving, reading and restoring what a database server stores."""
+"""Define how the rows of a simulated database server are saved, read and restored.
+
+A server has many tables and few rows after its start, so restoring the rows between two runs is about a
+hundred times cheaper than another start. The `rows` module of each engine talks to the server through its
+ordinary command-line client, in the simulation, where no driver can connect.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +53,3 @@ def shown(rows: StoredRows, ask: Ask) -> dict[str, object]:
 def is_error_line(line: str) -> bool:
     """Return whether a client's output line reports an error. Data is always printed as JSON."""
     return "ERR" in line and not line.startswith(("{", "["))
-
-
-def quote_name(name: str, mark: str = '"') -> str:
-    """Quote the name of a table, column or schema for SQL."""
-    return mark + name.replace(mark, mark * 2) + mark

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from demi.servers.rows.base import DONE, KEPT, Ask
+from demi.databases.rows import DONE, KEPT, Ask
 
 TABLE = "redis keys"
 """All keys are rows of this one table. A key such as `cart:<uuid>` is generated, so it cannot name one."""

@@ -9,7 +9,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
-from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, SceneError
+from demi.databases.model import MYSQL, POSTGRES, Address, SceneError
 
 DRIVERS = {
     POSTGRES: ("psycopg", "psycopg2", "pg8000", "asyncpg"),
@@ -17,10 +17,18 @@ DRIVERS = {
 }
 
 
+class QueryError(SceneError):
+    """A server has refused a connection or a statement of demi's own. `message` is its answer."""
+
+    def __init__(self, engine: str, message: str) -> None:
+        super().__init__(f"{engine} cannot be copied: {message}")
+        self.message = message
+
+
 class OwnConnection:
     """A database connection that demi itself opens, in autocommit mode.
 
-    Every error of the driver becomes a `SceneError`.
+    Every error of the driver becomes a `QueryError`.
     """
 
     def __init__(self, address: Address, database: str) -> None:
@@ -53,7 +61,7 @@ class OwnConnection:
             self._loop.close()
 
     def _call(self, action: Callable[[], object]) -> Any:
-        """Run a call of a synchronous or asynchronous driver, converting its errors to `SceneError`."""
+        """Run a call of a synchronous or asynchronous driver, converting its errors to `QueryError`."""
 
         async def call() -> Any:
             """Run the action, and await its result if the driver is asynchronous."""
@@ -68,7 +76,7 @@ class OwnConnection:
                 return thread.submit(self._loop.run_until_complete, call()).result()
         except Exception as error:
             message = " ".join(str(error).split())[:200]
-            raise SceneError(f"{self._engine} cannot be copied: {message}") from error
+            raise QueryError(self._engine, message) from error
 
 
 def _connect_options(driver: str, address: Address, database: str) -> dict[str, Any]:

@@ -1,0 +1,1 @@
+"""Copy, restore and compare the contents of MySQL and MariaDB."""
