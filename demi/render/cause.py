@@ -40,6 +40,7 @@ from demi.render.cells import brief, safe
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.stale_reads import RaceFinder
+from demi.render.value_story import has_value_story
 from demi.trace.locations import Location, SourceFiles, SourceLine, locations_in
 from demi.trace.model import Entry, Trace
 
@@ -105,7 +106,8 @@ def find_cause(trace: Trace) -> Cause:
     if statements := racing_statements(trace):
         return Cause(listed_pattern(violation), statements)
     race = _race_in_messages(trace, violation)
-    unfinished = locations_in(trace.footer.extra)
+    # Where threads sleep long after a value was lost says nothing about the loss.
+    unfinished = [] if has_value_story(trace) else locations_in(trace.footer.extra)
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
     waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]

@@ -23,6 +23,7 @@ from demi.render.conflicts import Conversations, unrelated_statements
 from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.render.turning_points import find_turning_points
+from demi.render.value_story import has_value_story
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
@@ -180,6 +181,9 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
         step for step, entry in enumerate(entries, 1) if _routine_template(entry, arrives)
     } - {*needed}
     rest = frozenset(steps.values()) - quiet
+    if len(rest) > WHOLE_MAX and has_value_story(trace):
+        notes = _cluster_turning_points(trace)
+        return Outline(frozenset([*needed, *notes]), notes=notes)
     if len(rest) > SHOWN_MAX and (around := _conflict_steps(trace, steps, needed, quiet)):
         return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
@@ -263,7 +267,7 @@ def _cluster_turning_points(trace: Trace) -> Mapping[int, Sequence[str]]:
     logging_steps = Counter(entry.name.node for entry in trace if entry.log)
     servers = [node for node, count in logging_steps.items() if count >= LOGGING_STEPS_MIN]
     is_cluster = len(trace) >= CLUSTER_STEPS_MIN and len(servers) >= CLUSTER_SERVERS_MIN
-    return find_turning_points(trace, first_input) if is_cluster else {}
+    return find_turning_points(trace, first_input) if is_cluster or has_value_story(trace) else {}
 
 
 def _conflict_steps(

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from demi.core.events import Kind
+from demi.render.value_story import NUMBERS, cited_values, find_writer, follow_values, has_value_story
 from demi.trace.model import Entry, Trace
 
 RARE_COUNT = 3
@@ -22,13 +23,12 @@ RARE_COUNT = 3
 MAX_FIELD_CHANGES = 4
 MIN_FIELD_MESSAGES = 20
 """A field seldom changes if a node gets it in so many messages, with at most so many changes."""
-MAX_NOTES = 70
+MAX_NOTES, MAX_NOTES_BESIDE_STORY = 70, 24
 ENDING_SHARE = 0.9
 """A frequent line that still appears after this share of the run is shown again there."""
 MAX_VALUE_LENGTH = 24
 
 _DATE_AND_HOUR = re.compile(r"^\W?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:(\d\d:\d\d(?:[.,]\d{1,3})?)\S*")
-_NUMBERS = re.compile(r"\w*\d\w*")
 
 
 class Note(NamedTuple):
@@ -50,11 +50,20 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
         trace: A run with a violation.
         first_fault: The step of its first input or fault. What is frequent before it is routine.
     """
-    words = _NUMBERS.findall(trace.violation.detail.text) if trace.violation else []
-    cited = {word for word in words if len(word) > 5}  # such as a hash, but not a node or a count
     notes = [note for note in _note_new_values(trace.entries) if note.step >= first_fault]
-    notes += _note_log_lines(trace.entries, first_fault, cited)
-    kept = set(sorted(notes, key=lambda note: (note.frequency, -note.step))[:MAX_NOTES])
+    if has_value_story(trace):
+        story = [Note(step, text, 0) for step, text in follow_values(trace)]
+        # The node that logs the value first is the workload's client, whose other lines are routine.
+        writer = f"{find_writer(trace)}: "
+        told = {note.text for note in story}
+        logged = _note_log_lines(trace.entries, first_fault, set())
+        logged = [note for note in logged if not note.text.startswith(writer)]
+        notes += [note for note in logged if note.step >= first_fault and note.text not in told]
+        notes, most = story + notes, len(story) + MAX_NOTES_BESIDE_STORY
+    else:
+        notes += _note_log_lines(trace.entries, first_fault, cited_values(trace))
+        most = MAX_NOTES
+    kept = set(sorted(notes, key=lambda note: (note.frequency, -note.step))[:most])
     lines: defaultdict[int, list[str]] = defaultdict(list)
     for note in notes:
         if note in kept:
@@ -65,8 +74,9 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
 def _note_log_lines(entries: Sequence[Entry], first_fault: int, cited: set[str]) -> list[Note]:
     """Return the rare lines, the first of each frequent kind, and those that the violation cites."""
     lines = [
-        (step, (entry.name.node, _NUMBERS.sub("", line)), line)
+        (step, (entry.name.node, NUMBERS.sub("", line)), line)
         for step, entry in enumerate(entries, 1)
+        if entry.name.kind != Kind.RESTART  # What a server prints when it starts is no news.
         for line in entry.log
     ]
     counts = Counter(kind for _, kind, _ in lines)
@@ -76,7 +86,7 @@ def _note_log_lines(entries: Sequence[Entry], first_fault: int, cited: set[str])
     notes = []
     for step, kind, line in lines:
         text, count = f"{kind[0]}: " + _DATE_AND_HOUR.sub(r"\1", line), counts[kind]
-        if not cited.isdisjoint(_NUMBERS.findall(line)):
+        if not cited.isdisjoint(NUMBERS.findall(line)):
             notes.append(Note(step, text, 0))
         elif count <= RARE_COUNT:
             notes.append(Note(step, text, totals[kind[1]] * (1 if step >= first_fault else 2)))

@@ -24,7 +24,8 @@ from functools import partial
 from typing import Any
 
 from demi.core.branching import shared_start_of
-from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, Wait, parse_id
+from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal
 from demi.minimizer.engine import (
@@ -345,6 +346,10 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
     # An event that moves into a shared warm-up would cost a cold start for every try.
     start = shared_start_of(problem.subject.world)
     first = start.inputs + 1 if start is not None and not start.seeds else 0
+    profile = problem.subject.target.profile(problem.subject.config)
+    waits = [item for item in profile.prefix if isinstance(item, Wait) and item.condition]
+    if waits and profile.strategy == EPISODES:
+        first = max(first, 1)  # A fault that hits a cluster before it has formed is another story.
     for at in range(first, len(problem.best.moments)):
         events = problem.best.moments
         if at >= len(events):  # one was absent
