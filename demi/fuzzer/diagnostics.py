@@ -282,8 +282,11 @@ class ActivityWatch:
         if not seen.runs_with_choice:
             seen.run_digests = {crc32(self._world.digest(), self._order & _BITS): 1}
         seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)
+        # An observer sees a step before the run's log has it, so the last one is checked again.
         seen.open_obligations = {
-            name: 1 for name, (_, memory) in self._owed.items() if memory is not None
+            name: 1
+            for name, (obligation, memory) in self._owed.items()
+            if memory is not None and obligation.check(self._view, memory)[0] is not None
         }
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)

@@ -15,7 +15,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from demi.core.events import Kind
-from demi.render.value_story import NUMBERS, cited_values, find_writer, follow_values, has_value_story
+from demi.render.value_story import (
+    NUMBERS,
+    cited_values,
+    find_writer,
+    follow_values,
+    has_value_story,
+)
 from demi.trace.model import Entry, Trace
 
 RARE_COUNT = 3

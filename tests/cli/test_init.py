@@ -31,7 +31,7 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Demi:
 def test_each_skeleton_finds_its_bug_and_is_clean_when_repaired(installed: Demi, kind: str) -> None:
     if importlib.util.find_spec(NEEDS.get(kind, "demi")) is None:
         pytest.skip(f"needs {NEEDS[kind]}")
-    if kind == "process" and missing()[0]:
+    if kind in ("process", "cluster") and missing()[0]:
         pytest.skip(missing()[0])
     written = installed("init", kind, "mine.py")
     assert written.code == 0, written.text
@@ -42,7 +42,7 @@ def test_each_skeleton_finds_its_bug_and_is_clean_when_repaired(installed: Demi,
     found = installed(*broken.split()[1:], "--seed", 1, "--no-minimize")
     assert found.code == 1, found.text
     assert "VIOLATED" in found.out
-    clean = installed(*repaired.split()[1:], "--seed", 1, "-n", 20)
+    clean = installed(*repaired.split()[1:], "--seed", 1, "-n", 4 if kind == "cluster" else 20)
     assert clean.code == 0, clean.text
 
 

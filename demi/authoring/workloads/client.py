@@ -213,7 +213,7 @@ class Workload:
                     if deadline <= now:
                         del self.pending[client]
                         log(call, UNKNOWN, f"no response within {timeout:g} s")
-                        Client(self, client.server).start(is_set_up=client.is_set_up)
+                        Client(self, client.server, client.operation).start(client.is_set_up)
                 deadlines = [deadline for deadline, _ in self.pending.values()]
             time.sleep(min(deadlines, default=now + timeout) - now)
 
@@ -236,8 +236,9 @@ def describe_error(error: BaseException) -> str:
 class Client:
     """One thread that works with one server, until an operation times out."""
 
-    def __init__(self, workload: Workload, server: str) -> None:
+    def __init__(self, workload: Workload, server: str, timed_out: str = "") -> None:
         self.workload, self.server, self.is_set_up = workload, server, False
+        self.operation, self._timed_out = "", timed_out
         self._plan = workload.plan
         self._random = random.Random()  # Under demi, its seed comes from the seed of the run.
         self._connection: Any = None
@@ -332,7 +333,10 @@ class Client:
         self, name: str, shape: tuple[Callable[[Any], Any], str] | None = None, **arguments: Any
     ) -> tuple[str, Any]:
         """Perform and log an operation, and return its status and its result."""
-        workload = self.workload
+        workload, self.operation = self.workload, name
+        timed_out, self._timed_out = self._timed_out, ""
+        if name == timed_out:  # While reads time out, the writes after them must still be tried.
+            return UNKNOWN, None
         call = f"{self.server} {name}({json.dumps([*arguments.values()])[1:-1]})"
         with workload.lock:
             workload.pending[self] = time.monotonic() + self._plan["timeout"], call

@@ -24,7 +24,15 @@ from functools import partial
 from typing import Any
 
 from demi.core.branching import shared_start_of
-from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, Wait, parse_id
+from demi.core.events import (
+    FIRST_EXTERNAL,
+    INTERRUPT,
+    NEXT_TURN,
+    TIME_PASSES,
+    Event,
+    Wait,
+    parse_id,
+)
 from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal

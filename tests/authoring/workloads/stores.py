@@ -1,0 +1,53 @@
+"""The targets of `store.py`, one for each workload."""
+
+from store import ask
+
+import demi
+
+
+def server(defect):
+    return f"python3 -S store.py {{n1}} {defect}"
+
+
+async def read_all(host):
+    return ask(host, "all")
+
+
+def make(name, **operations):
+    return demi.replicated(
+        name,
+        dict.fromkeys(("n1", "n2", "n3"), server),
+        settings={"defect": ""},
+        framing={7070: demi.Lines()},
+        period=2,
+        recovery=15,
+        startup=10,
+        steps=700,
+        **operations,
+    )
+
+
+def add(host, value):
+    ask(host, "add", value)
+
+
+as_set = make("as_set", add=add, read=read_all)
+as_log = make("as_log", append=add, read=read_all, fresh_reads=True, exactly_once=True)
+as_register = make(
+    "as_register",
+    write=lambda host, key, value: ask(host, "put", key, value),
+    read=lambda host, key: ask(host, "get", key),
+)
+as_queue = make(
+    "as_queue", connect=lambda host: host, enqueue=add, dequeue=lambda client: ask(client, "take")
+)
+as_lock = make(
+    "as_lock",
+    acquire=lambda host, owner: ask(host, "acquire", owner),
+    release=lambda host, owner: ask(host, "release", owner),
+)
+as_transactions = make("as_transactions", transact=lambda host, steps: ask(host, "transact", steps))
+
+never_set_up = make("never_set_up", setup=lambda: 1 / 0, add=add, read=read_all)
+always_failing = make("always_failing", add="sh -c 'echo read-only >&2; exit 3'", read=read_all)
+wrong_shape = make("wrong_shape", add=add, read=lambda: {"values": []})

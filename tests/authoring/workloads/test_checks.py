@@ -1,0 +1,148 @@
+"""The checkers of the workloads, on histories that are written as the client logs them."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from demi.authoring.workloads.checks import CHECKERS, Promises
+from demi.authoring.workloads.client import CommandOutput, from_ranges, to_ranges
+
+FAULT = "fault"
+
+
+def ledger(kind, *steps, **promises):
+    """Return the ledger after some steps. `a add(1) ok` stands for the beginning and the end of a call."""
+    made = CHECKERS[kind](("a", "b"), Promises(**promises))
+    for step in steps:
+        if step == FAULT:
+            made.last_fault = made.position
+            continue
+        call = step[: step.index(") ") + 1]
+        if step.partition(" ")[0] not in made.pending and not step.endswith("begins"):
+            made.add_line(f"{call} begins")
+        made.add_line(step)
+    return made
+
+
+def read(server, values):
+    return f'{server} read() ok: "{values}"'
+
+
+@pytest.mark.parametrize(
+    ("steps", "key"),
+    [
+        (["a add(1) ok", read("a", "1"), FAULT, read("a", ""), read("b", "")], "read, then lost"),
+        (["a add(1) ok", FAULT, read("a", ""), read("b", "")], "never read"),
+        (["a add(1) ok", FAULT, read("a", "1"), read("b", "")], "missing on a server"),
+        (["a add(1) ok", read("b", ""), read("b", "")], "never read"),
+        (["a add(1) ok", read("b", "")], None),
+        (["a add(1) unknown: timeout", FAULT, read("a", ""), read("b", "")], None),
+        (["a add(1) fails: refused", FAULT, read("a", "")], None),
+        ([FAULT, "b read() begins", "a add(1) ok", FAULT, read("b", "")], None),
+        (["a add(1) ok", FAULT, read("b", ""), read("b", "1")], None),
+    ],
+)
+def test_the_class_of_a_loss(steps, key):
+    checked = ledger("set", *steps)
+    assert (getattr(checked.find_loss(), "key", None), checked.anomaly) == (key, None)
+
+
+APPEND = 'a transact([["append", "k1", 1]]) ok: [["append", "k1", 1]]'
+READ_NOTHING = 'b transact([["r", "k1", null]]) ok: [["r", "k1", []]]'
+
+
+@pytest.mark.parametrize(
+    ("kind", "steps", "promises", "key"),
+    [
+        ("set", [read("a", "7")], {}, "never written"),
+        ("set", ["a add(1) fails: refused", read("a", "1")], {}, "refused, then read"),
+        ("set", ["a add(1) unknown: timeout", read("a", ""), read("a", "1")], {}, None),
+        ("set", ["a add(1) ok", read("b", "")], {"fresh_reads": True}, "stale read"),
+        ("set", ["b read() begins", "a add(1) ok", read("b", "")], {"fresh_reads": True}, None),
+        ("log", ["a append(1) ok", read("a", "1 1")], {"exactly_once": True}, "duplicate"),
+        ("log", ["a append(1) ok", read("a", "1 1")], {}, None),
+        (
+            "log",
+            ["a append(1) ok", "b append(2) ok", read("a", "1-2"), read("b", "2 1")],
+            {},
+            "order",
+        ),
+        ("log", ["a append(1) ok", "b append(2) ok", read("a", "1-2"), read("b", "2")], {}, None),
+        (
+            "queue",
+            ["a enqueue(1) ok", *["a dequeue() ok: 1"] * 2],
+            {"exactly_once": True},
+            "duplicate",
+        ),
+        ("queue", ["a enqueue(1) ok", *["a dequeue() ok: 1"] * 2], {}, None),
+        ("queue", ["a dequeue() ok: 5"], {}, "never written"),
+        ("register", ['a write("k1", 1) ok', 'b read("k1") ok: null'], {}, "register"),
+        ("register", ['a write("k1", 1) ok', 'b read("k2") ok: null'], {}, None),
+        (
+            "register",
+            ['a write("k1", 1) unknown: x', 'a write("k1", 2) ok', 'b read("k1") ok: 1'],
+            {},
+            None,
+        ),
+        ("lock", ["a acquire() ok: true", "b acquire() ok: true"], {}, "two holders"),
+        ("lock", ["a acquire() ok: true", "a release() begins", "b acquire() ok: true"], {}, None),
+        ("lock", ["a acquire() unknown: timeout", "b acquire() ok: true"], {}, None),
+        (
+            "transactions",
+            [APPEND, READ_NOTHING],
+            {"level": "strict-serializable"},
+            "G-single-realtime",
+        ),
+        ("transactions", [APPEND, READ_NOTHING], {}, None),
+    ],
+)
+def test_an_anomaly(kind, steps, promises, key):
+    assert getattr(ledger(kind, *steps, **promises).anomaly, "key", None) == key
+
+
+def test_an_append_that_no_transaction_sees_is_a_loss():
+    assert ledger("transactions", APPEND, FAULT, READ_NOTHING).find_loss().key == "never read"
+
+
+def test_each_dequeue_with_an_unknown_outcome_excuses_one_missing_value():
+    lost, empty = "a dequeue() unknown: timeout", "b dequeue() ok: null"
+    assert ledger("queue", "a enqueue(1) ok", lost, empty).find_loss() is None
+    assert ledger("queue", "a enqueue(1) ok", "a dequeue() begins", empty).find_loss() is None
+    assert ledger("queue", "a enqueue(1) ok", "a enqueue(2) ok", lost, empty).find_loss()
+
+
+def test_every_server_must_serve_an_operation_that_began_after_the_last_fault():
+    served = ["a add(1) ok", read("a", "1"), "b add(2) ok", read("b", "1-2")]
+    assert ledger("set", *served).find_outage() is None
+    late = [
+        *served,
+        "b read() begins",
+        FAULT,
+        "a add(3) ok",
+        read("a", ""),
+        read("b", ""),
+        "b add(4) ok",
+    ]
+    assert ledger("set", *late).find_outage().nodes == ("b",)
+    assert ledger("set", *late, read("b", "")).find_outage() is None
+
+
+def test_a_lock_that_stays_taken_is_an_outage():
+    refused = "a acquire() ok: false", "b acquire() ok: false"
+    assert ledger("lock", "a acquire() ok: true", FAULT, *refused).find_outage().key == "stuck"
+
+
+@given(st.lists(st.integers(-5, 20)))
+def test_ranges_keep_the_values_and_their_order(values):
+    assert from_ranges(to_ranges(values)) == values
+
+
+@pytest.mark.parametrize("result", [[b"1", b"2"], {"2", "1"}, CommandOutput("1\n2"), ("1", 2)])
+def test_values_may_come_back_as_text(result):
+    assert to_ranges(result) == "1-2"
+
+
+@pytest.mark.parametrize("result", [None, "12", {"values": []}, ["ok"], True])
+def test_other_results_are_malformed(result):
+    with pytest.raises((TypeError, ValueError)):
+        to_ranges(result)

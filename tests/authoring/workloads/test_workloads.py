@@ -1,0 +1,105 @@
+"""`demi.replicated` from the outside, on a small store with planted defects."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.render.cause import find_cause
+from demi.render.outline import outline
+
+HERE = Path(__file__).parent
+WORKLOADS = ["as_set", "as_log", "as_register", "as_queue", "as_lock", "as_transactions"]
+pytestmark = pytest.mark.needs("ptrace")
+
+
+@pytest.fixture(autouse=True)
+def own_imports(monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    yield
+    sys.modules.pop("store", None)
+
+
+def fuzz(name, defect="", **options):
+    target = f"{HERE / 'stores.py'}:{name}"
+    return demi.fuzz(target, settings={"defect": defect}, seed=1, **{"minimize": False, **options})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "defect", "fingerprint"),
+    [
+        ("as_set", "wedges", "available/hang"),
+        ("as_log", "splits", "consistent/stale read"),
+        ("as_register", "splits", "consistent/register"),
+        ("as_queue", "forgets", "nothing_lost/never read/hang"),
+        ("as_lock", "splits", "consistent/two holders"),
+        ("as_transactions", "splits", "consistent/"),
+    ],
+)
+def test_a_planted_defect_is_found(name, defect, fingerprint):
+    (found,) = fuzz(name, defect, runs=30).violations
+    assert found.violation.fingerprint.startswith(fingerprint)
+
+
+@pytest.mark.slow
+@pytest.mark.sweep_after(len(WORKLOADS))
+@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("runs", [2, 34])
+def test_the_correct_store_passes(name, runs):
+    hunt = fuzz(name, runs=runs)
+    assert not hunt.violations and hunt.activity.injected and hunt.activity.inconclusive is None
+
+
+@pytest.mark.slow
+def test_a_loss_is_reduced_to_one_crash_and_its_story_is_shown():
+    (found,) = fuzz("as_set", "forgets", runs=30, minimize=True).violations
+    trace = found.best.trace
+    assert [e.id[:-2] for e in trace if e.is_external] == ["ext:crash(n1)", "ext:restart(n1)"]
+    assert found.best.violation.fingerprint == found.run.violation.fingerprint
+    value = found.best.violation.detail.text.split()[0]
+    shown = [line for lines in outline(trace).notes.values() for line in lines]
+    assert any(line.endswith(f"add({value}) ok") for line in shown)
+    assert any(line.endswith(f"carries {value}") for line in shown)
+    assert not find_cause(trace).sites
+
+
+@pytest.mark.slow
+def test_commands_in_a_toml_file():
+    (found,) = demi.fuzz(HERE / "store.toml", seed=1, runs=10, minimize=False).violations
+    assert found.violation.invariant == "nothing_lost"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "cause"),
+    [
+        ("never_set_up", "ZeroDivisionError"),
+        ("always_failing", "exited with 3: read-only"),
+        ("wrong_shape", "{'values': []}"),
+    ],
+)
+def test_a_workload_that_cannot_work_is_an_error_with_its_cause(name, cause):
+    with pytest.raises(demi.TargetError) as raised:
+        fuzz(name, runs=1)
+    assert cause in raised.value.what
+
+
+@pytest.mark.parametrize(
+    ("options", "named"),
+    [
+        ({"add": "a"}, "add and read"),
+        ({"add": "a {valeu}", "read": "b"}, "value"),
+        ({"add": lambda hots: 0, "read": "b"}, "host"),
+        ({"add": lambda client: 0, "read": "b"}, "client"),
+        ({"add": "a", "read": "absent.py:read"}, "absent.py"),
+        ({"add": "a", "read": "b", "timeout": 0}, "timeout"),
+        ({"transact": "a", "level": "serialisable"}, "serializable"),
+        ({"add": "a", "read": "b", "faults": ["crahs"]}, "crash"),
+    ],
+)
+def test_a_mistake_is_refused_before_anything_runs(options, named):
+    with pytest.raises(demi.TargetError) as raised:
+        demi.replicated("store", {"n1": "server"}, **options)
+    assert named in str(raised.value)
