@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import shutil
 import zlib
+from collections import Counter
 from collections.abc import Callable
 
 import pytest
@@ -77,7 +78,13 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     number = config.getoption("--slice")
     kept, left_out = [], []
+    slow_cases = Counter[str]()
     for item in items:
+        if (mark := item.get_closest_marker("sweep_after")) and item.get_closest_marker("slow"):
+            function = item.nodeid.partition("[")[0]
+            slow_cases[function] += 1
+            if slow_cases[function] > mark.args[0]:
+                item.add_marker("sweep")
         for need in needs_of(item):
             item.add_marker(need)
         rotates = any(item.get_closest_marker(name) for name in ("sweep", "install"))

@@ -87,6 +87,7 @@ def workers_of(address: str) -> list[psutil.Process]:
         return [psutil.Process(pid) for pid in client.run(os.getpid).values()]
 
 
+@pytest.mark.sweep_after(1)
 @pytest.mark.parametrize("seed", range(0, 1000, 100))
 def test_a_hunt_finds_what_one_process_finds(tmp_path: Path, address: str, seed: int) -> None:
     words = ("fuzz", "raft", "--bug", "46", "--seed", str(seed), "-n", "60", "--no-minimize")

@@ -133,7 +133,7 @@ def test_the_demo_without_the_library_or_with_a_corrected_release(demi: Demi, re
 @pytest.mark.parametrize(
     ("system", "needs", "said"),
     [
-        ("services", "fastapi", "bob was told that order bob-1 has failed"),
+        ("services", "fastapi", "has failed, and payments charged it"),
         ("network", "os_ken", "its entry names port 1, where nothing is"),
         ("raft", "demi", "n1 and n2 are both leader of term 2"),
     ],

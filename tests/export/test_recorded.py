@@ -39,7 +39,7 @@ def test_a_recorded_trace_goes_through_everything(path: Path) -> None:
     written(path)
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.parametrize("path", ALL, ids=lambda path: path.name)
 def test_each_recorded_trace_goes_through_everything(path: Path) -> None:
     written(path)

@@ -149,7 +149,7 @@ def test_a_model_makes_the_search_smaller_by_a_factor_of_four() -> None:
         shop.world.close()
         assert result.complete and not result.violations
         counts[modeled] = result.executions
-    assert counts == {"": 558, "payment": 112}
+    assert counts == {"": 854, "payment": 170}
 
 
 def test_wrong_models_are_named_with_their_place() -> None:

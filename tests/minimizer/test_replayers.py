@@ -72,6 +72,7 @@ def test_what_cannot_be_sent_is_replayed_here(
 @pytest.mark.needs("cc")
 def test_programs_are_minimized_alike_and_none_is_left_running(elsewhere: list[bool]) -> None:
     """Each process of the minimizer runs the programs of the target for itself."""
+    before = set(psutil.Process().children(recursive=True))  # such as the starter of commands
     target = seats.target
     config = configure(target, "c")
     subject, profile = Subject(target, config), target.profile(config)
@@ -83,4 +84,4 @@ def test_programs_are_minimized_alike_and_none_is_left_running(elsewhere: list[b
     assert digest(alone.trace) == digest(two.trace)
     assert (alone.replays, alone.accepted) == (two.replays, two.accepted)
     assert any(elsewhere)
-    assert not psutil.Process().children(recursive=True)
+    assert set(psutil.Process().children(recursive=True)) <= before

@@ -69,6 +69,9 @@ def test_a_job_leaves_though_the_threads_behind_it_are_renumbered() -> None:
 def test_only_the_two_threads_that_matter_are_left() -> None:
     subject, original = a_run()
     small = minimize(subject, original).trace
-    assert [e.id for e in small if e.is_external] == ["ext:put(bank)#6", "ext:put(bank)#7"]
-    assert len(small) == 8
+    assert [e.id for e in small] == [
+        "ext:put(bank)#6",
+        "ext:put(bank)#7",
+        "ext:time_passes(bank)#1",
+    ]
     subject.world.close()

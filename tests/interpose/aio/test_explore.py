@@ -221,7 +221,7 @@ def test_some_random_programs() -> None:
     assert compared(range(5)) > 2
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 def test_many_random_programs() -> None:
     assert compared(range(100, 400)) > 100
 

@@ -183,7 +183,7 @@ def test_some_random_programs(tmp_path: Path) -> None:
     assert compared(tmp_path, range(3)) > 0
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 def test_many_random_programs(tmp_path: Path) -> None:
     assert compared(tmp_path, range(100, 300)) > 50
 
