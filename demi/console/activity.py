@@ -11,11 +11,14 @@ from demi.core.errors import nearest
 from demi.core.exercise import (
     ASSERTION,
     BAD_STATUS,
+    END,
     EXCHANGE,
+    FINAL_READS,
     FUNCTION,
     RECENT,
     TIMER,
     Exercise,
+    Gap,
     Inconclusive,
 )
 from demi.core.formatting import count, plural
@@ -29,12 +32,14 @@ NEVER_QUIESCENT = (
     "an invariant that waits for quiescence needs more --steps, or must be checked after every step"
 )
 MAX_NAMES = 8
+MAX_LINKS = 4
 MAX_LOG_LINES = 3
 MAX_LOG_LINE_WIDTH = 100
 
 _TRACEBACK_FRAME = re.compile(r"(stderr: )?(\s|==|--|Traceback \(|$)")
 _ROUTINE_LOG = re.compile(r"(stderr: )?(INFO|DEBUG)\b")
 _COMPLAINT = re.compile(r"error|exception|warn|critical|fail|refuse|timed out|timeout|raised", re.I)
+_LASTING_GAPS = Gap.NO_MESSAGE, Gap.NO_SUCCESS, Gap.NO_END, Gap.NO_FINAL_READS, Gap.CUT_OFF
 _ENDINGS = {
     ExitReason.QUIESCENCE.value: "ended when nothing was left to happen",
     ExitReason.TIME.value: "reached their time limit (life)",
@@ -70,6 +75,8 @@ def activity_lines(result: HuntResult) -> list[Line]:
     endings = [f"{count(runs)} {_ENDINGS.get(end, end)}" for end, runs in result.ends.items()]
     style = "head" if stats.inputs else "warn"
     lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
+    if stats.goals & {FINAL_READS} or any(kind == END for kind, _ in stats.goals):
+        lines.append(Line("reached", describe_progress(stats)))
     if stats.states:
         lines.append(Line("states", _describe_states(stats, result.runs)))
     for name, runs in sorted(stats.open_obligations.items()):
@@ -83,6 +90,7 @@ def activity_lines(result: HuntResult) -> list[Line]:
                 " @target.eventually(events=N) reports it"
             )
             lines.append(Line("loop", text, "warn"))
+    lines += [Line("left out", text, "warn") for text in describe_omissions(stats)]
     lines += [Line("untested", text, "warn") for text in _untested_operations(stats)]
     where = f" in {_describe_sample(result)}"
     lines += [Line("never", text, "warn") for text in _describe_unseen_events(stats, where)]
@@ -94,6 +102,49 @@ def activity_lines(result: HuntResult) -> list[Line]:
     if len(logged) > MAX_LOG_LINES:
         lines.append(Line("", f"and {plural(len(logged) - MAX_LOG_LINES, 'other line')}"))
     return lines
+
+
+def first_run_lines(record: Exercise) -> list[Line]:
+    """Say what the first run has exercised, so that the user can tell whether to wait for more."""
+    if not record.runs or record.races_requests:
+        return []  # The search of a web application announces its own first results.
+    made = f"{plural(record.requests(), 'input')}, {plural(record.faults(), 'fault')}"
+    lines = [Line("run 1", f"{made}; {describe_progress(record)}")]
+    doubt = record.doubt
+    # That one run has no fault, say, is chance. These gaps mostly have a cause that lasts.
+    if doubt is not None and doubt.gap in _LASTING_GAPS:
+        lines.append(Line("so far", f"{doubt.why}; {doubt.remedy}", "warn"))
+    return lines
+
+
+def describe_progress(record: Exercise) -> str:
+    """Say how far runs have come: their messages by link, their virtual time, and what has ended."""
+    links = sorted(record.delivered.items(), key=lambda link: (-link[1], link[0]))
+    messages = ", ".join(f"{link} {count(number)}" for link, number in links[:MAX_LINKS])
+    messages += f" and {plural(len(links) - MAX_LINKS, 'more link')}" * (len(links) > MAX_LINKS)
+    parts = [f"messages {messages}" if links else "no message arrived"]
+    if record.seconds:
+        parts.append(f"{round(record.seconds, 2):g} virtual seconds")
+    if record.ended_programs:
+        parts.append(f"{', '.join(record.ended_programs)} ended")
+    if running := sorted(name for kind, name in record.open_goals if kind == END):
+        parts.append(f"{', '.join(running)} did not end")
+    if FINAL_READS in record.goals:
+        parts.append(f"the final reads {'ran' if FINAL_READS in record.reached else 'did not run'}")
+    return "; ".join(parts)
+
+
+def describe_omissions(record: Exercise) -> list[str]:
+    """List what a search has left out, with one entry for each reason."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in sorted(record.left_out.items()):
+        by_reason.setdefault(reason, []).append(name)
+    return [
+        ", ".join(names[:MAX_NAMES])
+        + f" and {len(names) - MAX_NAMES} more" * (len(names) > MAX_NAMES)
+        + f": {reason}"
+        for reason, names in by_reason.items()
+    ]
 
 
 def activity_in_one_line(result: HuntResult) -> str:
@@ -109,6 +160,7 @@ def activity_in_one_line(result: HuntResult) -> str:
                 f"never {text}"
                 for text in (*_describe_unseen_events(stats), *_describe_unreached_code(stats))
             ),
+            *(f"left out {text}" for text in describe_omissions(stats)),
             *(f"logged {text}" for text in _notable_log_lines(stats)[:1]),
         ]
     )

@@ -8,14 +8,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from demi.console.activity import inconclusive_data
 from demi.console.messages import command, summary
 from demi.console.progress import ProgressLine
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode
+from demi.core.exercise import Exercise
 from demi.core.formatting import count, pace, plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import DEFAULT_SECONDS, ExplorationJob, ParallelProgress
+from demi.engine.hunt import HuntVerdict
 from demi.engine.status import ProgressStats
 
 if TYPE_CHECKING:
@@ -129,8 +132,8 @@ class ExplorationSummary:
     checkpoint: Path | None
     has_failure: bool
     """Whether a violation was found that fails the command."""
-    untested: str
-    """Why nothing was tested, or "" if something was."""
+    record: Exercise
+    """What the exploration has exercised."""
     require_complete: bool
     user_set_budget: bool
     accepts_delay_bound: bool
@@ -147,9 +150,8 @@ class ExplorationSummary:
         if result.ended is SearchEnd.GONE:
             return ExitCode.USAGE
         is_incomplete = self.require_complete and not result.complete
-        return (
-            ExitCode.NOTHING if not result.depth or self.untested or is_incomplete else ExitCode.OK
-        )
+        is_empty = not result.depth or self.record.inconclusive is not None
+        return ExitCode.NOTHING if is_empty or is_incomplete else ExitCode.OK
 
     def message(self) -> Message:
         """Return the summary, which always says whether the exploration was complete."""
@@ -178,8 +180,9 @@ class ExplorationSummary:
                 0, _extend_command_line(*(() if resumes else ("--resume", self.checkpoint)))
             )
         only_advisories = result.violations and not self.has_failure
+        verdict = (Verdict.NOT_FOUND if only_advisories else result.verdict).value
         return summary(
-            (Verdict.NOT_FOUND if only_advisories else result.verdict).value,
+            HuntVerdict.NOTHING_TESTED.value if self.record.inconclusive else verdict,
             self.exit_code,
             lines,
             commands,
@@ -201,6 +204,7 @@ class ExplorationSummary:
             sound=result.sound,
             rest=str(self.checkpoint or ""),
             seconds=round(result.seconds, 3),
+            inconclusive=inconclusive_data(self.record.inconclusive),
         )
 
     def _conclude_without_failure(self) -> tuple[list[Line], list[str]]:
@@ -215,10 +219,10 @@ class ExplorationSummary:
         if not result.depth and result.ended is SearchEnd.DONE:
             line = Line("nothing", "ran, because no event is enabled within these bounds", "bad")
             return [line], [command("explore", *target, "--items", 2)]
-        if self.untested:
-            return [Line("nothing", f"was tested: {self.untested}", "bad")], [
-                command("run", *target)
-            ]
+        if (gap := self.record.inconclusive) is not None:
+            lines = [Line("nothing", f"was tested: {gap.why}", "bad"), Line("remedy", gap.remedy)]
+            longer = _extend_command_line("--bound", f"steps={gap.steps}")
+            return lines, [longer if gap.steps else command("run", *target)]
         if result.verdict is Verdict.EXHAUSTED:
             return [self._describe_exhausted_search()], []
         lines = [Line("result", "not found in what was explored. This is not a proof.")]

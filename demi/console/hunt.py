@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack
+from dataclasses import replace
+from textwrap import shorten
 from typing import TYPE_CHECKING
 
+from demi.console.activity import first_run_lines
 from demi.console.hunt_summary import describe_strategy
 from demi.console.messages import command, notice, refused_runs_message, search_started_message
-from demi.console.progress import ProgressLine, describe_search
+from demi.console.progress import FIRST_SECONDS, ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
     MinimizeReporter,
@@ -17,12 +21,13 @@ from demi.console.violation import (
     write_advisory,
     write_finding,
 )
-from demi.console.writer import Message
+from demi.console.writer import Line, Message
 from demi.core.errors import DivergenceError
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
+    ConfirmProgress,
     FindingNotSaved,
     FindingReported,
     HuntEvent,
@@ -31,15 +36,17 @@ from demi.engine.events import (
     OldFailuresRetried,
     SearchStarted,
     SearchStopped,
+    ViolationSeen,
 )
 from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.status import ProgressStats
-from demi.fuzzer.results import HuntProgress
+from demi.fuzzer.results import FoundRun, HuntProgress
 
 if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob
     from demi.fuzzer.plan import FuzzPlan
 
+MAX_DETAIL_WIDTH = 120
 MAX_ERROR_KINDS_SHOWN = 3
 """Of the kinds of errors in which runs ended; the first few are enough to start fixing."""
 
@@ -62,17 +69,24 @@ class HuntReporter:
         self._progress = ProgressLine(quiet=True)
         self._job: HuntJob | None = None
         self._shown_errors: set[tuple[str, str]] = set()
+        self._began = time.monotonic()
+        self._announced: set[str] = set()
+        self._has_shown_first_run = False
+        self._confirming: ProgressLine | None = None
 
     def __enter__(self) -> HuntReporter:
         return self
 
     def __exit__(self, *error: object) -> None:
         """Close the minimization report and the progress display."""
+        self._close_confirmation()
         self._minimizing.close()
         self._display.close()
 
     def __call__(self, event: HuntEvent) -> None:
         """Print one event of the search, or update the progress display for it."""
+        if not isinstance(event, ConfirmProgress):
+            self._close_confirmation()
         self._minimizing(event)  # which also prints notices
         session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
         match event:
@@ -86,6 +100,10 @@ class HuntReporter:
                 session.writer.note(retried_message(event))
             case SearchStopped():
                 self._show_stop(event)
+            case ViolationSeen():
+                self._announce(event.found)
+            case ConfirmProgress():
+                self._show_confirmation(event)
             case FindingNotSaved():
                 self._show_unsaved(event)
             case FindingReported():
@@ -132,11 +150,51 @@ class HuntReporter:
         stats = progress_stats(progress, job, line.elapsed)
         line.publish(stats)
         seed = job.plan.seed if self._uses_seed else None
-        line.update(describe_search(self._prepared.loaded.target.name, seed, stats))
+        name = self._prepared.loaded.target.name
+        if progress.first_run is not None and not self._has_shown_first_run and self._is_slow():
+            self._has_shown_first_run = True
+            for row in first_run_lines(progress.first_run) if not progress.found else ():
+                self._remark(row)
+        for found in progress.found:
+            if found.trace is None:
+                self._announce(found)
+        line.update(describe_search(name, seed, stats, progress.phase))
+
+    def _is_slow(self) -> bool:
+        """Return whether the user may have to wait for the result, so that early news is worth a line."""
+        is_expensive = self._prepared.subject.world.capabilities.how != "in process"
+        return is_expensive or time.monotonic() - self._began >= FIRST_SECONDS
+
+    def _remark(self, line: Line) -> None:
+        """Print a line beside the progress, on standard error."""
+        self._progress.remark(replace(line, text=self._session.writer.masker.text(line.text)))
+
+    def _announce(self, found: FoundRun) -> None:
+        """Name a violation as soon as a run has shown it, since confirming it may take minutes."""
+        if found.violation.fingerprint not in self._announced and self._is_slow():
+            self._announced.add(found.violation.fingerprint)
+            message = unconfirmed_message(found)
+            self._remark(message.lines[0])
+            self._session.writer.detail(replace(message, lines=()))  # for `--json`
+
+    def _show_confirmation(self, event: ConfirmProgress) -> None:
+        """Show how far the replay from a cold start has come."""
+        if self._confirming is None:
+            self._confirming = self._session.progress().__enter__()
+        line = self._confirming
+        step = f"step {event.step} of {event.steps}"
+        line.update(f"confirm from a cold start  {step}  {line.elapsed:.0f} s")
+
+    def _close_confirmation(self) -> None:
+        """Remove the progress line of a confirmation, if there is one."""
+        if self._confirming is not None:
+            self._confirming.__exit__()
+            self._confirming = None
 
     def _show_stop(self, event: SearchStopped) -> None:
         """Close the progress display, and print the search's notices and new kinds of errors."""
         self._display.close()
+        self._progress = self._session.progress()  # for remarks, now that the live line has gone
         session, result = self._session, event.result
         session.show_notices(result.notices)
         for group in result.refused[:MAX_ERROR_KINDS_SHOWN]:
@@ -168,6 +226,14 @@ class HuntReporter:
         else:
             check = command("check", spec, *session.setting_options, "--seed", found.seed)
             session.next_on_error = (check, command(*same_run, "-j", 1))
+
+
+def unconfirmed_message(found: FoundRun) -> Message:
+    """Announce a violation that one run has shown, and that has not been repeated yet."""
+    violation = found.violation
+    detail = shorten(violation.detail.text, MAX_DETAIL_WIDTH, placeholder=" …")
+    text = f"{violation.fingerprint} with seed {found.seed}, unconfirmed: {detail}"
+    return notice("seen", text, "warn", seed=found.seed, unconfirmed=violation.fingerprint)
 
 
 def retried_message(event: OldFailuresRetried) -> Message:

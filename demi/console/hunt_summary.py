@@ -31,7 +31,6 @@ from demi.engine.hunt import (
     classify_result,
     eligible_runs,
     verdict_of,
-    why_inconclusive,
 )
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
@@ -65,7 +64,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     """Return the summary of a finished search."""
     result, plan, verdict = finished.result, finished.job.plan, verdict_of(finished)
     uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
-    inconclusive = why_inconclusive(finished)
+    inconclusive = finished.result.blind
     lines = [
         *_known_lines(finished.known, finished.too_many_known and not result.interrupted),
         *verdict_lines(plan, result, inconclusive, uses_seed),
@@ -218,8 +217,12 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     driver = driver_for(prepared.loaded.target)
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
-        "given": _untested_races(prepared.subject.world.capabilities, plan.profile.interruptions),
-        "bounds": describe_bounds(prepared.subject, plan) if driver.seeds_select_runs else "",
+        "given": _untested_races(
+            prepared.subject.world.capabilities, result.activity.has_interrupted
+        ),
+        "bounds": describe_bounds(prepared.subject, plan, result.activity)
+        if driver.seeds_select_runs
+        else "",
     }
     limits = []
     if was_cut_off(result):
@@ -234,9 +237,9 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     return [Line(head, text) for head, text in rows.items() if text]
 
 
-def _untested_races(can: Capabilities, interruptions: int) -> str:
+def _untested_races(can: Capabilities, has_interrupted: bool) -> str:
     """Name the races inside nodes that the runtime cannot produce, or return ""."""
-    if can.turns == CALLS and interruptions:
+    if can.turns == CALLS and has_interrupted:
         return NO_MEMORY_RACES
     return f"{can.given}: {NO_RACES_INSIDE_NODES}" if can.given and can.turns in ("", CALLS) else ""
 
@@ -358,7 +361,7 @@ def _close_gap(
 ) -> list[object]:
     """Return the command after an inconclusive search: one that can reach more, or else a look at a run."""
     spec, options, plan = prepared.loaded.spec, prepared.options, finished.job.plan
-    inconclusive, runs = why_inconclusive(finished), prepared.settings.runs
+    inconclusive, runs = finished.result.blind, prepared.settings.runs
     assert inconclusive is not None
     if inconclusive.steps:
         return [*_with_steps(base, inconclusive.steps), *same, "-n", runs]

@@ -142,14 +142,16 @@ def report_slow_start(name: str, quiet: bool) -> Iterator[None]:
         yield
 
 
-def describe_search(name: str, seed: int | None, stats: ProgressStats) -> str:
+def describe_search(name: str, seed: int | None, stats: ProgressStats, phase: str = "") -> str:
     """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`.
 
-    `seed` is the search's first seed, or None if its runs do not depend on a seed.
+    `seed` is the search's first seed, or None if its runs do not depend on a seed. `phase` says what it
+    is doing if it is not making runs.
     """
     runs, steps = stats.counts["runs"], stats.counts["steps"]
-    if not runs:
-        return f"fuzz {name[:16]}  0 runs  starting up  {clock(stats.seconds)}"
+    if phase or not runs:
+        doing = phase or "making the first run"
+        return f"fuzz {name[:16]}  {count(runs)} runs  {doing}  {clock(stats.seconds)}"
     left = f"  {clock(stats.left)} left" if runs >= ESTIMATE_RUNS_MIN and stats.left >= 0 else ""
     return (
         f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps"

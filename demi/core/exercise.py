@@ -20,6 +20,7 @@ from demi.core.calls import status_of
 from demi.core.events import INPUT_RAISED_PREFIX, INTERRUPT, TIME_PASSES, without_thread_number
 from demi.core.formatting import plural
 from demi.core.log_lines import LogLineCounter
+from demi.core.target import LATENCY, TRY_SWITCHES
 from demi.core.world import BY_INPUT, BY_STATE, Reply
 
 What = tuple[str, str]
@@ -38,6 +39,8 @@ FINAL_READS = "final reads", ""
 """The goal that the last inputs of the target's `postfix` are made and answered."""
 CONTACT, END = "contact with", "end of"
 """The kinds of the goals that a node which waits for messages is used, and that a program ends."""
+OUTCOME = "outcome of"
+"""The kind of the goal that an obligation is met once, or is followed for as long as its limit."""
 
 SPARSE_BITS = 2  # Abstract states are counted in runs 0 to 3, then in 2 runs of each doubling.
 RECENT = 5  # The last sampled runs, which span the last 80 % of a search of over 100 runs.
@@ -170,6 +173,8 @@ class Exercise:
     """The latest virtual time that a run has reached."""
     tactics: dict[str, int] = field(default_factory=dict)
     """For each thing that a search tries in only some of its runs: the number of those runs."""
+    failed_tactics: dict[str, str] = field(default_factory=dict)
+    """Those that demi could not set up, by the setting that they add, each with the error."""
     step_limit: int = 0
     """The step limit if it has ended every run, and otherwise 0. The search sets it at its end."""
     steps_to_end: int = 0
@@ -260,6 +265,11 @@ class Exercise:
             remedy = "see the note on it, and check that the application survives it without demi"
             why = f"{name} was not checked, because {reason}"
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
+        for setting, error in sorted(self.failed_tactics.items()):
+            why = f"the runs with the setting {setting} could not be set up: {error}"
+            without = f"{LATENCY}=false" if setting == LATENCY else f"{TRY_SWITCHES}="
+            remedy = f"search without those runs, with --set {without}"
+            yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
 
     def _request_gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
         """Yield the ways in which the requests of the runs have failed."""
@@ -309,6 +319,9 @@ class Exercise:
                 f"{programs} never ended, and no run got beyond {self.seconds:.3g} virtual seconds"
             )
             yield self._needs_steps(why, Gap.NO_END, "that")
+        if obligations := self._open(OUTCOME):
+            why = f"{obligations} was never met, and no run lasted long enough to call that a hang"
+            yield self._needs_steps(why, Gap.CUT_OFF, "that")
         if self.steps_to_end:
             why = f"no run reached its end, which takes about {plural(self.steps_to_end, 'step')}"
             yield self._needs_steps(why, Gap.CUT_OFF, "that")
@@ -320,7 +333,8 @@ class Exercise:
     def _needs_steps(self, why: str, gap: Gap, moment: str) -> Inconclusive:
         """Return a gap whose remedy is a higher step limit."""
         steps = max(STEPS_FACTOR * self.step_limit, 2 * self.steps_to_end)
-        remedy = f"try --steps {steps}, because every run reached its step limit before {moment}"
+        option = f"--bound steps={steps}" if self.is_systematic else f"--steps {steps}"
+        remedy = f"try {option}, because every run reached its step limit before {moment}"
         return Inconclusive(why, remedy, gap, steps)
 
     def _goal_gaps(self) -> Iterator[Inconclusive]:
@@ -347,6 +361,9 @@ class Exercise:
             yield Inconclusive(why, remedy, Gap.NO_END, hopeless_after=None)
         if ANY_FAULT in goals:
             why, remedy = self.no_fault
+            if self.is_systematic and not why:
+                why = "none of the faults among the inputs could ever happen"
+                remedy = "explore other inputs and faults with --seed, or more of them with --items"
             remedy = remedy or (
                 "allow more runs, or raise `items` or the weights of the faults; a fault of a link or a"
                 " call needs messages of that kind"
@@ -401,7 +418,7 @@ class Exercise:
             )
 
     def _open(self, kind: str) -> str:
-        """List the nodes that have an open goal of one kind."""
+        """List the names of the open goals of one kind."""
         return " and ".join(sorted(name for other, name in self.open_goals if other == kind))
 
     # ---- what follows from the counts
@@ -410,6 +427,11 @@ class Exercise:
     def ended_programs(self) -> list[str]:
         """The nodes whose program has run to its end in any run."""
         return sorted(name for kind, name in self.reached if kind == END)
+
+    @property
+    def has_interrupted(self) -> bool:
+        """Whether any of the counted runs has preempted or delayed a thread."""
+        return (INPUT, INTERRUPT) in self.happened
 
     def _all_failed(self) -> bool:
         """Return whether every input raised an exception."""
@@ -623,7 +645,7 @@ _COUNTS = (
     *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners"),
     *("sent", "delivered", "injected", "tactics"),
 )
-_MINIMA = "states", "failed_operations", "left_out", "unchecked", "unconfirmed"
+_MINIMA = "states", "failed_tactics", "failed_operations", "left_out", "unchecked", "unconfirmed"
 
 
 def merge_exercises(records: Iterable[Exercise]) -> Exercise:

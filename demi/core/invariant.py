@@ -732,3 +732,10 @@ def check_all(
         if detail is not None:
             return Violation(invariant.name, detail, step)
     return None
+
+
+class StopsChecking(Protocol):
+    """An invariant that may give up in the middle of a run, such as when a history grows too complex."""
+
+    def why_stopped(self, memory: Any) -> str:
+        """Return why the rest of a run was not checked, or "" if all of it was. A search reports that."""

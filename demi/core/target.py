@@ -179,7 +179,7 @@ class Profile:
     interrupted: str = ""
     race_timers: bool = False
     has_default_steps: bool = False
-    """Nobody has chosen `steps`, so some runs of a threaded program may be longer."""
+    """Nobody has chosen `steps`, so runs may be longer if programs need that to end."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -238,7 +238,7 @@ class RunDiagnostics:
     starts_event_loop: bool = False
     """A threaded program has run an event loop before the first event."""
     unfinished_programs: Sequence[str] = ()
-    """The nodes whose program is meant to exit, but is still running and has a timer pending."""
+    """The nodes whose program is meant to exit, but is still running."""
     listening_nodes: Sequence[str] = ()
     """The nodes that wait for messages, or that another node has tried to connect to."""
 

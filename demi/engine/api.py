@@ -93,7 +93,7 @@ def fuzz(
         UsageError, TargetError: The target cannot be run with these arguments.
         DivergenceError: A violating run did not repeat, and nothing else was found.
     """
-    from demi.engine.hunt import run_hunt
+    from demi.engine.hunt import run_hunt, verdict_of
 
     project, loaded = _load(target)
     options = Settings(
@@ -135,7 +135,7 @@ def fuzz(
     )
     if errors and not violations:
         raise errors[0]
-    result = finished.result
+    result, gap = finished.result, None if violations else finished.result.blind
     return Hunt(
         result.runs,
         result.steps,
@@ -147,8 +147,9 @@ def fuzz(
         result.ends,
         result.activity,
         tuple(dict.fromkeys(map(str, errors))),
-        result.blind.why if result.blind else "",
+        gap.why if gap else "",
         advisories,
+        int(verdict_of(finished).exit_code),
     )
 
 
@@ -224,6 +225,7 @@ def explore(
         else:
             job = engine.ExplorationJob(loaded, subject, Program(tuple(inputs)), (), seed)
         result = engine.run_exploration(job, procedure, limits, on_progress)
+        gap = engine.record_exercise(job, limits, result).inconclusive
         for trace in engine.record_violations(job, result):
             can_minimize = minimize and subject.world.capabilities.exact
             minimized = _minimize(subject, trace, progress) if can_minimize else None
@@ -238,6 +240,11 @@ def explore(
         result.sound,
         result.notes,
         result,
+        gap.why
+        if gap
+        else ""
+        if result.depth or found
+        else "no event is enabled within these bounds",
     )
 
 

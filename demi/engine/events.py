@@ -141,6 +141,21 @@ class MinimizeProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class ViolationSeen:
+    """A run has shown a violation, which is about to be recorded and confirmed."""
+
+    found: FoundRun
+
+
+@dataclass(frozen=True, slots=True)
+class ConfirmProgress:
+    """The replay that confirms a violation from a cold start has made `step` of `steps` steps."""
+
+    step: int
+    steps: int
+
+
+@dataclass(frozen=True, slots=True)
 class FindingNotSaved:
     """A violation did not recur when it was recorded, or its trace could not be written."""
 
@@ -178,7 +193,7 @@ class AdvisoryReported:
 HuntEvent: TypeAlias = (
     "Notice | HuntStarted | SearchStarted | HuntProgress | SearchStopped | OldFailuresRetried"
     " | MinimizeProgress | FindingNotSaved | FindingReported | KnownFindingSkipped"
-    " | AdvisoryReported"
+    " | AdvisoryReported | ViolationSeen | ConfirmProgress"
 )
 Listener: TypeAlias = Callable[[HuntEvent], None]
 

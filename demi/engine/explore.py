@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.atomic_write import remove, write
 from demi.core.errors import DivergenceError, UsageError, nearest
-from demi.core.events import INPUT_RAISED_PREFIX, External, Program
+from demi.core.events import External, Program
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.target import Profile, variable_settings
 from demi.engine.loader import LoadedTarget
@@ -52,6 +53,7 @@ class ExplorationJob:
     seed: int
     missing_inputs: int = 0
     """How many more inputs the shortest run of the target has."""
+    lacks_postfix: bool = False
 
     def limitations(self, chosen: Mapping[str, object]) -> list[str]:
         """Describe what the exploration leaves out, given the settings that the user chose."""
@@ -65,6 +67,10 @@ class ExplorationJob:
         if self.prefix:
             events = plural(len(self.prefix), "event")
             notes.append(f"the run begins with {events} in a fixed order")
+        if self.lacks_postfix:
+            notes.append(
+                "the target's postfix is left out, so what only its final reads show is too"
+            )
         if self.missing_inputs:
             notes.append(
                 f"every run of this target has at least {plural(self.missing_inputs, 'more input')};"
@@ -92,17 +98,21 @@ def explore_target(
         any_order: Explore the orders of the fixed first inputs, too.
     """
     from demi.fuzzer.plan import with_request
+    from demi.scheduler.run_log import is_request
 
     profile = loaded.target.profile(subject.config)
     count = default_input_count(profile) if count is None else count
     missing = 0 if profile.prefix else max(0, profile.items[0] - count)
+    lacks = any(isinstance(item, External) and is_request(item) for item in profile.postfix)
     profile = replace(profile, items=(count, count), spacing=(0, 0), postfix=())
     program = with_request(subject, profile, seed)
     if any_order:
-        return ExplorationJob(loaded, subject, program, (), seed, missing)
+        return ExplorationJob(loaded, subject, program, (), seed, missing, lacks)
     inputs = tuple(program.externals())
     fixed = len(tuple(Program(profile.prefix).externals()))
-    return ExplorationJob(loaded, subject, Program(inputs[fixed:]), inputs[:fixed], seed, missing)
+    return ExplorationJob(
+        loaded, subject, Program(inputs[fixed:]), inputs[:fixed], seed, missing, lacks
+    )
 
 
 def explore_trace(
@@ -129,6 +139,10 @@ class Deepening:
     name: str
     low: int
     high: int
+
+    def widest(self, bounds: Bounds) -> Bounds:
+        """Return the bounds of the last exploration."""
+        return replace(bounds, **{self.name: self.high})
 
 
 def parse_bounds(arguments: Sequence[str]) -> tuple[Bounds, Deepening | None]:
@@ -294,19 +308,15 @@ def record_violations(job: ExplorationJob, result: Result) -> Iterator[Trace]:
         yield record_verified(job.subject, choices, seed, strategy=f"explore {result.algorithm}")
 
 
-def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
-    """Run the inputs once in the default schedule, to see whether exploring them tests anything.
+def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exercise:
+    """Return the record of what an exploration has exercised, from runs of its inputs within its bounds."""
+    from demi.dpor.tally import SearchEnd
+    from demi.fuzzer.sampling import sample_orders
 
-    Returns:
-        The log lines of inputs that raised an exception, and the reason why nothing was tested,
-        which is "" if something was.
-    """
-    from demi.fuzzer.fault_injection import fault_free_stats
-
-    first = [choice for choice in job.prefix if isinstance(choice, External)]
-    stats = fault_free_stats(job.subject, Program((*first, *job.program.items)), job.seed)
-    raised = [line for line in stats.logged if line.startswith(INPUT_RAISED_PREFIX)]
-    return raised, stats.always_rejected or stats.unanswered
+    if result.violations or not result.depth or result.ended is SearchEnd.INTERRUPTED:
+        return Exercise()
+    step_limit = 0 if result.executions or result.complete else bounds.steps or 0
+    return sample_orders(job.subject, job.prefix, job.program, job.seed, result.depth, step_limit)
 
 
 def load_checkpoint(path: Path | None) -> dict[str, object] | None:

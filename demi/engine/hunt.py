@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
 from demi.core.errors import ExitCode
-from demi.core.exercise import Inconclusive
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -108,6 +107,7 @@ def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntF
         memory=store,
         retry=mode.retry_old_failures,
         before=before,
+        listener=listener,
     )
     finished = drain_events(events, handle)
     if finished.errors:
@@ -145,7 +145,7 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
 
 def verdict_of(finished: HuntFinished) -> HuntVerdict:
     """Return the verdict of a finished search."""
-    return classify_result(finished.result, why_inconclusive(finished) is not None)
+    return classify_result(finished.result, finished.result.blind is not None)
 
 
 def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
@@ -159,12 +159,6 @@ def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
     if not eligible_runs(result):
         return HuntVerdict.NOTHING_RAN
     return HuntVerdict.NOTHING_TESTED if is_inconclusive else HuntVerdict.NOT_FOUND
-
-
-def why_inconclusive(finished: HuntFinished) -> Inconclusive | None:
-    """Return why the runs of a search could not have shown a violation, or None if they could."""
-    driver = driver_for(finished.job.subject.target)
-    return finished.result.blind or driver.why_inconclusive(finished.result)
 
 
 def eligible_runs(result: HuntResult) -> int:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from demi.core.errors import ExitCode
 from demi.core.invariant import Verdict, Violation
 from demi.core.target import Target
 from demi.trace.model import Trace
@@ -97,8 +98,9 @@ class Hunt:
     ends: the number of runs by the reason why they ended.
     activity: what happened in a sample of the runs, and what never did.
     unrepeatable: why further violations are missing, such as not recurring when recorded.
-    blind: why more runs like these cannot find anything, or "" if they can.
+    blind: why the search is inconclusive, such as that no message was sent, or "" if it is not.
     advisories: possible violations and notes, which count as violations only with `strict`.
+    exit_code: that of `demi fuzz`: 0 if something was tested and held, 1 for a violation, 5 if inconclusive.
     """
 
     runs: int
@@ -113,6 +115,7 @@ class Hunt:
     unrepeatable: tuple[str, ...] = ()
     blind: str = ""
     advisories: tuple[Found, ...] = ()
+    exit_code: int = 0
 
     def __bool__(self) -> bool:
         """Return whether a violation was found."""
@@ -131,6 +134,7 @@ class Exploration:
     sound: whether no invariant can fail in an order that was skipped as equivalent.
     notes: what was not covered.
     result: the explorer's full statistics.
+    blind: why the exploration is inconclusive, such as that no message was sent, or "" if it is not.
     """
 
     verdict: Verdict
@@ -142,6 +146,13 @@ class Exploration:
     sound: bool
     notes: tuple[str, ...]
     result: Result
+    blind: str = ""
+
+    @property
+    def exit_code(self) -> int:
+        """0 if something was tested and held, 1 for a violation, and 5 if the result is inconclusive."""
+        without_violation = ExitCode.NOTHING if self.blind else ExitCode.OK
+        return int(ExitCode.VIOLATION if self.violations else without_violation)
 
     def __bool__(self) -> bool:
         """Return whether a violation was found."""

@@ -21,15 +21,20 @@ from demi.core.target import RUNS
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
+    ConfirmProgress,
     FindingMatch,
     FindingNotSaved,
     FindingReported,
     HuntEvent,
     KnownFindingSkipped,
+    Listener,
     MinimizedViolation,
+    Notice,
     OldFailuresRetried,
     SearchStarted,
     SearchStopped,
+    ViolationSeen,
+    ignore_event,
 )
 from demi.engine.prepare import HuntJob
 from demi.fuzzer.completion import complete_record
@@ -51,6 +56,12 @@ MIN_SECONDS = 0.001
 MAX_SAVED_ADVISORIES = 10
 MAX_MINIMIZED_ADVISORIES = 3
 """Limits for the advisories at the end of a search. The others are listed without a trace."""
+
+STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
+NOT_CONFIRMED = (
+    "the following violation is saved, but Ctrl-C came before a cold start had confirmed it;"
+    " demi replay does that"
+)
 
 
 class HuntMemory(Protocol):
@@ -104,6 +115,7 @@ def hunt(
     memory: HuntMemory | None = None,
     retry: bool = False,
     before: HuntResult | None = None,
+    listener: Listener = ignore_event,
 ) -> Generator[HuntEvent, None, HuntFinished]:
     """Run a search, yield its events, and return its result.
 
@@ -116,11 +128,12 @@ def hunt(
         memory: The results of earlier searches.
         retry: Try what failed in earlier searches first.
         before: The result of the runs that an interrupted search has already made.
+        listener: Gets the events of recording and confirming, which cannot be yielded from there.
     """
     started = time.monotonic() if job.began is None else job.began
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
     job, result = old_failure or (job, (yield from _make_runs(job, memory, before)))
-    collector = _FindingCollector(job, minimize, save)
+    collector = _FindingCollector(job, minimize, save, listener)
     while True:
         skipped_before = collector.skipped
         result = yield from collector.collect(result)
@@ -162,13 +175,16 @@ def hunt(
 class _FindingCollector:
     """Records, saves and minimizes the violations of one search, and sorts out those that count."""
 
-    def __init__(self, job: HuntJob, minimize: Minimize, save: Callable[[Trace], Path]) -> None:
+    def __init__(
+        self, job: HuntJob, minimize: Minimize, save: Callable[[Trace], Path], listener: Listener
+    ) -> None:
         """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
         reduce it.
         """
         self._job = job
         self._minimize = minimize
         self._save = save
+        self._listener = listener
         self._already_minimal = driver_for(job.subject.target).minimizes_findings
         self._counted: list[FoundRun] = []
         self.findings: list[MinimizedViolation] = []
@@ -261,15 +277,43 @@ class _FindingCollector:
         return severity.fails(self._job.plan.strict)
 
     def _record(self, found: FoundRun) -> tuple[Path, Trace]:
-        """Record and save a violating run. Only a second Ctrl-C gives it up."""
-        from demi.fuzzer.record import record_found
+        """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
+        from demi.fuzzer.record import draft_found, record_found, records_in_workers
 
+        subject, plan, trace = self._job.subject, self._job.plan, found.draft
+        has_draft = records_in_workers(subject) and not (
+            found.trace or ends_process(found.violation)
+        )
+        record = draft_found if has_draft else record_found
         try:
-            trace = record_found(self._job.subject, self._job.plan, found)
+            if found.trace is None:
+                self._listener(ViolationSeen(found))
+            trace = trace or record(subject, plan, found)
         except KeyboardInterrupt:
             self.interrupted = True
-            trace = record_found(self._job.subject, self._job.plan, found)
+            if trace is None:
+                self._listener(Notice(STILL_RECORDING, is_warning=True))
+                trace = record(subject, plan, found)
+        if has_draft:
+            self._confirm(trace)
         return self._save(trace), trace
+
+    def _confirm(self, draft: Trace) -> None:
+        """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""
+        from demi.fuzzer.record import confirm_draft
+
+        def report(step: int) -> None:
+            """Tell the listener how far the replay has come."""
+            self._listener(ConfirmProgress(step, len(draft)))
+
+        try:
+            if not self.interrupted:
+                report(0)
+                confirm_draft(self._job.subject, draft, report)
+                return
+        except KeyboardInterrupt:
+            self.interrupted = True
+        self._listener(Notice(NOT_CONFIRMED, "unconfirmed", is_warning=True))
 
     def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
         """Process a saved violation, minimizing it if that is wanted and still possible."""
@@ -290,6 +334,8 @@ def _make_runs(
     job: HuntJob, memory: HuntMemory | None, before: HuntResult | None
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make runs until enough violations are found or the budget is spent."""
+    from demi.fuzzer.record import records_in_workers
+
     yield SearchStarted(job)
     subject, seconds = job.subject, job.seconds
     if seconds and job.began is not None:
@@ -311,6 +357,7 @@ def _make_runs(
         inline=job.inline,
         cover=job.counts_coverage,
         look=job.stop_if_inconclusive,
+        records=records_in_workers(subject),
         engine=workers,
         before=before or NOTHING,
         settled=memory.save_checkpoint if memory is not None and job.saves_checkpoints else None,

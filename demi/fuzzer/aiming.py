@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from demi.core.events import INTERRUPT, Event, External
 from demi.core.world import LOOP, World
-from demi.fuzzer.plan import is_request
+from demi.scheduler.run_log import is_request
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.delays import FaultPlacer
 from demi.scheduler.strategies.shape import RunShape, StepKind
@@ -30,6 +30,17 @@ def take_turn(rotation: Sequence[_Item], index: int) -> tuple[_Item, int]:
     rounds, position = divmod(index, len(rotation))
     item = rotation[position]
     return item, rounds * rotation.count(item) + rotation[:position].count(item)
+
+
+def deal_turn(deck: Sequence[_Item], index: int) -> tuple[_Item, int]:
+    """Like `take_turn`, but shuffle the deck for each pass after the first.
+
+    A rotation would stay in step with every other whose length has a common divisor with its own, such as
+    that of the strategies, so that most of their combinations would never run.
+    """
+    passes = index // len(deck)
+    unit = Random(passes).random
+    return take_turn(sorted(deck, key=lambda _: unit()) if passes else deck, index)
 
 
 def pick_in_turn(items: Sequence[_Item], turn: int) -> _Item:

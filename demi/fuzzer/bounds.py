@@ -6,7 +6,7 @@ import sys
 
 from demi.core.exercise import TIMER, Exercise
 from demi.core.formatting import plural
-from demi.core.target import HANG_LIMIT
+from demi.core.target import HANG_LIMIT, TRY_BEYOND, TRY_SWITCHES
 from demi.core.world import CALLS, LOOP, STATEMENTS
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
 from demi.fuzzer.instrumentation import (
@@ -25,19 +25,24 @@ from demi.scheduler.strategies.meetings import MAX_MEETINGS
 SUGGESTED_HORIZON_SECONDS = 60
 
 
-def describe_bounds(subject: Subject, plan: FuzzPlan) -> str:
+def describe_bounds(subject: Subject, plan: FuzzPlan, record: Exercise) -> str:
     """Describe for the user the search's limits on preemptions, timer delays and hangs, or return "" if
-    it has none.
+    it has none. `record` says which variants of the target have run.
     """
-    bounds = [_preemption_bound(subject, plan), _timer_bound(subject, plan)]
-    if steps := extended_step_limit(subject, plan):
-        bounds.append(f"half of the runs have up to {steps} steps, so that the program can end")
+    bounds = [_preemption_bound(subject, plan, record), _timer_bound(subject, plan)]
+    if subject.world.capabilities.turns == CALLS and bounds[0] and not record.has_interrupted:
+        bounds = ["no thread was preempted, and no timeout was made to overtake a message"]
+    if longer := record.tactics.get(TRY_BEYOND):
+        steps = extended_step_limit(subject, plan)
+        bounds.append(
+            f"{plural(longer, 'run')} had up to {steps} steps, so that the program can end"
+        )
     if HANG_LIMIT not in subject.config and any(map(has_no_limit, subject.invariants)):
         bounds.append(f"a hang is {DEFAULT_HANG_SECONDS:g} virtual seconds without progress")
     return "; ".join(filter(None, bounds))
 
 
-def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
+def _preemption_bound(subject: Subject, plan: FuzzPlan, record: Exercise) -> str:
     """Describe how many preemptions a run can have and where, or return "" if it has none."""
     turns, most = subject.world.capabilities.turns, plan.profile.interruptions
     if not turns or not most:
@@ -51,8 +56,9 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
         return bound
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
     shuffled = f"up to {SHUFFLE_FACTOR * most} where they race"
-    if tried := _tried_packages(subject, plan):
-        statements = f"in half of the runs between the statements of {', '.join(tried)}"
+    runs = record.tactics.get(TRY_SWITCHES, 0)
+    if runs and (tried := _tried_packages(subject, plan)):
+        statements = f"in {plural(runs, 'run')} between the statements of {', '.join(tried)}"
         return f"{bound} ({shuffled}): where they wait or use a lock, and {statements}"
     if uninstrumented_modules(subject):
         return f"{bound}, and only where they wait or use a lock"

@@ -7,6 +7,7 @@ from dataclasses import replace
 from demi.core.errors import DemiError
 from demi.core.exercise import STEPS_FACTOR, Exercise
 from demi.core.world import diagnostics_of
+from demi.fuzzer.instrumentation import BLOCK_RUNS, has_variant, uninstrumented_modules
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.survey import INPUT_SPREAD_STEPS, without_faults
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
@@ -27,6 +28,10 @@ def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
 def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
     """Return the record of a search that has ended without a failure, ready for its verdict."""
     record = replace(record, lacks_invariant=lacks_invariant(subject, plan))
+    has_statements = has_variant(subject, plan) and uninstrumented_modules(subject)
+    if has_statements and not record.tactics and 0 < record.runs <= BLOCK_RUNS:
+        reason = f"only every other block of {BLOCK_RUNS} seeds has it, so make more runs"
+        record.left_out = {**record.left_out, "preemption between statements": reason}
     if record.step_limit and plan.profile.program is None:
         record.steps_to_end = _steps_to_missed_end(subject, plan, record)
     return record

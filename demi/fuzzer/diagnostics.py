@@ -23,14 +23,12 @@ from demi.core.events import (
     Kind,
     Program,
     Wait,
-    number,
 )
 from demi.core.exercise import (
     ANY_FAULT,
     ANY_INPUT,
     ANY_MESSAGE,
     ASSERTION,
-    BAD_STATUS,
     CONTACT,
     END,
     EXCHANGE,
@@ -39,9 +37,8 @@ from demi.core.exercise import (
     FUNCTION,
     INPUT,
     MESSAGE,
-    NONDETERMINISTIC_RESPONSES,
+    OUTCOME,
     PATTERN,
-    REFUSED,
     SPARSE_BITS,
     TIMER,
     Exercise,
@@ -52,8 +49,7 @@ from demi.core.exercise import (
 )
 from demi.core.invariant import Conditional, View
 from demi.core.log_lines import LogLineCounter
-from demi.core.target import Profile, offer
-from demi.core.world import FUNCTION as STALLED_FUNCTION
+from demi.core.target import Profile
 from demi.core.world import (
     STALL,
     RunDiagnostics,
@@ -64,31 +60,19 @@ from demi.core.world import (
     node_time_of,
 )
 from demi.fuzzer.coverage import AbstractStates
-from demi.fuzzer.plan import is_request
+from demi.fuzzer.goals import NO_CONTACT, awaits_response, final_reads_of, goal_of, goals_of
+from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS
 from demi.history.invariants import history_of
-from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, pair
+from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
 from demi.interpose.network.model import is_continuation
-from demi.machine import tcp
 from demi.scheduler.execute import Subject
-from demi.scheduler.run_log import is_fault, is_repair
-
-__all__ = [
-    "BAD_STATUS",
-    "INPUT",
-    "NONDETERMINISTIC_RESPONSES",
-    "REFUSED",
-    "Inconclusive",
-    "RunStats",
-]
-RunStats = Exercise
+from demi.scheduler.run_log import is_repair
 
 DENSE_BITS = 4  # Runs 0 to 15 are all in the sample.
 MAX_RESPONSE_KINDS = 20
 SAID_MAX = 200
 MIN_EXCHANGE_STEPS, EXCHANGE_SHARE = 500, 2 / 3
 _BITS = 0xFFFFFFFF
-_NO_CONTACT = tcp.CONNECT, tcp.REFUSED
-"""The labels of the messages of a connection that nobody has accepted."""
 
 
 def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
@@ -96,38 +80,6 @@ def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
     bits` runs, and then for exponentially fewer.
     """
     return number % (1 << max(0, number.bit_length() - bits)) == 0
-
-
-def goals_of(profile: Profile, names: Sequence[str]) -> set[What]:
-    """Return what the runs of a profile are meant to contain: inputs, faults and final reads."""
-    if profile.program is not None:
-        return set()  # Such a target draws its runs itself, and its search knows their goals.
-    externals = [item for item in (*profile.prefix, *profile.postfix) if isinstance(item, External)]
-    for choice in profile.choices if profile.items[1] else ():
-        externals += offer(choice, lambda bound: 0, names, 0) if choice.weight > 0 else ()
-    goals = {goal for external in externals if (goal := goal_of(external)) is not None}
-    return goals | {FINAL_READS} if _final_reads(profile.postfix) else goals
-
-
-def goal_of(external: External) -> What | None:
-    """Return the goal that an external event reaches: `ANY_INPUT`, `ANY_FAULT` or none."""
-    if is_request(external):
-        return ANY_INPUT
-    if external.label == INTERRUPT:  # A search interrupts by itself, but only a target has stalls.
-        is_stall = isinstance(external.args, dict) and STALLED_FUNCTION in external.args
-        return ANY_FAULT if is_stall else None
-    return ANY_FAULT if is_fault(external) and not is_repair(external) else None
-
-
-def _final_reads(items: Sequence[Item]) -> list[External]:
-    """Return the last inputs among some items that no wait separates."""
-    reads: list[External] = []
-    for item in reversed(items):
-        if isinstance(item, External) and is_request(item):
-            reads.append(item)
-        elif isinstance(item, Wait) and reads:
-            break
-    return reads
 
 
 class ActivityWatch:
@@ -151,11 +103,7 @@ class ActivityWatch:
             self.activity.goals = set(filter(None, map(goal_of, program.externals())))
         else:
             self.activity.goals = goals_of(profile, self._world.names)
-            if FINAL_READS in self.activity.goals:
-                # A run in episodes has no program, and numbers its fixed items before all others.
-                items = program.items or number((*profile.prefix, *profile.postfix))
-                count = len(_final_reads(profile.postfix))
-                self._final_reads = {read.id for read in _final_reads(items)[:count]}
+            self._final_reads = final_reads_of(profile, program)
         self._sent_on, self._arrived_on = Counter[tuple[int, int]](), Counter[tuple[int, int]]()
         self._has_sockets = calls_of(self._world) is not None
         self._premises = {
@@ -223,7 +171,7 @@ class ActivityWatch:
 
     def _is_contact(self, label: str) -> bool:
         """Return whether a message with this label shows that two nodes have reached each other."""
-        return not (self._has_sockets and label in _NO_CONTACT)
+        return not (self._has_sockets and label in NO_CONTACT)
 
     def after(self, step: Step) -> None:
         """Count a step's messages, timers and log lines, and update the abstract state and obligations."""
@@ -244,7 +192,9 @@ class ActivityWatch:
         if self._kinds is not None:
             self._kinds.record_state()
         for name, (obligation, memory) in self._owed.items():
-            self._owed[name] = obligation, obligation.check(self._view, memory)[0]
+            self._owed[name] = obligation, (now := obligation.check(self._view, memory)[0])
+            if memory is not None and now is None:
+                self.activity.reached.add((OUTCOME, name))
         if self._premises:
             for name in [name for name, premise in self._premises.items() if premise(self._view)]:
                 del self._premises[name]
@@ -306,24 +256,18 @@ class ActivityWatch:
         if world.capabilities.how != "in process":  # Only of a process is it declared that it ends.
             seen.goals |= {(END, name) for name in diagnostics.finished_programs}
         seen.reached |= {(END, name) for name in diagnostics.finished_programs}
+        for name, (obligation, memory) in self._owed.items():
+            if memory is not None:
+                seen.goals.add((OUTCOME, name))
+            if (
+                seen.seconds >= (obligation.limit_seconds or DEFAULT_HANG_SECONDS)
+                or 0 < obligation.limit_events <= self._steps
+            ):
+                seen.reached.add((OUTCOME, name))
         if seen.sent:
             seen.reached.add(ANY_MESSAGE)
-        if not all(_awaits_response(world, node) for node in self._readers):
+        if not all(awaits_response(world, node) for node in self._readers):
             seen.reached.add(FINAL_READS)
-
-
-def _awaits_response(world: World, node: int) -> bool:
-    """Return whether the last operation or call of a client is known to be still under way."""
-    events = history_of(world.observe().state(node))
-    if isinstance(events, tuple) and events and isinstance(events[-1], ClientEvent):
-        return events[-1].type == INVOKE
-    calls = calls_of(world)
-    made = [
-        call
-        for call in (calls.now().at_the_edge() if calls is not None else ())
-        if call.caller == world.names[node]
-    ]
-    return bool(made) and not (made[-1].status or made[-1].broken)
 
 
 def coverage_of(diagnostics: RunDiagnostics) -> Exercise:

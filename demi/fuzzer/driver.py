@@ -18,7 +18,6 @@ from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import make_strategy
 
 if TYPE_CHECKING:
-    from demi.core.exercise import Inconclusive
     from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.results import Block, HuntResult
     from demi.fuzzer.run import RunSpan
@@ -103,9 +102,6 @@ class SearchDriver(Protocol):
     ) -> str:
         """Describe what a search without a finding has tried, or return "" if the run count suffices."""
 
-    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
-        """Return why a search could not have found anything, if only this driver can tell."""
-
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         """Return notes to show at the end of a search, whatever it has found."""
 
@@ -172,10 +168,6 @@ class DefaultDriver:
     ) -> str:
         """Return "", since the number of runs says all about an ordinary search."""
         return ""
-
-    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
-        """Return None, since the fuzzer's own statistics decide whether a search is inconclusive."""
-        return None
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         """Return no notes for the end of an ordinary search."""

@@ -17,12 +17,14 @@ from demi.core.events import External
 from demi.core.target import Choice, offer
 from demi.core.world import FUNCTION, SECONDS, STALL, SupportsFunctions, World, supports
 from demi.fuzzer.plan import pick_choice
-from demi.scheduler.run_log import is_fault, is_repair
+from demi.scheduler.run_log import is_fault, is_repair, is_request
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.roles import string_arguments
 
 STORM_SECONDS = 1.0, 10.0
 FRAME_SECONDS = 2.0, 8.0
+OUTAGE_SECONDS = 15.0, 120.0
+"""The length of one frame in three, if there are outages: heartbeats, leases and sessions expire in it."""
 STORM_GAP_SECONDS = 0.2, 3.0
 FRAMED_GAP_SECONDS = 0.5, 2.0
 """The range of an episode's longest gap between two actions."""
@@ -65,10 +67,14 @@ class Episode:
 class EpisodeDraws:
     """Draws the episodes of one run, and their actions, from some kinds of inputs and faults."""
 
-    def __init__(self, world: World, choices: Sequence[Choice], draws: Draws) -> None:
+    def __init__(
+        self, world: World, choices: Sequence[Choice], draws: Draws, has_outages: bool = False
+    ) -> None:
         """Sample the kinds of actions in `choices` to learn which are lasting faults and which nodes
-        those can hit.
+        those can hit. With `has_outages`, some faults last for minutes.
         """
+        self._has_outages = has_outages
+        self._used_numbers: set[int] = set()
         self._world, self._choices, self._draws = world, choices, draws
         self._action_count = 0
         self._lasting_faults: list[Choice] = []
@@ -108,6 +114,9 @@ class EpisodeDraws:
         least, most = FRAME_SECONDS
         seconds = round(least + draws.unit() * (most - least), 3)
         gap = self._draw_seconds(*FRAMED_GAP_SECONDS)
+        if self._has_outages and not draws.below(3):
+            seconds = self._draw_seconds(*OUTAGE_SECONDS)
+            gap = 4 * seconds  # Further faults would disturb the silence that lets timeouts expire.
         episode = Episode(focus, partner, seconds, gap, max_faults=1, eagerness=0.0)
         kind = pick_choice(self._lasting_faults, draws)
         # The busiest node has the most threads at work, and so gets most of the stalls.
@@ -133,6 +142,26 @@ class EpisodeDraws:
             subject = episode.focus if draws.below(4) else episode.partner
             action = self._draw_aimed(episode, pick_choice(episode.choices, draws), subject)
         return self._aim_stalls(action, self._draw_seconds(*STALL_SECONDS), is_frame=False)[0]
+
+    def with_unused_number(self, action: Action) -> Action:
+        """Return an action for one more use. An input that is repeated keeps its random numbers but gets
+        a new `draw.number`, from which a workload derives values that are unique in their run.
+        """
+        drawn = action[0].drawn if action and is_request(action[0]) else None
+        if drawn is None:
+            return action
+        if drawn.number not in self._used_numbers:
+            self._used_numbers.add(drawn.number)
+            return action
+        (choice, *_) = (choice for choice in self._choices if choice.name == drawn.choice)
+        draws = iter(drawn.draws)
+        number = self._action_count + 1
+        again = offer(choice, lambda bound: next(draws, 0) % bound, self._world.names, number)
+        if [event.args for event in again] == [event.args for event in action]:
+            return action
+        self._action_count = number
+        self._used_numbers.add(number)
+        return [replace(event, among=()) for event in again]
 
     def draw_gap(self, episode: Episode) -> float:
         """Draw the seconds until an episode's next action."""

@@ -18,8 +18,10 @@ import re
 from collections import Counter
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, number
+from demi.core.exercise import ANY_INPUT
 from demi.core.target import EPISODES, Profile, Target
 from demi.core.world import (
     STALL,
@@ -30,7 +32,10 @@ from demi.core.world import (
     supports,
 )
 from demi.fuzzer.episode_draws import Action, Episode, EpisodeDraws
-from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, is_hang_check
+from demi.fuzzer.goals import goals_of
+from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_open_obligation, is_hang_check
+from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
+from demi.fuzzer.work import WorkWatch
 from demi.scheduler.run_log import is_repair
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
@@ -48,6 +53,10 @@ RARE_LINE_STEPS = 200
 """A kind of log line is rare if it has appeared less than once in so many steps."""
 LAST_EPISODE_AT = 0.75
 """No episode begins after this share of the step limit."""
+CALM_START_INTERVAL = 4
+"""Of the runs of a target without inputs, one in so many still waits for calm before its first episode."""
+MAX_STEPS_INTO_WORK = 32
+"""The others begin it up to so many events after the work has begun, and mostly after few."""
 
 _NUMBERS = re.compile(r"\w*\d\w*")
 
@@ -79,7 +88,10 @@ class Episodes:
         self._order, self._senders = OrdinaryOrder(world, boot), RecentSenders()
         self._line_counts, self._stem_counts = Counter[str](), Counter[str]()
         self._saw_rare_line = False
-        self._episodes = EpisodeDraws(world, self._profile.choices, self._draws)
+        self._last_step = boot
+        self._works_alone = ANY_INPUT not in goals_of(self._profile, world.names)
+        choices = self._profile.choices
+        self._episodes = EpisodeDraws(world, choices, self._draws, has_outages=self._works_alone)
         self._group_count = 0
         self._events = self._run()
         return True
@@ -89,6 +101,7 @@ class Episodes:
         run is over.
         """
         if last is not None:
+            self._last_step = last
             self._order.note(last)
             self._senders.note(last)
             self._saw_rare_line = False
@@ -112,7 +125,11 @@ class Episodes:
         fixed = number((*profile.prefix, *profile.postfix))
         self._stem_counts.update(item.stem for item in fixed if isinstance(item, External))
         yield from self._follow(fixed[self._warm_up_items : len(profile.prefix)])
-        yield from self._recover()
+        # Without inputs, the programs do their work by themselves, and may be done once all is calm.
+        if self._works_alone and self._draws.below(CALM_START_INTERVAL):
+            yield from self._enter_work()
+        else:
+            yield from self._recover()
         while profile.choices:
             steps_before, busiest = self._session.steps, self._senders.busiest(self._world.names)
             yield from self._act(self._episodes.draw_episode(busiest))
@@ -138,6 +155,19 @@ class Episodes:
                 script.due = session.steps  # Quiescence ends every wait.
             if event is not None:
                 yield event
+
+    def _enter_work(self) -> Iterator[Event]:
+        """Yield the default schedule's events until the work has begun, and then a random number more."""
+        work, began = WorkWatch(self._session), self._now()
+        work.began(self._last_step)
+        # An obligation that is open already may be work that is under way.
+        while not (work.has_begun() or has_open_obligation(self._session)):
+            if self._now() - began > UNEVENTFUL_SECONDS or (event := self._next_in_order()) is None:
+                return
+            yield event
+            work.after(self._last_step)
+        count = int(MAX_STEPS_INTO_WORK ** self._draws.unit()) - 1
+        yield from islice(iter(self._next_in_order, None), count)
 
     def _recover(self) -> Iterator[Event]:
         """Yield the default schedule's events until all liveness obligations are met and enough traffic
@@ -198,6 +228,7 @@ class Episodes:
         """Yield the events that start an input or fault, and return the events that will repair it.
         Return [] if it could not start, as when the fault is already in force.
         """
+        action = self._episodes.with_unused_number(action)
         if len(action) > 1:
             self._group_count += 1
             action = [replace(event, group=f"fault#{self._group_count}") for event in action]

@@ -18,20 +18,23 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from demi.core.calls import REQUEST, RESPONSE, CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, Program
-from demi.core.exercise import Exercise
+from demi.core.exercise import ANY_FAULT, Exercise
+from demi.core.formatting import plural
 from demi.core.invariant import Violation
-from demi.core.world import LOOP, Step, SupportsCalls, World, calls_of, due_of, supports
+from demi.core.world import LOOP, Step, SupportsCalls, World, due_of, supports
 from demi.fuzzer.diagnostics import ActivityWatch
+from demi.fuzzer.goals import goal_of
 from demi.interpose.payload import to_json
 from demi.scheduler.execute import Choices, Subject, execute
+from demi.scheduler.outcome import Observer, Observers
 from demi.scheduler.record import Taken
 from demi.scheduler.strategies.deviate import OrdinaryOrder
 
@@ -41,6 +44,17 @@ STEPS = 20_000  # servers that look around ten times a second do so during a del
 REST_SECONDS, REST_STEPS = 300.0, 500  # of timers alone: then servers only look around, for ever
 _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
+
+# Why no fault may have been tried, each with its remedy.
+NO_REQUEST = "no request was sent", "declare an input with @target.input, and pass --items 1"
+NO_TIME = "the time ran out before the first fault was tried", "raise --max-time"
+OWN_PROTOCOL = (
+    "no call between services was recognized, and faults are injected only into calls",
+    (
+        "demi recognizes calls over HTTP/1.1, and over HTTP/2 if hpack is installed; for another"
+        " protocol, use demi fuzz and list the faults in the target, as in faults=['delay', 'cut']"
+    ),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +111,8 @@ class FaultTally:
 
     alike: int = 0
     left: int = 0
+    record: Exercise = field(default_factory=Exercise)
+    """What the run without faults has exercised, and whether any fault followed."""
 
 
 class _FaultInjector:
@@ -243,7 +259,10 @@ def inject(
             tally.left = len(waiting)
             break
         faults = waiting.popleft()
-        trial = _run(subject, program, faults, seed)
+        watch = None if faults else ActivityWatch(subject, program)
+        trial = _run(subject, program, faults, seed, watch)
+        if watch is not None:
+            tally.record = watch.ended()
         tried.append(trial)
         if progress is not None:
             progress(len(tried), len(waiting))
@@ -256,7 +275,27 @@ def inject(
             else:
                 known.add(key)
                 waiting.append((*faults, more))
+    _complete_record(program, tried, tally)
     return tried, tally
+
+
+def _complete_record(program: Program, tried: Sequence[FaultTrial], tally: FaultTally) -> None:
+    """Note in the record of the run without faults which faults have followed it, or why none has."""
+    record = tally.record
+    record.is_systematic = True
+    record.goals.add(ANY_FAULT)
+    externals = (item for run in tried for item in run.choices if isinstance(item, External))
+    record.injected = dict(Counter(item.label for item in externals if goal_of(item) == ANY_FAULT))
+    if record.injected:
+        record.reached.add(ANY_FAULT)
+    if not program.items:
+        record.no_fault = NO_REQUEST
+    elif tally.left:
+        record.no_fault = NO_TIME
+    elif tried and not tried[0].calls:
+        record.no_fault = OWN_PROTOCOL
+    if tally.left:
+        record.left_out[plural(tally.left, "combination")] = "the time ran out"
 
 
 def _next_faults(run: FaultTrial) -> Iterator[Fault]:
@@ -269,20 +308,12 @@ def _next_faults(run: FaultTrial) -> Iterator[Fault]:
             yield Fault(call, word)
 
 
-def fault_free_stats(subject: Subject, program: Program, seed: int) -> Exercise:
-    """Return the statistics of one fault-free run in the default schedule; empty if the world has
-    no calls.
-    """
-    if calls_of(subject.world) is None:
-        return Exercise()
-    watch = ActivityWatch(subject, program)
-    execute(subject, _FaultInjector(()), seed, program=program, steps=STEPS, observer=watch)
-    return watch.ended()
-
-
-def _run(subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int) -> FaultTrial:
+def _run(
+    subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int, watch: Observer | None
+) -> FaultTrial:
     """Execute one run with these faults, and return its outcome."""
     strategy, choices = _FaultInjector(faults), Choices(subject.world)
-    outcome = execute(subject, strategy, seed, program=program, steps=STEPS, observer=choices)
+    observer = Observers(choices, *filter(None, [watch]))
+    outcome = execute(subject, strategy, seed, program=program, steps=STEPS, observer=observer)
     calls = tuple(strategy.calls.values())
     return FaultTrial(faults, calls, strategy.answers, outcome.violation, tuple(choices.taken))

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 
+from demi.core.exercise import Exercise
 from demi.core.target import (
     LATENCY,
     TIME_SLICES,
@@ -31,9 +32,10 @@ from demi.fuzzer.tactics import LENGTH_MARGIN
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
-BLOCK_RUNS = 32
-"""Blocks of so many seeds alternate between the target as it is and its variant."""
-IMPORT_RUNS = 8
+BLOCK_RUNS = 8
+"""Blocks of so many seeds alternate between the target as it is and its variant. They are short, so that
+a short search gets its share of both."""
+IMPORT_RUNS = 2
 """So many runs of a variant's block let threads race in imports instead, if they import lazily."""
 IMPORTED_BYTES_MAX = 1_500_000
 """Each of these runs repeats the imports, which takes a fraction of a second for so much source."""
@@ -125,6 +127,11 @@ def build_import_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
     shape = shape_of(variant, plan)
     # A module that cannot be executed twice in one process fails in every run but the first.
     return variant if shape.crashed_runs < shape.runs - 1 else None
+
+
+def record_failed_variants(subject: Subject) -> Exercise:
+    """Return the record that a part of the search is missing, because its variant could not be built."""
+    return Exercise(failed_tactics=dict(subject.failed_variants))
 
 
 @contextmanager

@@ -13,14 +13,15 @@ from functools import partial
 from typing import Any
 
 from demi.core.errors import UsageError
-from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wait, number
+from demi.core.events import External, Item, Program, Wait, number
 from demi.core.invariant import Violation
+from demi.core.phase import in_phase
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
 from demi.core.world import LOOP, SupportsSharedClock, World, supports
 from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
-from demi.scheduler.run_log import is_fault
+from demi.scheduler.run_log import is_request
 from demi.scheduler.strategies.base import Draws, make_strategy
 from demi.scheduler.strategies.shape import RunShape
 
@@ -158,7 +159,11 @@ def with_drawn_settings(
     draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
     for name, values in plan.vary.items():
         config[name] = values[draws.below(len(values))]
-    profile = replace(subject.target.profile(config), steps=plan.steps)
+    profile = replace(
+        subject.target.profile(config),
+        steps=plan.steps,
+        has_default_steps=plan.profile.has_default_steps,
+    )
     with with_config(subject, config) as own:
         yield own, replace(plan, profile=profile, vary={})
 
@@ -229,12 +234,8 @@ def links_of(subject: Subject) -> frozenset[Link]:
     """Return the links that carry messages in a few ordinary runs."""
     profile, names = subject.target.profile(subject.config), subject.world.names
     scouts = [generate(profile, names, seed) for seed in range(SCOUTS)]
-    return links_in_use(subject, scouts, profile.steps)
-
-
-def is_request(external: External) -> bool:
-    """Return whether an external event is an input of the program, rather than a fault."""
-    return not is_fault(external) and external.label not in (INTERRUPT, TIME_PASSES)
+    with in_phase("finding the links in use"):
+        return links_in_use(subject, scouts, profile.steps)
 
 
 def with_request(subject: Subject, profile: Profile, seed: int) -> Program:

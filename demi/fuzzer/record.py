@@ -15,11 +15,12 @@ from dataclasses import replace
 from itertools import count
 from multiprocessing.connection import Connection
 
+from demi.core.branching import SupportsBranching
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
 from demi.core.target import HANG_LIMIT
-from demi.core.world import Step, World
+from demi.core.world import Step, SupportsDerivedSettings, World, supports
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, program_of
@@ -29,7 +30,7 @@ from demi.fuzzer.survey import shape_for_run
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import nondeterminism_error, replay_cold
+from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
@@ -38,12 +39,17 @@ TRIES = 5  # runs until one shows it again, where runs do not repeat exactly
 
 
 def record_run(
-    subject: Subject, plan: FuzzPlan, number: int, look: Callable[[World], object] | None = None
+    subject: Subject,
+    plan: FuzzPlan,
+    number: int,
+    look: Callable[[World], object] | None = None,
+    *,
+    confirms: bool = True,
 ) -> Trace:
     """Repeat one run of a search with recording, check that it replays, and return its trace.
 
     Raises DivergenceError if the replay differs. `look` is called with the world of the replay, which
-    is not the subject's own if the plan varies settings.
+    is not the subject's own if the plan varies settings. Without `confirms` there is no replay.
     """
     with drawn(subject, plan, number) as (own, its):
         recording = Recording(own)
@@ -52,7 +58,7 @@ def record_run(
             # The trace must state the limit, so that a replay and the minimizer apply it, too.
             limit = {HANG_LIMIT: f"{DEFAULT_HANG_SECONDS:g}"}
             with with_config(subject, dict(sorted((subject.config | limit).items()))) as limited:
-                return record_run(limited, plan, number, look)
+                return record_run(limited, plan, number, look, confirms=confirms)
         trace = recording.trace(outcome, plan.seed + number, plan.strategy)
         classes = _classes(trace, program_of(own, its, number))
         weights = weights_in(its.profile, own.world, its.strategy, plan.seed + number, classes)
@@ -60,12 +66,36 @@ def record_run(
             header = trace.header
             extra = {**header.extra, WEIGHTS: weights}
             trace = replace(trace, header=replace(header, extra=extra))
-        divergence = replay_cold(own, trace)
-        if divergence is not None:
-            raise nondeterminism_error(own, trace, divergence)
+        if confirms:
+            _confirm(own, trace)
         if look is not None:
             look(own.world)
     return trace
+
+
+def _confirm(subject: Subject, trace: Trace, after: StepCallback = nothing) -> None:
+    """Replay a new trace from a cold start, and raise DivergenceError if it differs."""
+    divergence = replay_cold(subject, trace, after)
+    if divergence is not None:
+        raise nondeterminism_error(subject, trace, divergence)
+
+
+def confirm_draft(subject: Subject, draft: Trace, after: StepCallback = nothing) -> None:
+    """Check that the result of `draft_found` replays from a cold start; raise DivergenceError if not.
+
+    `after` is called with the number of each step.
+    """
+    # Beside the settings of the run, a trace has those that the world has derived.
+    world = subject.world
+    derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
+    is_same = draft.header.config == {**subject.config, **derived}
+    with with_config(subject, subject.config if is_same else draft.header.config) as own:
+        _confirm(own, draft, after)
+
+
+def records_in_workers(subject: Subject) -> bool:
+    """Return whether a system is so expensive to start that its findings are recorded as drafts."""
+    return subject.world.capabilities.exact and supports(subject.world, SupportsBranching)
 
 
 def _classes(trace: Trace, program: Program) -> set[str]:
@@ -89,9 +119,19 @@ def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
         return found.trace
     if ends_process(found.violation):
         return _record_end(subject, plan, found)
+    return _record_again(subject, plan, found, confirms=True)
+
+
+def draft_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
+    """Like `record_found`, but leave the replay to `confirm_draft`."""
+    return _record_again(subject, plan, found, confirms=False)
+
+
+def _record_again(subject: Subject, plan: FuzzPlan, found: FoundRun, *, confirms: bool) -> Trace:
+    """Repeat a found run with recording, and raise DivergenceError unless it fails in the same way."""
     exact = subject.world.capabilities.exact
     for _ in range(1 if exact else TRIES):
-        trace = record_run(subject, plan, found.number)
+        trace = record_run(subject, plan, found.number, confirms=confirms)
         seen = trace.violation
         if seen == found.violation or (
             seen is not None

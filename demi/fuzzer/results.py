@@ -27,6 +27,8 @@ class FoundRun:
     violation: Violation
     steps: int
     trace: Trace | None = None
+    draft: Trace | None = field(default=None, compare=False, repr=False)
+    """The recording of a worker, which has yet to be confirmed from a cold start."""
 
     @property
     def kind(self) -> tuple[str, Severity]:
@@ -73,6 +75,7 @@ class Block:
         whole: The number of runs after which everything has been tried; 0 if there is none.
         unfinished: The statistics of run `done`, if it was abandoned for lack of time.
         advisories: By fingerprint and severity, the first run that showed it and the numbers of all.
+        tactics: The number of each run on a variant of the target, with each setting that it adds.
     """
 
     first: int
@@ -92,6 +95,7 @@ class Block:
     whole: int = 0
     unfinished: Exercise | None = None
     advisories: dict[tuple[str, Severity], tuple[FoundRun, list[int]]] = field(default_factory=dict)
+    tactics: list[tuple[int, str]] = field(default_factory=list)
 
     def add_advisory(self, found: FoundRun) -> None:
         """Count a run whose violation does not stop the search."""
@@ -120,6 +124,8 @@ class HuntProgress:
     """What workers have reported before their first run, such as the result of a login."""
     first_run: Exercise | None = None
     """What the first run has exercised, once it has ended."""
+    phase: str = ""
+    """What the search is doing, or "" if it is making its runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,11 +209,13 @@ class BlockTally:
         self._hopeless_after: list[int] = []
         self._step_limit = step_limit
         self._first_run: Exercise | None = None
+        self.drafts: dict[int, Trace | None] = {}
+        """The recordings of violating runs, by run number."""
         self.keep = keep
         self.late = False
         self._each = each
         self._before = before
-        self.next = before.runs
+        self.first = self.next = before.runs
         self.steps = before.steps
         self.ran = before.runs
         self.blocks: list[Block] = []
@@ -340,6 +348,8 @@ class BlockTally:
         seen = [pair for block in self.blocks for pair in block.activity if pair[0] < limit]
         record = merge_exercises(activity for _, activity in sorted(seen, key=_number))
         ends = {end for block in self.blocks for end in block.ends[: max(0, limit - block.first)]}
+        tried = (name for block in self.blocks for run, name in block.tactics if run < limit)
+        record.tactics = dict(sorted(Counter(tried).items()))
         record.step_limit = self._step_limit if ends == {ExitReason.STEPS} else 0
         return record
 
@@ -350,6 +360,7 @@ class BlockTally:
     def _found(self) -> list[FoundRun]:
         """Return the violating runs in order; only the first of each group if one of each is wanted."""
         found = sorted((f for b in self.blocks for f in b.found), key=lambda f: f.number)
+        found = [replace(run, draft=self.drafts.get(run.number)) for run in found]
         found = [*self._before.found, *found]
         if not self._each:
             return found

@@ -21,15 +21,17 @@ from typing import Any, NamedTuple, TypeVar
 
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event, Program
-from demi.core.exercise import ANY_MESSAGE, Exercise
+from demi.core.exercise import END, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
-from demi.core.world import CALLS, Step, diagnostics_of
+from demi.core.phase import current_phase, in_phase, set_phase
+from demi.core.world import CALLS, Step, SupportsSharedClock, diagnostics_of, supports
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
-from demi.fuzzer.instrumentation import drawn
+from demi.fuzzer.instrumentation import drawn, record_failed_variants
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.message_tactics import draw_patience, ends_repetitive_runs
+from demi.fuzzer.overtime import Overtime
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches, program_of, runs_in_episodes
 from demi.fuzzer.results import (
     NOTHING,
@@ -56,6 +58,7 @@ TICK_SECONDS = 0.2
 SETTLED_SECONDS = 5.0  # a killed hunt has lost no more
 LATE_SECONDS = 5.0  # behind the time limit; then a run that does not end is given up
 TOLD_SECONDS = 2.0  # before that, in which it tells how far it came
+STARTING = "starting up"
 KEY = "ProcessDied"  # its violations are `crash/ProcessDied`
 Yielded = TypeVar("Yielded")
 Answer = TypeVar("Answer")
@@ -71,6 +74,8 @@ class RunSpan(NamedTuple):
     last: int
     seconds: float
     longest: float = math.inf
+    found: FoundRun | None = None
+    """If given, the task is not to search, but to record this run once more."""
 
 
 def drain_events(
@@ -121,6 +126,7 @@ def search(
     before: HuntResult = NOTHING,
     settled: Callable[[HuntResult], None] | None = None,
     look: bool = False,
+    records: bool = False,
 ) -> Generator[HuntProgress, None, HuntResult]:
     """Execute runs 0 to `runs - 1` of a random search, yielding progress and returning the result.
 
@@ -138,7 +144,9 @@ def search(
         settled: Called every few seconds, and on an early end, with a result that can serve as
             `before`.
         look: End early if the first runs show that more of them cannot find anything.
+        records: Let the local workers record what they have found, since they have the checkpoints.
     """
+    set_phase(STARTING)
     campaign = BlockTally(runs, keep, plan.each, before, look, plan.steps)
     interrupted = False
     died: DemiError | None = None
@@ -147,11 +155,11 @@ def search(
         working = _run_in_process(make, plan, campaign, seconds, cover)
     else:
         here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover))
-        working = _run_in_workers(here, plan, campaign, seconds)
+        working = _run_in_workers(here, plan, campaign, seconds, records and engine is None)
     try:
         with closing(working):
             for now in working:
-                yield now
+                yield replace(now, phase=current_phase())
                 if settled and time.monotonic() - saved >= SETTLED_SECONDS:
                     settled(campaign.settled())
                     saved = time.monotonic()
@@ -192,7 +200,11 @@ def _run_in_process(
 
 
 def _run_in_workers(
-    engine: TaskEngine[RunSpan, Block], plan: FuzzPlan, campaign: BlockTally, seconds: float
+    engine: TaskEngine[RunSpan, Block],
+    plan: FuzzPlan,
+    campaign: BlockTally,
+    seconds: float,
+    records: bool,
 ) -> Generator[HuntProgress]:
     """Distribute the blocks of a search over workers, yielding progress as results arrive."""
     deadline = time.monotonic() + seconds if seconds else math.inf
@@ -209,10 +221,14 @@ def _run_in_workers(
                 pool.submit(RunSpan(*following, min(pool.task_seconds, -late), longest))
             if late > LATE_SECONDS or all(task.first >= campaign.limit() for task in pool.tasks):
                 campaign.late = late >= 0
+                if records:
+                    yield from _record_in_workers(pool, campaign)
                 return
             for span, answer in pool.answers(TICK_SECONDS):
                 block = killed_block(plan, span, answer) if isinstance(answer, Killed) else answer
                 campaign.add(block)
+                if current_phase() == STARTING:
+                    set_phase("")
                 if block.seconds:
                     fitting = int((block.done - block.first) / block.seconds * pool.task_seconds)
                     runs = max(BLOCK_RUNS, min(fitting, GROWTH * runs))
@@ -220,6 +236,20 @@ def _run_in_workers(
                     todo += _remaining_spans(block, alone=isinstance(answer, Killed))
                     todo.sort()
             yield campaign.so_far()
+
+
+def _record_in_workers(
+    pool: TaskEngine[RunSpan, Block], campaign: BlockTally
+) -> Generator[HuntProgress]:
+    """Have the violating runs recorded. The coordinator does that itself for any that fails here."""
+    for found in campaign.so_far().found:
+        if found.number >= campaign.first and not ends_process(found.violation):
+            pool.submit(RunSpan(found.number, found.number + 1, 0.0, found=found))
+    while any(task.found is not None for task in pool.tasks):
+        yield campaign.so_far()
+        for span, answer in pool.answers(TICK_SECONDS):
+            if span.found is not None and not isinstance(answer, Killed):
+                campaign.drafts.update({found.number: found.draft for found in answer.found})
 
 
 def _remaining_spans(block: Block, alone: bool) -> list[tuple[int, int]]:
@@ -254,7 +284,16 @@ def blocks(
     def work(span: RunSpan) -> Block:
         """Execute a range of runs, and return their block of results."""
         block = Block(span.first, span.last, span.first)
-        fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
+        if span.found is None:
+            fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
+            return block
+        from demi.fuzzer.record import draft_found
+
+        try:
+            with in_phase("recording the violation"):
+                block.found = [replace(span.found, draft=draft_found(subject, plan, span.found))]
+        except DemiError as error:
+            block.error = error
         return block
 
     return work
@@ -276,9 +315,10 @@ def fill_block(
     started = time.monotonic()
     deadline = _Deadline(started + longest) if longest < math.inf else None
     block.notices = [(0, text) for text in take_notices(subject.world)]  # of building the world
+    set_phase("")
     row = 0
     # Goals are followed from the start of each block, so that the result does not depend on who made it.
-    goals = Exercise()
+    goals, has_noted_failures = Exercise(), False
     try:
         for number in range(block.first, block.last):
             if len(block.found) >= keep or row >= REFUSED_MAX:
@@ -289,6 +329,11 @@ def fill_block(
                 was_made = _add_run_to_block(own, its, block, number, coverage, deadline, goals)
                 row = 0 if was_made else row + 1
                 block.notices += [(number, text) for text in take_notices(own.world)]
+                if own is not subject and not plan.vary:
+                    block.tactics += [(number, name) for name in own.config.keys() - subject.config]
+            if subject.failed_variants and not has_noted_failures:
+                block.activity.append((number, record_failed_variants(subject)))
+                has_noted_failures = True
             block.done = number + 1
     except _TimeUp:
         if block.activity and block.activity[-1][0] == block.done:
@@ -364,6 +409,11 @@ def _add_run_to_block(
         watch.activity.open_obligations.clear()
     if coverage is not None:
         coverage.finish_run()
+    for name, reason in outcome.stopped_checks:
+        what = f"checking {name} to the end of some runs"
+        if what not in goals.left_out:
+            goals.left_out[what] = reason
+            block.activity.append((number, Exercise(left_out={what: reason})))
     note(block, plan, number, outcome)
     block.sizes.append(outcome.steps)
     late = (
@@ -379,7 +429,10 @@ def _add_record(
 ) -> None:
     """Add to a block what a run has exercised: all of it if the run is in the sample."""
     record = watch.ended() if watch is not None else None
-    news = (record.reached & {*record.goals, ANY_MESSAGE}) - goals.reached if record else set()
+    news = record.reached - goals.reached if record else set()
+    if record is not None and record.reached:
+        # That a thread's program has ended is no goal, so it would count only in a block's first run.
+        news = {goal for goal in news if goal[0] != END or goal in record.goals}
     if record is not None:
         goals.goals |= record.goals
         goals.reached |= record.reached
@@ -427,15 +480,28 @@ def one_run(
         strategy = RepetitionLimiter(
             strategy, draw_patience(seed), lambda: has_open_obligation(session)
         )
+    overtime, watching = None, observer
+    has_processes = supports(subject.world, SupportsSharedClock)
+    if plan.profile.has_default_steps and has_processes:
+        overtime = Overtime(subject.world, plan.profile, program, plan.steps)
+        watching = _combine_observers(observer, overtime)
     outcome = execute_from_start(
-        subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
+        subject,
+        start,
+        strategy,
+        session,
+        program=program,
+        steps=plan.steps,
+        observer=watching,
+        overtime=overtime.grant if overtime else int,
     )
     if isinstance(strategy, RepetitionLimiter) and strategy.has_ended_run:
         outcome = replace(outcome, reason=ExitReason.REPETITION)
     outcome = look_for_hang(subject, session, outcome, observer)
     if has_loop_tactics(subject.world, plan):
-        return look_for_lost_errors(subject, session, outcome, observer)
-    return outcome
+        outcome = look_for_lost_errors(subject, session, outcome, observer)
+    stopped = session.stopped_checks() if outcome.violation is None else ()
+    return replace(outcome, stopped_checks=stopped) if stopped else outcome
 
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:

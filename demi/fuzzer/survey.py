@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.events import External, Program
+from demi.core.phase import in_phase
 from demi.core.target import Profile
 from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
 from demi.fuzzer.aiming import is_drawn_fault
@@ -61,7 +62,9 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
     if key not in plan.shapes:
         # The result must not depend on which run is the first to need it.
         neutral = replace(plan, skipped_seeds=0, only_preempts=False)
-        plan.shapes[key] = _survey(subject, neutral, observer)
+        start_of(subject, observer)  # This has a phase of its own.
+        with in_phase("surveying ordinary runs"):
+            plan.shapes[key] = _survey(subject, neutral, observer)
     return plan.shapes[key]
 
 

@@ -20,6 +20,7 @@ from demi.fuzzer.aiming import (
     INTERRUPTION_STREAM,
     PAUSE_STREAM,
     WORKER_STREAM,
+    deal_turn,
     draw_anchor,
     pick_in_turn,
     place_faults,
@@ -178,7 +179,9 @@ class _Tactician:
             tactics = _PREEMPTING_ROTATION
         usable = {tactic for tactic in Tactic if self._has_targets(tactic)}
         rotation = [tactic for tactic in tactics if tactic in usable]
-        tactic, self._turn = take_turn(rotation, self._position)
+        # Processes have a single strategy by default, so there is nothing to stay in step with.
+        deal = take_turn if self._in_processes else deal_turn
+        tactic, self._turn = deal(rotation, self._position)
         if tactic is Tactic.NONE:
             return strategy
         strategy = self._apply(tactic, strategy)

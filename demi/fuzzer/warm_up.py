@@ -5,6 +5,8 @@ One trial run measures the start in system calls, a number that is the same in e
 - If the system needs many calls to become ready, every run begins with the same *warm-up*: the events until
   then, in the default schedule. The system is ready at the end of the last wait in its target's `prefix`, or,
   without such a wait, when nothing new has happened for a while.
+- A target without inputs does its work by itself, and that must not be taken for its start. The work begins
+  when a program that is meant to end first reaches another node, or when an obligation opens.
 - If only starting its programs is expensive, the runs share that, and all events are searched.
 - Otherwise every run starts in its own way.
 
@@ -15,7 +17,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from weakref import WeakKeyDictionary
@@ -30,8 +32,13 @@ from demi.core.branching import (
 )
 from demi.core.errors import DemiError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
+from demi.core.exercise import ANY_INPUT
+from demi.core.phase import in_phase
 from demi.core.target import Profile
-from demi.core.world import Step, World, batched_steps, now_of, supports
+from demi.core.world import Step, World, batched_steps, diagnostics_of, now_of, supports
+from demi.fuzzer.goals import goals_of
+from demi.fuzzer.hangs import is_hang_check
+from demi.fuzzer.work import WorkWatch
 from demi.interpose.notices import add_notice
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
@@ -83,7 +90,7 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
     if str(subject.config.get(SEARCH_START, "")).lower() == "true":
         return Start()
     if subject.world not in _starts:
-        with keeping_start_rule(subject.world):
+        with keeping_start_rule(subject.world), in_phase("measuring the start-up"):
             try:
                 _starts[subject.world] = _measure_start(subject, world, observer)
             except DemiError:
@@ -109,18 +116,24 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
     shared = SharedStart(0, sum(isinstance(item, External) for item in stated))
     share_start(world, shared)
     watch = _ReadinessWatch(world, meter)
-    trial = _WarmUp(subject, Session(world, (), 0), Observers(watch, *filter(None, [observer])))
+    works_alone = not stated and ANY_INPUT not in goals_of(profile, world.names)
+    session = Session(world, [*filter(is_hang_check, subject.invariants)] * works_alone, 0)
+    work = WorkWatch(session)
+    observers: list[Observer] = [watch, work] if works_alone else [watch]
+    trial = _WarmUp(subject, session, Observers(*observers, *filter(None, [observer])))
     if profile.program is not None or profile.beginning is not None:
         start, calls = Start(), 0  # Such a target draws even its first inputs.
     elif stated:
         is_ready = trial.follow(stated, profile.steps)
         start, calls = Start(shared, stated, len(stated)), is_ready * meter.count_system_calls()
     else:
-        while watch.may_be_starting(profile.steps) and trial.take_next():
+        while watch.may_be_starting(profile.steps) and trial.take_next() and not work.has_begun():
             pass
         steps = trial.session.steps
         start = Start(shared, (Wait(steps=steps),) if steps else (), 0, steps)
-        calls = watch.calls_until_last_new
+        # A script that has ended, or a violation, was work although nothing marked its beginning.
+        is_over = session.violation or diagnostics_of(world).finished_programs
+        calls = 0 if works_alone and is_over else watch.calls_until_last_new
     if calls < EXPENSIVE_START_CALLS:
         is_expensive = watch.boot_calls >= EXPENSIVE_BOOT_CALLS
         return Start(SharedStart(SEEDS_PER_BOOT, AFTER_BOOT) if is_expensive else None)
@@ -237,6 +250,7 @@ def execute_from_start(
     steps: int,
     observer: Observer | None = None,
     late_observer: Observer | None = None,
+    overtime: Callable[[], int] = int,
 ) -> Outcome:
     """Execute a run like `execute`, but let the strategy begin only after the shared start.
 
@@ -256,7 +270,14 @@ def execute_from_start(
     share_start(world, start.shared)
     if start.shared is None:
         return execute(
-            subject, strategy, seed, program=program, steps=steps, observer=both, session=session
+            subject,
+            strategy,
+            seed,
+            program=program,
+            steps=steps,
+            observer=both,
+            session=session,
+            overtime=overtime,
         )
     steps += start.found_steps
     warm_up = _WarmUp(subject, session, observer)
@@ -269,5 +290,12 @@ def execute_from_start(
             return Outcome(ExitReason.STRATEGY, session.steps)
     # Where the warm-up has failed or used up all steps, this only reports it.
     return execute(
-        subject, strategy, seed, program=Program(rest), steps=steps, observer=both, session=session
+        subject,
+        strategy,
+        seed,
+        program=Program(rest),
+        steps=steps,
+        observer=both,
+        session=session,
+        overtime=overtime,
     )

@@ -31,6 +31,8 @@ class Outcome:
     reason: ExitReason
     steps: int
     violation: Violation | None = None
+    stopped_checks: tuple[tuple[str, str], ...] = ()
+    """In a search: the invariants that gave up during the run, each with its reason."""
 
 
 class Observer(Protocol):

@@ -7,7 +7,15 @@ from functools import cache
 from math import inf
 from typing import NamedTuple, cast
 
-from demi.core.events import FIRST_EXTERNAL, INTERRUPT, THREAD_STOPPED_PREFIX, Event, External, Kind
+from demi.core.events import (
+    FIRST_EXTERNAL,
+    INTERRUPT,
+    THREAD_STOPPED_PREFIX,
+    TIME_PASSES,
+    Event,
+    External,
+    Kind,
+)
 from demi.core.invariant import Fault
 from demi.core.world import (
     FUNCTION,
@@ -139,6 +147,11 @@ def is_fault(external: External) -> bool:
     if external.label == INTERRUPT:
         return isinstance(external.args, dict) and SECONDS in external.args
     return external.label in fault_labels()
+
+
+def is_request(external: External) -> bool:
+    """Return whether an external event is an input of the program, rather than a fault."""
+    return not is_fault(external) and external.label not in (INTERRUPT, TIME_PASSES)
 
 
 def is_repair(external: External) -> bool:

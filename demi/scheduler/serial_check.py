@@ -96,7 +96,7 @@ class _Past(NamedTuple):
         waiting: The inputs that have not started an operation yet.
         open: For each client with an unfinished operation, that operation's index.
         fired: The last timer that fired.
-        over: Whether the rest of the run can no longer be checked.
+        over: Why the rest of the run can no longer be checked, or "".
     """
 
     progress: Any = ()
@@ -108,7 +108,7 @@ class _Past(NamedTuple):
     open: tuple[tuple[str, int], ...] = ()
     fired: _FiredTimer | None = None
     overlapped: bool = False
-    over: bool = False
+    over: str = ""
 
 
 class InputOrders:
@@ -161,7 +161,7 @@ class InputOrders:
             if event[0] >= FIRST_EXTERNAL:
                 source = self._world.external(event)
                 if source.kind != Kind.INJECT:
-                    return past._replace(over=True)
+                    return past._replace(over="a fault happened")
             elif event[0] == Kind.TIMER:
                 label = self._world.label(event)
                 timer = _FiredTimer(past.moment, view.names[event[1]], label, past.fired)
@@ -188,17 +188,23 @@ class InputOrders:
 
     # ---- judging
 
+    def why_stopped(self, memory: _Past) -> str:
+        """Return why the rest of a run was not checked, or ""; see `StopsChecking`."""
+        return memory.over
+
     def _check_operations(self, past: _Past) -> tuple[_Past, Detail | None]:
         """Search for a sequential order that explains the operations; return a violation if there is none."""
         why = None
         for exact in (False, True):
             parts = parts_of(_history(past, exact))
             if any(len(part.at_once) > AT_ONCE_MAX for part in parts):
-                return past._replace(over=True), None
+                return past._replace(over=f"more than {AT_ONCE_MAX} inputs overlapped"), None
             try:
                 fault = HistoryJudge(self._runs, INPUTS_MAX).explain(parts)
-            except (HistoryLimit, UnsteadyService):
-                return past._replace(over=True), None
+            except HistoryLimit:
+                return past._replace(over="the inputs had too many orders"), None
+            except UnsteadyService:
+                return past._replace(over="equal sequential runs gave different results"), None
             if fault is None:
                 return past, None
             why = why or fault.why
@@ -222,7 +228,7 @@ def _record_start(past: _Past, node: str, event: ClientEvent, source: External |
                 ),
             )
         if len(mine) > 1:
-            return past._replace(over=True)  # nobody knows which
+            return past._replace(over="it was unclear which input had begun an operation")
         source = mine[0]
         past = past._replace(
             waiting=tuple(waiting for waiting in past.waiting if waiting is not source)
@@ -233,7 +239,7 @@ def _record_start(past: _Past, node: str, event: ClientEvent, source: External |
             remedy="demi.Serial() repeats inputs, so each input must start at most one operation",
         )
     if not past.operations and not past.calm:
-        return past._replace(over=True)  # the system was still starting
+        return past._replace(over="an input came while the system was still starting")
     inside = ", ".join(brief(part) for part in (event.key, event.value) if part is not None)
     begun = _RepeatedOperation(
         source, event.process, event.f, f"{event.process}: {event.f}({inside})", past.moment
@@ -249,7 +255,7 @@ def _record_end(past: _Past, event: ClientEvent) -> _Past:
     """Record the end of an operation; an unknown outcome ends the checking."""
     index = next((position for process, position in past.open if process == event.process), None)
     if index is None or event.type == INFO:  # it may happen later, or never
-        return past._replace(over=True)
+        return past._replace(over="the outcome of an operation was unknown")
     value = event.value if event.type == OK else None
     done = past.operations[index]._replace(
         answered=past.moment, status=STATUSES[event.type], value=value

@@ -15,7 +15,7 @@ from demi.authoring.command_folder import read_command_folder
 from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
 from demi.core.events import External, Wait
-from demi.fuzzer.diagnostics import ASSERTION
+from demi.core.exercise import ASSERTION
 from demi.interpose.processes.assertions import OUTPUT_VARIABLE, AssertionLog
 
 needs_processes = pytest.mark.needs("ptrace")

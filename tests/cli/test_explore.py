@@ -353,7 +353,7 @@ def count():
 def test_one_input_at_least_is_no_fault(tmp_path: Path, items: int, inputs: int) -> None:
     (tmp_path / "faulty.py").write_text(FAULTY)
     done = demi(tmp_path, "explore", "faulty.py", "--items", str(items), "--seed", "1", "--json")
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 5, done.stderr  # No message is ever sent.
     (drawn,) = re.findall(r'"inputs":(\[.*?\])', done.stdout + done.stderr)
     words = json.loads(drawn)
     assert len(words) == inputs

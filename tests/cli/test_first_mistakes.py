@@ -142,4 +142,5 @@ def test_an_assert_is_a_violation(demi: Demi, line: str, says: str) -> None:
 )
 def test_what_can_happen_is_not_refused(demi: Demi, event: str) -> None:
     done = demi("fuzz", demi.write("t.py", DRAWN.replace("EVENT", event)), "--seed", 1, "-n", 20)
-    assert done.code == 0, done.text
+    # These nodes send nothing, so a fault of a message is accepted but never happens.
+    assert done.code == (5 if "drop" in event or "delay" in event else 0), done.text

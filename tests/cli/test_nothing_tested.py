@@ -205,7 +205,10 @@ def test_python_says_so_too() -> None:
     ("text", "why"),
     [
         (SERVICES.replace("80", "PORT").replace("HTTP/1.1", "MINE/1"), "no call between services"),
-        (SERVICES.replace("PORT", "81").replace("PATH", "/items"), "an input raised Connection"),
+        (
+            SERVICES.replace("PORT", "81").replace("PATH", "/items"),
+            "every input failed: input raised",
+        ),
         (SERVICES.replace("PORT", "80").replace("PATH", "/itemz"), "no request was answered well"),
     ],
     ids=["protocol", "port", "path"],

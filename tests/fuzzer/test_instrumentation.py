@@ -14,8 +14,10 @@ from demi.fuzzer.survey import shape_of
 from demi.scheduler.execute import Subject
 from tests.fuzzer.test_tactics import AUGMENTED, interrupts, program
 
+RUNS = 8 * BLOCK_RUNS  # half of them on the variant
 
-def possible(target, runs=BLOCK_RUNS):
+
+def possible(target, runs=RUNS):
     """Return the minimized run of what the first runs of the variant find, which must be only possible."""
     (found,) = demi.fuzz(target, seed=BLOCK_RUNS, runs=runs, strict=True).violations
     assert found.best.violation.severity is Severity.POSSIBLE
@@ -157,7 +159,7 @@ def main():
     run = possible(program(tmp_path, source.format("Queue")))
     assert "garbage collector" in run.violation.detail.condition
     reentrant = program(tmp_path, source.format("SimpleQueue"))
-    assert not demi.fuzz(reentrant, seed=BLOCK_RUNS, runs=BLOCK_RUNS, strict=True)
+    assert not demi.fuzz(reentrant, seed=BLOCK_RUNS, runs=RUNS, strict=True)
 
 
 SPINNING = """
@@ -245,7 +247,7 @@ def main():
     threading.Thread(target=answers.put, args=[1]).start()
     answers.get(timeout=0.5)
 """
-    hunt = demi.fuzz(program(tmp_path, source), runs=BLOCK_RUNS, strict=True, minimize=False)
+    hunt = demi.fuzz(program(tmp_path, source), runs=RUNS, strict=True, minimize=False)
     assert [found.violation.severity for found in hunt.violations] == [Severity.NOTE]
 
 

@@ -12,7 +12,7 @@ import pytest
 import demi
 from demi.core.errors import TargetError
 from demi.core.events import Program, Wait
-from demi.fuzzer.diagnostics import FUNCTION
+from demi.core.exercise import FUNCTION
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import Deviate
