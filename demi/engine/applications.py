@@ -20,7 +20,7 @@ from demi.confinement.blocked import server_kind_named
 from demi.confinement.scope import Restart, run_application
 from demi.core.target import Target
 from demi.engine.importing import guarded_import
-from demi.engine.module_source import locate_module
+from demi.engine.module_source import ModuleSource, find_package, locate_module
 
 if TYPE_CHECKING:
     from demi.trace.model import RunHeader
@@ -86,7 +86,7 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
         spec: The target's name as the user wrote it, for error messages.
     """
     if module.endswith(".py"):
-        folder, module = (folder / module).parent, Path(module).stem
+        folder, module = _module_of_file(folder / module)
     located = locate_module(module, folder)
     if located is None:
         return None
@@ -116,6 +116,22 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
         restart_on_dial=recorded is None,
     )
     return loaded
+
+
+def _module_of_file(file: Path) -> tuple[Path, str]:
+    """Return the folder from which a file is imported, and its name there.
+
+    A file that uses the package around it is imported as part of that package, and any other by itself.
+    """
+    package, recorded = find_package(file.parent), _recorded.get()
+    was_recorded_alone = recorded is not None and recorded.target.partition(":")[0] == file.stem
+    if package is None or was_recorded_alone:
+        return file.parent, file.stem
+    name, root = package
+    if file.stem == "__init__":
+        return root, name
+    is_part = ModuleSource(file).refers_to_package(name.partition(".")[0])
+    return (root, f"{name}.{file.stem}") if is_part else (file.parent, file.stem)
 
 
 def _adopt_django_settings(folder: Path, module_file: Path) -> None:

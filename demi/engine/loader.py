@@ -32,7 +32,7 @@ from demi.engine.applications import (
     load_server_command,
 )
 from demi.engine.importing import installed_targets
-from demi.engine.module_source import find_module_file, locate_module
+from demi.engine.module_source import ModuleSource, find_module_file, find_package, locate_module
 from demi.engine.settings import Configuration, renamed_option
 from demi.engine.target_module import ATTRIBUTE, TargetModule
 
@@ -91,7 +91,7 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
 
         if find_commands(Path(spec)):
             return LoadedTarget(read_command_folder(Path(spec), Path.cwd()), spec, spec)
-    package = _find_package(Path.cwd() / spec)
+    package = find_package(Path.cwd() / spec)
     if package is not None:
         module, import_root = package
         code = f"{module}:{ATTRIBUTE}"
@@ -128,16 +128,6 @@ def _refuse_if_ambiguous(name: str, code: str) -> None:
         f"{name!r} could mean your {relative} or the installed target of that name",
         remedy=f"write {own_name} for yours, or {code} for the installed one",
     )
-
-
-def _find_package(folder: Path) -> tuple[str, Path] | None:
-    """Return the dotted name of the package in a directory, and where to import it from."""
-    folder = folder.resolve()
-    parts: list[str] = []
-    while (folder / "__init__.py").is_file():
-        parts.insert(0, folder.name)
-        folder = folder.parent
-    return (".".join(parts), folder) if parts else None
 
 
 def load_recorded(name: str, given: str, configuration: Configuration) -> LoadedTarget:
@@ -243,7 +233,23 @@ def _find_application(module: TargetModule) -> tuple[Target, str] | None:
     if module.attribute and contents.applications:
         remedy = f"its application is {module.location}:{contents.applications[0]}"
         raise TargetError(error.what, where=error.where, remedy=remedy)
+    if contents.is_complete and not (module.attribute or source.imports_demi):
+        remedy = (
+            f"name a web application, as in {_find_nearby_application(module)}, or {error.remedy}"
+        )
+        raise TargetError(error.what, where=error.where, remedy=remedy)
     raise error
+
+
+def _find_nearby_application(module: TargetModule) -> str:
+    """Return the name of a file here that seems to hold an application, or else an example of a name."""
+    for stem in ("wsgi", "asgi", "app", "main"):
+        for file in sorted(
+            [*module.folder.glob(f"{stem}.py"), *module.folder.glob(f"*/{stem}.py")]
+        ):
+            if ModuleSource(file).find_usual_application_name():
+                return os.path.relpath(file)
+    return "app.main:app"
 
 
 def _choose_application(module: TargetModule, names: list[str]) -> list[str]:

@@ -66,6 +66,16 @@ def find_module_file(name: str, folder: Path) -> Path | None:
     return Path(spec.origin) if spec is not None and spec.origin else None
 
 
+def find_package(folder: Path) -> tuple[str, Path] | None:
+    """Return the dotted name of the package in a directory, and where to import it from."""
+    folder = folder.resolve()
+    parts: list[str] = []
+    while (folder / "__init__.py").is_file():
+        parts.insert(0, folder.name)
+        folder = folder.parent
+    return (".".join(parts), folder) if parts else None
+
+
 class ModuleSource:
     """The syntax tree of a module. That of an unreadable file is empty; its import will say why."""
 
@@ -94,6 +104,16 @@ class ModuleSource:
     @property
     def imports_demi(self) -> bool:
         return any(name.partition(".")[0] == "demi" for name in self._imports.values())
+
+    def refers_to_package(self, name: str) -> bool:
+        """Return whether the module has a relative import, or names a module of this top-level package."""
+        texts = [*self._imports.values()]
+        for node in ast.walk(self._tree):
+            if isinstance(node, ast.ImportFrom) and node.level:
+                return True
+            if isinstance(node, ast.Constant) and isinstance(node.value, str):
+                texts.append(node.value)  # such as the settings of a Django project
+        return any(text.startswith(f"{name}.") for text in texts)
 
     def find_usual_application_name(self) -> str:
         """Return the conventional name of an application that the module assigns or imports, or ""."""

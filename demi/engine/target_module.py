@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
+from inspect import getattr_static
 from pathlib import Path
 from types import FunctionType, ModuleType
 
@@ -134,9 +135,9 @@ def _missing_target_error(
         remedy = f"name one, as in {location}:{next(iter(named))}; known: {', '.join(named)}"
         return TargetError(f"there are several targets in {location}", where=spec, remedy=remedy)
     for name, value in vars(module).items():
-        if isinstance(value, list | tuple | dict) and value:
+        if issubclass(type(value), list | tuple | dict) and value:
             inside = value.values() if isinstance(value, dict) else value
-            if all(as_target(item) is not None for item in inside):
+            if all(map(_is_target, inside)):
                 remedy = (
                     f"assign the one you want to a variable, as in first = {name}[...], and name"
                     " that variable"
@@ -159,9 +160,14 @@ def _describe_non_target(found: object) -> str:
     return f"no target but {type(found).__name__} {found!r}"[:100]
 
 
+def _is_target(value: object) -> bool:
+    # Flask's `g` and other proxies raise an exception for any attribute that is looked up normally.
+    return issubclass(type(value), Target) or bool(getattr_static(value, "__demi_target__", None))
+
+
 def _targets_in(module: ModuleType) -> dict[str, Target]:
     """Return the targets that a module defines or has builders for, by name."""
-    made = {name: as_target(value) for name, value in vars(module).items()}
+    made = {name: as_target(value) for name, value in vars(module).items() if _is_target(value)}
     return {name: target for name, target in made.items() if target is not None}
 
 

@@ -192,6 +192,14 @@ def fuzz(folder: Path, *words: str) -> Output:
             "wsgi.py",
             {"main.py": RACY_APPLICATION.replace("NAME", "app"), "wsgi.py": "from main import app"},
         ),
+        (
+            "site_/wsgi.py",
+            {
+                "site_/__init__.py": "",
+                "site_/views.py": RACY_APPLICATION.replace("NAME", "app"),
+                "site_/wsgi.py": "from .views import app",
+            },
+        ),
         ("./shop", {"shop/__init__.py": RACY_APPLICATION.replace("NAME", "app")}),
         (
             "made.py",
@@ -201,7 +209,15 @@ def fuzz(folder: Path, *words: str) -> Output:
             },
         ),
     ],
-    ids=["annotated", "unusual name", "imports demi", "imported", "package", "factory"],
+    ids=[
+        "annotated",
+        "unusual name",
+        "imports demi",
+        "imported",
+        "in a package",
+        "package",
+        "factory",
+    ],
 )
 def test_the_application_in_a_file_is_found(tmp_path, name, files):
     before = write_project(tmp_path, files)
@@ -218,7 +234,7 @@ def test_a_wrong_attribute_leads_to_the_right_one(tmp_path):
 @pytest.mark.parametrize(
     "files",
     [
-        {"mine.py": "from toy import TARGET"},
+        {"mine.py": "from flask import g\nfrom toy import TARGET as mine"},
         {
             "mine.py": "import builder\nTARGET = builder.build()",
             "builder.py": "import subprocess, dataclasses\nsubprocess.run(['touch', 'built'])\n"
