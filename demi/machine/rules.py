@@ -30,6 +30,8 @@ class Rules:
     """Any sleep of at most 10 ms is a nap, which may last until the node's next event."""
     monitors_blocked_readers: bool = False
     """Go's monitor thread wakes on time as long as a goroutine is blocked in a call, such as a read."""
+    overlooks_ends_of_stalls: bool = False
+    """The machine-code loop runs on past the end of a stall, which is then logged later than without it."""
     merges_only_slow_ticks: bool = False
     """Silent timeouts less than 0.2 s apart are separate events, and so use up the steps of a run."""
     rereads_blocking_mode: bool = False
@@ -143,6 +145,7 @@ NEWEST = Rules()
 _VERSION_3 = Rules(
     machine=3,
     all_threads_nap=True,
+    overlooks_ends_of_stalls=True,
     monitors_blocked_readers=True,
     merges_only_slow_ticks=True,
     rereads_blocking_mode=True,

@@ -48,8 +48,8 @@ _EMPTY = Content(0, (), 0o644)
 
 def read(path: str) -> Content:
     """Read a real file into a `Content`, skipping its holes."""
-    with open(path, "rb", buffering=0) as file:
-        descriptor, parts, end = file.fileno(), [], 0
+    descriptor, parts, end = os.open(path, os.O_RDONLY), [], 0
+    try:
         found = os.fstat(descriptor)
         while end < found.st_size:
             try:
@@ -59,6 +59,8 @@ def read(path: str) -> Content:
             end = os.lseek(descriptor, start, os.SEEK_HOLE)
             parts.append((start, os.pread(descriptor, end - start, start)))
         return Content(found.st_size, tuple(parts), found.st_mode)
+    finally:
+        os.close(descriptor)
 
 
 OPEN_MAX = 100  # directories of a node; of more, a removed one may be taken for a new one
@@ -106,10 +108,10 @@ class SyncedFiles:
         for path, inode in self._walk():
             self._save(path, inode)
 
-    def sync(self, inode: int, name: str = "") -> None:
+    def sync(self, inode: int, name: Callable[[], str] = str) -> None:
         """Save a file or directory, as `fsync` does; ignore it if it is not in this folder.
 
-        `name` is a hint for its path, relative to the parent of this folder.
+        `name` returns a hint for its path, relative to the parent of this folder.
         """
         path = self._path_of(inode, name)
         if path is None or (
@@ -157,12 +159,12 @@ class SyncedFiles:
         replaced = sorted({*new_inodes.values()} & self._names.keys() & self._paths.keys())
         self._open += [_OpenDirectory(self._paths[inode]) for inode in replaced[:OPEN_MAX]]
 
-    def _path_of(self, inode: int, name: str = "") -> str | None:
-        """Return the current path of an inode in this folder, or None; `name` is a hint."""
+    def _path_of(self, inode: int, name: Callable[[], str] = str) -> str | None:
+        """Return the current path of an inode in this folder, or None; `name` returns a hint."""
         known = self._paths.get(inode)
         if known is not None and _is_at(known, inode):
             return known
-        path = os.path.join(os.path.dirname(self._folder), name)
+        path = os.path.join(os.path.dirname(self._folder), name())
         if path.startswith(f"{self._folder}/") and _is_at(path, inode):
             self._paths[inode] = path
             return path
@@ -171,7 +173,8 @@ class SyncedFiles:
 
     def _save(self, path: str, inode: int) -> None:
         """Save the content of a file, or the names in a directory."""
-        if os.path.isdir(path):
+        # The link to a saved file keeps its inode from becoming a directory.
+        if inode not in self._content and os.path.isdir(path):
             names = self._directory(path, inode)
             with os.scandir(path) as entries:
                 found = {entry.name: entry for entry in entries}
@@ -193,12 +196,13 @@ class SyncedFiles:
         """Save a file or directory, along with its name and those of the folders above it."""
         self._save(path, inode)
         while path != self._folder:  # with a file last the names that lead to it, and no older ones
-            for directory, name in self._named.pop(inode, ()):
-                del self._names[directory][name]
             path, _, name = path.rpartition("/")
             above = os.stat(path).st_ino
-            self._directory(path, above)
-            self._name(above, name, inode)
+            if self._named.get(inode) != {(above, name)}:
+                for directory, old_name in self._named.pop(inode, ()):
+                    del self._names[directory][old_name]
+                self._directory(path, above)
+                self._name(above, name, inode)
             inode = above
 
     def _name(self, directory: int, name: str, inode: int) -> None:

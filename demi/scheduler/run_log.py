@@ -51,10 +51,14 @@ _EMPTY = LogEntry(None, -1, (), (), -2)
 class RunLog:
     """Tracks one run's virtual time, active faults and printed lines for invariants; see `RunFacts`."""
 
-    __slots__ = ("_world", "entry", "steps")
+    __slots__ = ("_has_one_clock", "_printed", "_world", "entry", "steps")
 
     def __init__(self, world: World) -> None:
         self._world = world
+        self._has_one_clock = world.capabilities.how == "processes"
+        self._printed: dict[
+            int, tuple[LogEntry, list[str]]
+        ] = {}  # by node: its lines up to an entry
         self.entry = _EMPTY
         self.steps = 0
 
@@ -78,6 +82,8 @@ class RunLog:
     def now(self) -> float:
         """Return the virtual time in seconds, which is that of the node whose clock is furthest ahead."""
         world = self._world
+        if self._has_one_clock:
+            return node_time_of(world, 0)
         return max(node_time_of(world, node) for node in range(len(world.names)))
 
     def faults(self) -> Sequence[Fault]:
@@ -102,13 +108,17 @@ class RunLog:
     def printed(self, node: int) -> list[str]:
         """Return all lines that a node has printed, without demi's own notes on preempted threads."""
         chunks = []
+        known, earlier = self._printed.get(node, (None, []))
         entry: LogEntry | None = self.entry
-        while entry is not None:
+        while entry is not None and entry is not known:
             if entry.node == node:
                 chunks.append(entry.lines)
             entry = entry.previous
-        lines = (line for chunk in reversed(chunks) for line in chunk)
-        return [line for line in lines if not line.startswith(THREAD_STOPPED_PREFIX)]
+        new = (line for chunk in reversed(chunks) for line in chunk)
+        lines = earlier if entry is not None else []  # Otherwise the run has gone back since.
+        lines += [line for line in new if not line.startswith(THREAD_STOPPED_PREFIX)]
+        self._printed[node] = self.entry, lines
+        return [*lines]
 
     def read_since(
         self, mark: object

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ctypes
 import os
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
@@ -31,6 +32,7 @@ class FileKey(NamedTuple):
     handle: bytes
 
 
+@lru_cache(4096)
 def inode_of_path(path: str) -> int:
     """Return a deterministic virtual inode number, which is a hash of the path. It has 48 bits, which
     JavaScript can hold exactly.

@@ -35,9 +35,16 @@ class _LineTable:
         self._text_start = text_start
         rows = struct.unpack_from(f"<{2 * count + 1}I", data, self._functions)
         self._starts, self._records = rows[::2], rows[1::2]
+        self._points: dict[int, CodePoint | None] = {}
 
     def point_at(self, address: int) -> CodePoint | None:
         """Return the source line of a link-time address, or None if it is not in Go code."""
+        if address not in self._points:
+            self._points[address] = self._decode_point(address)
+        return self._points[address]
+
+    def _decode_point(self, address: int) -> CodePoint | None:
+        """Look an address up in the table; see `point_at`."""
         offset = address - self._text_start
         index = bisect_right(self._starts, offset) - 1
         if not 0 <= index < len(self._records):

@@ -15,12 +15,16 @@
     56   the same if it only naps
     64   a descriptor from which something can be read now
     68   how much is left: all that is there, which lies just before WRITTEN
-    72   a bit for each of the first 64 descriptors that is a connection, and takes whatever fits in the page
+    72   a bit for each of the first 64 descriptors that is a connection or the node's output, and takes
+         whatever fits in the page
     80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written;
          for each option its value, its level and its number in two bytes each, the descriptor, and 0
+         for a futex that it woke its address, WAKE, and 0
     88   two registers, while bytes are copied
-   104   a real file whose descriptor is trapped, but may go straight to the kernel; 0: none
+   104   a bit for each of the first 64 descriptors that is trapped, but may go straight to the kernel
    112   the virtual thread id
+   120   a third register
+   128   the address of a private futex on which exactly one thread waits; 0: none
 
    Only `rounds.c` sets the words from 40 to 56, and there is no data to read then.  */
 
@@ -29,15 +33,17 @@
         .set    NAP, 10000000
         .set    WRITTEN, 2048
         .set    ROOM, 2048
+        .set    WAKE, -1
 
 unseen: syscall                         /* `filter_of` in ptrace.py lets this call pass */
         jmp     *behind(%rip)
 
         movabs  $PAGE + 104, %rcx       /* the jump leads here */
-        cmp     (%rcx), %edi
-        jne     1f
-        test    %edi, %edi
-        je      1f
+        mov     %edi, %r11d
+        cmp     $64, %r11d
+        jae     1f
+        bt      %r11, (%rcx)
+        jnc     1f
         cmp     $8, %eax                /* lseek */
         je      file
         cmp     $3, %eax                /* close; read and write */
@@ -49,6 +55,8 @@ unseen: syscall                         /* `filter_of` in ptrace.py lets this ca
         test    %eax, %eax              /* read */
         je      read
         cmp     $1, %eax                /* write */
+        je      write
+        cmp     $20, %eax               /* writev */
         je      write
         cmp     $35, %eax               /* nanosleep */
         je      sleep
@@ -153,9 +161,15 @@ write:  movabs  $PAGE, %rcx
         jae     ask
         bt      %r11, 72(%rcx)
         jnc     ask
+        cmp     $20, %eax
+        je      vector
+        cmp     $1, %eax
+        je      1f
+        cmp     $2, %edi                /* the node's output is no socket */
+        jbe     ask
         cmp     $54, %eax
         je      keep
-        lea     -1(%rdx), %r11
+1:      lea     -1(%rdx), %r11
         cmp     $ROOM, %r11
         jae     ask
         mov     80(%rcx), %r11
@@ -180,6 +194,70 @@ copy:   mov     %r11, %rax              /* the number of bytes, which is also th
         mov     %r11, %rcx
         mov     88(%rcx), %rsi
         mov     96(%rcx), %rdi
+        jmp     answered
+
+vector: lea     -1(%rdx), %rax
+        cmp     $16, %rax               /* more buffers are rare */
+        jae     unfit
+        shl     $4, %rax
+        xor     %r11d, %r11d
+1:      cmpq    $ROOM, 8(%rsi, %rax)
+        ja      unfit
+        add     8(%rsi, %rax), %r11
+        sub     $16, %rax
+        jns     1b
+        test    %r11, %r11
+        je      unfit
+        mov     80(%rcx), %rax
+        lea     16(%rax, %r11), %rax
+        cmp     $ROOM, %rax
+        ja      unfit
+        mov     %rsi, 88(%rcx)
+        mov     %rdi, 96(%rcx)
+        mov     %rdx, 120(%rcx)
+        mov     80(%rcx), %rsi
+        mov     %rax, 80(%rcx)
+        lea     WRITTEN(%rcx, %rsi), %rsi
+        mov     (%rcx), %rax
+        mov     %rax, (%rsi)
+        mov     %edi, 8(%rsi)
+        mov     %r11d, 12(%rsi)
+        lea     16(%rsi), %rdi
+        mov     %r11, %rax              /* the result */
+        mov     88(%rcx), %r11
+2:      mov     (%r11), %rsi
+        mov     8(%r11), %rcx
+        rep movsb
+        add     $16, %r11
+        dec     %rdx
+        jne     2b
+        movabs  $PAGE, %rcx
+        mov     88(%rcx), %rsi
+        mov     96(%rcx), %rdi
+        mov     120(%rcx), %rdx
+        jmp     answered
+
+unfit:  mov     $20, %eax
+        jmp     ask
+
+wake:   movabs  $PAGE, %rcx
+        cmpq    $0, 8(%rcx)
+        jle     ask
+        test    %rdi, %rdi
+        je      ask
+        cmp     128(%rcx), %rdi
+        jne     ask
+        cmp     $1, %edx
+        jne     ask
+        mov     80(%rcx), %r11
+        cmp     $ROOM - 16, %r11
+        ja      ask
+        addq    $16, 80(%rcx)
+        movq    $0, 128(%rcx)
+        mov     %rdi, WRITTEN(%rcx, %r11)
+        movl    $WAKE, WRITTEN + 8(%rcx, %r11)
+        movl    $0, WRITTEN + 12(%rcx, %r11)
+        mov     $1, %eax
         jmp     answered
 
 keep:   mov     80(%rcx), %r11
@@ -223,7 +301,9 @@ sleep:  mov     %eax, %r11d
         mov     %rdi, %rcx
         jmp     time
 
-futex:  cmp     $128, %esi              /* FUTEX_WAIT, private */
+futex:  cmp     $129, %esi              /* FUTEX_WAKE, private */
+        je      wake
+        cmp     $128, %esi              /* FUTEX_WAIT, private */
         jne     ask
         cmp     %edx, (%rdi)
         jne     ask

@@ -3,8 +3,8 @@
 Programs poll constantly, and a stop costs more than the work in between. While a thread runs nothing
 else does, so the results of such calls are known when it resumes. demi leaves them in the shared page,
 where injected machine code (`own_answers.S`) looks them up. The page also holds a short incoming
-message, and buffers the thread's writes and socket options, which take effect at its next stop. Calls
-on the file that it is working with go straight to the kernel.
+message, and buffers the thread's writes, output, socket options and wake-ups of another thread, which take
+effect at its next stop. Calls on real files go straight to the kernel.
 
 A `syscall` instruction and a short jump both take two bytes. The instruction is replaced with a jump to
 unused padding between two functions, and from there to the injected code; all other instructions stay
@@ -26,7 +26,7 @@ from typing import Any
 
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.node import ProcessNode, ProcessOutput
 from demi.interpose.processes.process import (
     NON_BLOCKING,
     OpenFileDescription,
@@ -41,35 +41,46 @@ from demi.interpose.processes.ptrace import (
     OWN_CODE_SIZE,
     OWN_ROOM,
     RIP,
+    RSI,
     SYSCALL_SIZE,
 )
+from demi.interpose.processes.stops import wake_futex
+from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.syscalls.transfer import has_read, has_written
 from demi.machine.tcp import OPEN
 
 OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
 CODE = bytes.fromhex(
-    "0f05ff25e803000048b968000000ff6f00003b39751b85ff741783f8080f84a800000083f803770983f8020f859a00"
-    "00003d190100000f848102000085c00f84ce00000083f8010f849701000083f8230f84c70200003dca0000000f84c4"
-    "0200003de80000000f84510200003de60000000f849602000083f82d0f849200000083f82c0f844501000083f8360f"
-    "841101000083f83d74503dba000000740983f8270f854103000048b900000000ff6f000048837908000f8e2c030000"
-    "83f8278b41180f454170e90f0300004883e96848837908000f8e0e03000048ff490848ff4120e919ffffff48b90000"
-    "0000ff6f000048837908000f8eec02000083791c000f84e202000048c7c0f6ffffffe9c80200004885d20f84cd0200"
-    "0085ff0f84c502000048b900000000ff6f000048837908000f8eb00200003b7914750c48c7c0f5ffffffe991020000"
-    "3b79400f859602000048837950000f858b02000085c074124585d20f857e0200004d85c00f85750200008b41444989"
-    "c34c39da4c0f42da44295944750389791448897158488979604889f7488db1000800004829c6e9c50000004983f804"
-    "0f853b0200004883fe0175064883fa09742b4883fe060f85250200004883fa0d761be91a02000041f7c2bfbfffff0f"
-    "850d0200004d85c00f850402000048b900000000ff6f000048837908000f8eef0100004189fb4183fb400f83e20100"
-    "004c0fa359480f83d701000083f836746a4c8d5aff4981fb000800000f83c10100004c8b59504d8d5c13104981fb00"
-    "0800000f87ab010000488b41504c895950488d8401000800004c8b194c891889780889500c4889715848897960488d"
-    "78104989d34c89d84c87d9f3a44c89d9488b7158488b7960e95a0100004c8b59504981fbf00700000f875701000048"
-    "834150104e8d9c1900080000418b024189036641897304664189530641897b0831c04189430ce91d01000048b90000"
-    "0000ff6f000048837908000f8e160100003b79100f850d0100004189c34489d085c00f84f10000000f88e600000041"
-    "81fb1901000075094d85c00f85d40000004869c040420f00e98600000085f60f85d30000004189c34889d1eb2b4189"
-    "c34889f9eb2381fe800000000f85b700000039170f85af0000004c89d14885c90f84a30000004189c3837904000f85"
-    "8300000048690100ca9a3b480341087e764889c148c1e920756d48b900000000ff6f000048837908007e5c4181fbca"
-    "0000007411483d809698007709480301483b4138eb07480301483b413073394883795000753248ff49287828488901"
-    "48c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff251f00000048ff41284489d8eb0e48"
-    "ff490848ff4120ff25080000000f05ff2500000000"
+    "0f05ff255005000048b968000000ff6f00004189fb4183fb40731d4c0fa319731783f8080f84b100000083f8037709"
+    "83f8020f85a30000003d190100000f84d403000085c00f84d700000083f8010f84a001000083f8140f849701000083"
+    "f8230f84110400003dca0000000f840e0400003de80000000f849b0300003de60000000f84e003000083f82d0f8492"
+    "00000083f82c0f844501000083f8360f841101000083f83d74503dba000000740983f8270f859704000048b9000000"
+    "00ff6f000048837908000f8e8204000083f8278b41180f454170e9650400004883e96848837908000f8e6404000048"
+    "ff490848ff4120e909ffffff48b900000000ff6f000048837908000f8e4204000083791c000f843804000048c7c0f6"
+    "ffffffe91e0400004885d20f842304000085ff0f841b04000048b900000000ff6f000048837908000f8e060400003b"
+    "7914750c48c7c0f5ffffffe9e70300003b79400f85ec03000048837950000f85e103000085c074124585d20f85d403"
+    "00004d85c00f85cb0300008b41444989c34c39da4c0f42da44295944750389791448897158488979604889f7488db1"
+    "000800004829c6e9e00000004983f8040f85910300004883fe0175064883fa09742b4883fe060f857b0300004883fa"
+    "0d761be97003000041f7c2bfbfffff0f85630300004d85c00f855a03000048b900000000ff6f000048837908000f8e"
+    "450300004189fb4183fb400f83380300004c0fa359480f832d03000083f8140f848100000083f801741283ff020f86"
+    "1603000083f8360f84990100004c8d5aff4981fb000800000f83fc0200004c8b59504d8d5c13104981fb000800000f"
+    "87e6020000488b41504c895950488d8401000800004c8b194c891889780889500c4889715848897960488d78104989"
+    "d34c89d84c87d9f3a44c89d9488b7158488b7960e995020000488d42ff4883f8100f839800000048c1e0044531db48"
+    "817c0608000800000f87820000004c035c06084883e81079e64d85db7472488b41504a8d441810483d000800007761"
+    "488971584889796048895178488b715048894150488db43100080000488b01488906897e0844895e0c488d7e104c89"
+    "d84c8b5958498b33498b4b08f3a44983c31048ffca75ee48b900000000ff6f0000488b7158488b7960488b5178e9ef"
+    "010000b814000000e9f301000048b900000000ff6f000048837908000f8ede0100004885ff0f84d5010000483bb980"
+    "0000000f85c801000083fa010f85bf0100004c8b59504981fbf00700000f87ae010000488341501048c78180000000"
+    "000000004a89bc190008000042c7841908080000ffffffff42c784190c08000000000000b801000000e9660100004c"
+    "8b59504981fbf00700000f876301000048834150104e8d9c1900080000418b02418903664189730466418953064189"
+    "7b0831c04189430ce92901000048b900000000ff6f000048837908000f8e220100003b79100f85190100004189c344"
+    "89d085c00f84fd0000000f88f20000004181fb1901000075094d85c00f85e00000004869c040420f00e99200000085"
+    "f60f85df0000004189c34889d1eb374189c34889f9eb2f81fe810000000f84d0feffff81fe800000000f85b7000000"
+    "39170f85af0000004c89d14885c90f84a30000004189c3837904000f858300000048690100ca9a3b480341087e7648"
+    "89c148c1e920756d48b900000000ff6f000048837908007e5c4181fbca0000007411483d809698007709480301483b"
+    "4138eb07480301483b413073394883795000753248ff4928782848890148c74108c7000000488341200231c04181fb"
+    "ca000000750748c7c092ffffffff252100000048ff41284489d8eb0e48ff490848ff4120ff250a0000000f05ff2502"
+    "0000000000"
 )
 # The offsets of its trapped `syscall` and of its entry point.
 _SYSCALL, _ENTRY = CODE.rindex(b"\x0f\x05"), 8
@@ -96,24 +107,39 @@ _OFFSETS = b"\x01\x1b\x03\x3b"  # the usual header of that table, with pairs of 
 
 _POLLS = frozenset({NUMBERS["epoll_wait"], NUMBERS["epoll_pwait"]})
 _READS = frozenset({NUMBERS["read"], NUMBERS["recvfrom"]})
-_WRITES = frozenset({NUMBERS["write"], NUMBERS["sendto"]})
-_ACCEPTS = frozenset({NUMBERS["accept"], NUMBERS["accept4"]})
+_WRITES = frozenset({NUMBERS["write"], NUMBERS["writev"], NUMBERS["sendto"]})
+_KEEPS_SOURCE = frozenset(NUMBERS[name] for name in ("accept", "accept4", "fsync", "fdatasync"))
+"""The calls after which a program is likely to go on with the descriptor that it used before."""
 _SETS = NUMBERS["setsockopt"]
 _PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
-_OPENS = frozenset({NUMBERS["open"], NUMBERS["openat"]})
+_FUTEX, _WAKE_PRIVATE = NUMBERS["futex"], 129
 ON_FILES = frozenset(NUMBERS[name] for name in ("read", "write", "close", "lseek"))
 """The file calls that a process may pass to the kernel itself, without a stop."""
+PASSED = ON_FILES | {
+    NUMBERS[name] for name in ("open", "openat", "unlinkat", "mkdirat", "renameat")
+}
+"""The calls for the kernel that change nothing in the page, so that it may be filled before they are made."""
 _GET_IDS = frozenset({NUMBERS["getpid"], NUMBERS["gettid"]})
 _WAIT = NUMBERS["wait4"]
 _CALL = struct.Struct("<112xI4xQQ")  # unpacks the registers rdi, orig_rax and rip
 _KNOWN = struct.Struct("<Q4I")  # bytes 8 to 31 of the page; see `own_answers.S`
-_LEFT, _READABLE, _WRITABLE, _USED, _FILE, _THREAD_ID = 1, 8, 9, 10, 13, 14  # words of the page
+_LEFT, _READABLE, _WRITABLE, _USED, _FILES, _THREAD_ID, _WAITER = (
+    1,
+    8,
+    9,
+    10,
+    13,
+    14,
+    16,
+)  # its words
 # Unread data lies between these offsets of the page, and written data after them.
-_UNREAD, _WRITTEN = 128, 2048
+_UNREAD, _WRITTEN = 136, 2048
 _WRITE = struct.Struct("<QII")  # the header of a buffered write: time, descriptor and size
 _OPTION = struct.Struct("<4sHH")  # replaces the time for a socket option: value, level and name
+_WAKE = 0xFFFFFFFF  # replaces the descriptor for the wake-up of a futex, and its address the time
 _STREAMS = 4  # the connections that `Process.written` keeps for each descriptor
 _BITS = 64  # the descriptors that fit in the bit mask of writable ones
+_OUTPUTS = 1, 2
 NONE_YET = -1  # the value of `source` before any data has moved in a step
 
 
@@ -138,11 +164,10 @@ class SyscallBuffer:
         """
         process = thread.process
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
-        source = file = 0
+        source = 0
         if call in ON_FILES and fd not in process.files:
-            file = fd
             # The first patch injects an `mmap`, which would displace this call before the kernel makes it.
-            own = fd in process.low and bool(process.sites)
+            own, source = fd in process.low and bool(process.sites), max(self.source, 0)
         elif call in _POLLS:
             if result >= 0:
                 process.polled = fd, (opened := process.files[fd])
@@ -153,20 +178,28 @@ class SyscallBuffer:
             own = result == -errno.EAGAIN or (result > 0 and _is_polled(process.files.get(fd)))
         elif call in _WRITES:
             own = 0 < result < _WRITTEN and _note_write(process, fd, self.source)
-            source = fd if own else 0
+            source = fd if own else max(self.source, 0)  # A log line often precedes a reply.
+            # A program that only prints is not worth a patch.
+            own = own or (fd in _OUTPUTS and result > 0 and bool(process.sites))
+        elif call == _FUTEX:
+            # Go has one place for this call. C libraries have many, which would use up the room.
+            is_wake = thread.machine.regs[RSI] == _WAKE_PRIVATE
+            own = is_wake and result == 1 and process.monitor is not None
         elif call in _PREPARES:
             source, own = fd, call == _SETS
         else:
-            source = self.source if call in _ACCEPTS else 0
-            file = result if call in _OPENS and result not in process.files else 0
+            source = self.source if call in _KEEPS_SOURCE else 0
             own = call in _GET_IDS or (call == _WAIT and process.childless)
         if own and site >= OWN_CODE + OWN_CODE_SIZE:
             could_answer(node, thread)
         if source:
             self.source = source
         if process.sites and left > 0:
-            self.given, self._words[_FILE] = left, file if file in process.low else 0
-            self._words[_THREAD_ID] = thread.number
+            self.given, words = left, self._words
+            words[_FILES], words[_WRITABLE] = process.masks or _find_masks(node, process)
+            words[_THREAD_ID] = thread.number
+            if call == _FUTEX and len(node.futexes.get((process.pid, process.last_futex), ())) == 1:
+                words[_WAITER] = process.last_futex
             drained = self._publish_descriptor(node, process, source) if source else 0
             _KNOWN.pack_into(
                 self._page,
@@ -196,14 +229,14 @@ class SyscallBuffer:
                     self._page[_WRITTEN - size : _WRITTEN] = end.buffer
                     self._words[_READABLE] = size << 32 | fd
                     self._unread = known
-        self._words[_WRITABLE] = writable
+        self._words[_WRITABLE] |= writable
         return drained
 
     def answered(self, thread: Thread) -> int:
         """Apply the reads and writes that a stopped thread answered itself, and return their number."""
         words = self._words
         found: int = self.given - words[_LEFT]
-        self.given = words[_LEFT] = words[_WRITABLE] = words[_FILE] = 0
+        self.given = words[_LEFT] = words[_WRITABLE] = words[_FILES] = words[_WAITER] = 0
         if self._unread is not None:
             opened, self._unread = self._unread, None
             if size := len(opened.pollable.buffer) - (words[_READABLE] >> 32):
@@ -228,8 +261,10 @@ class SyscallBuffer:
         words[_USED] = 0
         while offset < end:
             when, fd, size = _WRITE.unpack_from(page, offset)
-            opened: Any = thread.process.files[fd]
-            if size:
+            opened: Any = thread.process.files.get(fd)
+            if fd == _WAKE:
+                wake_futex(node_of(thread), (thread.process.pid, when), 1)
+            elif size:
                 words[0] = when
                 has_written(
                     thread, opened, page[offset + _WRITE.size : offset + _WRITE.size + size]
@@ -244,6 +279,24 @@ class SyscallBuffer:
         """Clear the page for a new run; the last one may have been cut off while a thread was running."""
         self.given, self._unread = 0, None
         self._page[8:_UNREAD] = bytes(_UNREAD - 8)
+
+
+def is_answering(thread: Thread) -> bool:
+    """Return whether a signal has stopped a thread in the middle of the injected code."""
+    return bool(thread.machine.regs[RIP] < OWN_CODE + OWN_CODE_SIZE)
+
+
+def _find_masks(node: ProcessNode, process: Process) -> tuple[int, int]:
+    """Return bit masks of a process's trapped descriptors that are not simulated, and of its output."""
+    files = process.files
+    real = sum(1 << fd for fd in process.low if fd < _BITS and fd not in files)
+    # A printed message could arrive at the node itself, and so change what its other calls return.
+    outputs = [] if node.speaks_maelstrom else [fd for fd in _OUTPUTS if fd in files]
+    process.masks = (
+        real,
+        sum(1 << fd for fd in outputs if type(files[fd].pollable) is ProcessOutput),
+    )
+    return process.masks
 
 
 def _note_write(process: Process, fd: int, source: int) -> bool:

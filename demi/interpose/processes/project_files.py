@@ -43,7 +43,7 @@ def copy_packages(words: Sequence[str], folder: Path, beside: Path) -> None:
     names = []
     for option, word in zip(["", *words], words, strict=False):
         if word.endswith(".py") and os.path.isfile(beside / word):
-            names += _imported_modules(beside / word)
+            names += _imports_of_script(beside / word, os.stat(beside / word).st_mtime_ns)
         elif (match := _MODULE_NAME.fullmatch(word)) and (match[3] or option in ("-m", "-A")):
             names.append(match[1])
     for name in names:
@@ -51,6 +51,12 @@ def copy_packages(words: Sequence[str], folder: Path, beside: Path) -> None:
             if not (folder / path).exists():
                 (folder / path).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(root / path, folder / path)
+
+
+@cache
+def _imports_of_script(path: Path, modified: int) -> list[str]:
+    """Return `_imported_modules` for one version of a script, which may be started many times in a run."""
+    return _imported_modules(path)
 
 
 @cache

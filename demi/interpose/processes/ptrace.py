@@ -25,7 +25,7 @@ FIRST_FD = 512
 """The first simulated descriptor; the limit on open files keeps the kernel's descriptors below it."""
 MORE_FILES, MOST_FILES = 1536, 4096
 """The range for the real files of a program that needs more; it is told the upper end as its limit."""
-OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x10000, 16384, 1024
+OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x10000, 32768, 2048
 """The address (the lowest that Linux allows) and size of the code of `own_answers.py`, and the size
 of one copy.
 """

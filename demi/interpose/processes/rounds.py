@@ -261,6 +261,10 @@ def _kind_of_sleeps(node: ProcessNode, thread: Thread) -> int:
 def _first_alarm(node: ProcessNode, until: int) -> int:
     """Return the earliest time at which something is due that only Python can handle."""
     times = [alarm.at for alarm in node.alarms if alarm.at is not None]
+    if node.stalled and not node.network.rules.overlooks_ends_of_stalls:
+        times += [
+            end for end, _ in node.stalled
+        ]  # The first round after it logs that, and ends the step.
     if not node.network.rules.skips_overdue_naps:
         # A nap that is left out of the table ends, too, if the clock is already beyond `until`.
         naps = [thread.deadline or 0 for thread in node.sleepers if thread.nap]

@@ -22,6 +22,8 @@ from demi.interpose.processes.program import SYSTEM_PATH
 
 PLACES = 100
 """The number of worlds that one user can have at the same time."""
+_BYTES_PER_STEP, _MAX_UNCHECKED_STEPS = 256 << 20, 64
+"""What a step is assumed to write at most, and how many may go by in any case, since others write, too."""
 _CLEANER_SCRIPT = """read -r x
 for x in 1 2 3; do rm -rf -- "$0" 2>/dev/null && exit; chmod -R u+rwX "$0"; sleep 1; done"""
 """Waits for the end of its input, which comes even if demi is killed, and then removes the folder `$0`."""
@@ -63,6 +65,7 @@ class Workspace:
         self.spaces, self.layered = Spaces(), tuple[str, ...]()
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}
+        self._unchecked_steps = 0
         base = shown = _own_folder(tempfile.gettempdir())
         if not follows_tmpdir:
             with suppress(OSError, TargetError):
@@ -107,9 +110,16 @@ class Workspace:
     def check_room(self, needed: int = 1) -> None:
         """Raise EnvironmentFailure if the real disk is full, so that no program is blamed for that."""
         room = os.statvfs(self.path)
-        free = room.f_bavail if os.geteuid() else room.f_bfree
-        if room.f_blocks and free * room.f_frsize < needed:
+        free = (room.f_bavail if os.geteuid() else room.f_bfree) * room.f_frsize
+        self._unchecked_steps = min(free // _BYTES_PER_STEP, _MAX_UNCHECKED_STEPS)
+        if room.f_blocks and free < needed:
             raise EnvironmentFailure.full_disk("store the files of a run", str(self.path.parent))
+
+    def check_room_now_and_then(self, *, at_once: bool) -> None:
+        """Call `check_room` after a step, unless the steps since the last check cannot have filled it."""
+        self._unchecked_steps -= 1
+        if at_once or self._unchecked_steps < 0:
+            self.check_room()
 
     def shadow(self, name: str) -> Shadow:
         """Return the copy-on-write view of this name, which lasts until the folder is emptied."""

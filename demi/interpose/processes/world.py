@@ -432,7 +432,7 @@ class ProcessWorld(ProcessInspection):
     def has_stalled_thread(self, node: str) -> bool:
         """Return whether a thread or goroutine of a node is waiting for the end of a stall."""
         stalls = self.kernel.hosts[self.index[node]].stalled
-        return any(end > self.kernel.clock.now for end, _ in stalls)
+        return bool(stalls) and max(stalls)[0] > self.kernel.clock.now
 
     def _working(self, node: int) -> list[tuple[str, int]] | None:
         """Return the calls that a node worked on in this step, for `CallTree`."""

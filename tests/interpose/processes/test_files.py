@@ -7,6 +7,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -313,10 +314,10 @@ def test_a_synced_file_costs_the_same_however_many_there_are(
     for number in range(40):
         path = folder / f"{number}"
         path.write_text(f"{number}")
-        files.sync(path.stat().st_ino, f"n1/{number}")
+        files.sync(path.stat().st_ino, partial(str, f"n1/{number}"))
     assert not walks
     (folder / "39").rename(folder / "0")
-    files.sync((folder / "0").stat().st_ino, "n1/0")
+    files.sync((folder / "0").stat().st_ino, lambda: "n1/0")
     (folder / "1").write_text("lost")
     files.lose_power(None)
     assert {path.name: path.read_text() for path in folder.iterdir()} == {

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from demi.authoring.faults import pause, resume
+from demi.core.events import External, Kind
 from demi.interpose.processes import go_monitor, own_answers
+from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import Server
+from demi.interpose.processes.ptrace import NAMES, NR
+from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import rules_of
 
 
 def _run(folder: Path) -> tuple[list[str], int, list[object]]:
@@ -69,3 +76,44 @@ def test_goroutines_go_on_beside_one_that_waits_in_a_call(
     assert calls < _run(programs)[1] * 0.7
     monkeypatch.setattr(go_monitor, "_has_no_work", lambda monitor: True)
     assert int(_run(programs)[0][1].split()[1]) > 500
+
+
+def _serve(folder: Path, machine: int = 0) -> tuple[list[str], list[object], Counter[str]]:
+    """Give a ticking program a line every ten seconds; return its output, its steps, and its stops."""
+    servers = {"n1": Server("./ticking serve", ends=True)}
+    printed, steps, stops, dispatch = [], [], Counter[str](), Supervisor._dispatch
+
+    def counted(kernel: Supervisor, thread: Thread) -> int | None:
+        is_monitor = thread.process.monitor is thread
+        stops["monitor" if is_monitor else NAMES[thread.machine.regs[NR]]] += 1
+        return dispatch(kernel, thread)
+
+    world = ProcessWorld(servers, inputs={"say": lambda _: "line"}, beside=folder)
+    with closing(world), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Supervisor, "_dispatch", counted)
+        world.follow(rules_of(machine))
+        world.reset(1)
+        lines = 0
+        while world.enabled():
+            event = world.enabled()[0]
+            if world.now > 5 + 10 * lines:
+                (event,) = world.offer([External(Kind.INJECT, ("n1",), "say", nth=lines)])
+                lines += 1
+            step = world.take(event)
+            printed += step.log
+            steps.append((repr(step), world.now, world.kernel.traps))
+    return printed, steps, stops
+
+
+@pytest.mark.usefixtures("ticking")
+def test_a_goroutine_that_reads_the_input_needs_the_monitor_only_once(
+    programs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    printed, steps, stops = _serve(programs)
+    assert [line for line in printed if "line" in line] == [f"line {200 * n}" for n in (1, 2, 3, 4)]
+    assert int(printed[-2].removeprefix("late ")) <= 20  # milliseconds
+    assert stops["monitor"] < _serve(programs, machine=3)[2]["monitor"] / 2
+    monkeypatch.setattr(own_answers, "OFF", True)
+    _, slow_steps, slow_stops = _serve(programs)
+    assert slow_steps == steps
+    assert stops["futex"] < slow_stops["futex"] * 0.7

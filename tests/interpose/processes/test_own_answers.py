@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from demi.core.events import External, Kind
 from demi.interpose.processes import own_answers
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import Server
+from demi.interpose.processes.ptrace import NAMES, NR
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
 
@@ -94,3 +97,31 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
     assert with_them == run()
     assert "'1 heard'" in str(with_them) and "80 Broken pipe" in str(with_them)
     assert asked[1] < asked[3] - 1500
+
+
+def test_gathered_writes_output_and_files_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    command = [sys.executable, "-S", "gathering.py"]
+    servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}
+    stops, dispatch = Counter[tuple[bool, str]](), Supervisor._dispatch
+
+    def counted(kernel: Supervisor, thread: Thread) -> int | None:
+        stops[own_answers.OFF, NAMES[thread.machine.regs[NR]]] += 1
+        return dispatch(kernel, thread)
+
+    def run() -> list[object]:
+        with closing(ProcessWorld(servers, beside=Path(__file__).parent)) as world:
+            seen: list[object] = [world.reset(1).log]
+            while world.enabled():
+                step = world.take(world.enabled()[0])
+                sent = [world.packet(one).data for one in step.sent]
+                seen.append((step.event, step.log, step.failure, sent, world.kernel.traps))
+            assert world.finished == {0, 1}
+        return seen
+
+    monkeypatch.setattr(Supervisor, "_dispatch", counted)
+    with_them = run()
+    monkeypatch.setattr(own_answers, "OFF", True)
+    assert with_them == run()
+    assert "'got 60'" in str(with_them) and "'got 61'" not in str(with_them)
+    for call in ("writev", "write"):
+        assert stops[False, call] < stops[True, call] - 20, stops

@@ -2,12 +2,35 @@
 package main
 
 import (
+	"bufio"
 	"fmt"
+	"os"
+	"runtime"
 	"syscall"
 	"time"
 )
 
+// serve answers each line of the input, for which it takes turns with a goroutine on another thread.
+func serve() {
+	runtime.LockOSThread()
+	numbers := make(chan int)
+	go func() {
+		for number := 1; ; number++ {
+			numbers <- number
+		}
+	}()
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		for turn := 0; turn < 199; turn++ {
+			<-numbers
+		}
+		fmt.Println(lines.Text(), <-numbers)
+	}
+}
+
 func main() {
+	if len(os.Args) > 1 {
+		go serve()
+	}
 	go func() {
 		time.Sleep(21100 * time.Millisecond)
 		syscall.Nanosleep(&syscall.Timespec{Sec: 1}, nil)

@@ -29,6 +29,7 @@ from demi.interpose.network.streams import WirePacket
 from demi.interpose.processes.assertions import AssertionStatus
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.lifecycle import ProcessView
 from demi.interpose.processes.world import DELIVER, ProcessWorld
 from demi.machine.rules import Rules
 
@@ -234,7 +235,11 @@ class BranchingWorld:
         is_shared = self._position is not None and self._inputs_until_reseed is not None
         if is_shared and not self._is_located:
             self.locate_before(event)
-        step: Step = self._apply(event, "take", event)
+        if self._position is None:  # Most steps of a search, which are worth a shortcut.
+            self._view.live = self._world.observe()
+            step = self._world.take(event)
+        else:
+            step = self._apply(event, "take", event)
         self._locations_after = ()
         if self._is_located:
             self._locations_after = self._apply("locate_after", "locate_after", step)
@@ -525,6 +530,8 @@ class BranchingWorld:
     @property
     def now(self) -> float:
         """The virtual time in seconds at the current position."""
+        if self._position is None:
+            return self._world.kernel.clock.now / 1e9
         return self._recall("now", lambda: self._world.now)
 
     @property
@@ -545,6 +552,8 @@ class BranchingWorld:
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now, from the cache if the position is known."""
         # Always a copy: the world's own list would change with a later `offer`, and a remembered one not.
+        if self._position is None:
+            return [*self._world.enabled()]
         return self._recall("enabled", lambda: [*self._world.enabled()])
 
     def allowed(self, event: Event) -> bool:
@@ -642,8 +651,10 @@ class BranchingWorld:
         """Return the view of the nodes that invariants read."""
         return self._view
 
-    def get_observation(self) -> _Observation:
+    def get_observation(self) -> _Observation | ProcessView:
         """Return what invariants see at the current position."""
+        if self._position is None:
+            return self._world.observe()
         return self._recall("observed", self._observe_real_world)
 
     def _observe_real_world(self) -> _Observation:
@@ -689,18 +700,21 @@ class _BranchingView(View):
         self._world, self.names = world, world.names
         self.touched: Sequence[int] = range(len(world.names))
         self._checks_every_step = False
+        self.live: ProcessView | None = None
+        """The real world's view, once the run has left the tree of positions for good."""
 
     def note_step(self, node: int) -> None:
         """Record which nodes a step at `node` has changed, so that invariants check those."""
-        self.touched = (node,) if self._checks_every_step else self._world.get_observation().touched
+        seen = self.live or self._world.get_observation()
+        self.touched = (node,) if self._checks_every_step else seen.touched
 
     def state(self, node: int) -> Any:
         """Return a node's observed state at the current position, or None while it is down."""
-        return self._world.get_observation().states[node]
+        return (self.live or self._world.get_observation()).states[node]
 
     def finished_nodes(self) -> Collection[int]:
         """Return the indices of the nodes whose program has exited normally."""
-        return self._world.get_observation().finished
+        return (self.live or self._world.get_observation()).finished
 
     @property
     def calls(self) -> CallTree:

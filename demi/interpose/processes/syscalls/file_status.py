@@ -91,8 +91,9 @@ def answer_status(
     status = bytearray(original)
     if not node.network.rules.host_shows_through:
         _hide_file_system(thread, status, layout, number(folder), path_address)
+    born = divmod(node.born, _SECOND)
     for offset in layout.times:
-        if _nanoseconds(status, offset) >= node.born:
+        if _TIME.unpack_from(status, offset) >= born:
             status[offset : offset + _TIME.size] = _TIME.pack(node.start_date, 0)
     if status != original:
         process.write(address, bytes(status))

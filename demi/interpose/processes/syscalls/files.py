@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from demi.core.open_flags import O_PATH
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.bytecode import cached_bytecode
+from demi.interpose.processes.file_identity import portable_path
 from demi.interpose.processes.function_traps import note_sync
 from demi.interpose.processes.machine_files import (
     RANDOM_DEVICES,
@@ -290,10 +291,8 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
     if node.disk_fails == errno.EIO:
         node.synced.fail(inode, node.born)
         return -errno.EIO
-    path = os.readlink(place)
-    for run in node.own[:2]:  # the run's folder, under its shown and its real path
-        path = path.removeprefix(run)
-    node.synced.sync(inode, path)
+    # The first two of a node's own paths are the run's folder, as it is shown and as it really is.
+    node.synced.sync(inode, lambda: portable_path(os.readlink(place), node.own[:2]))
     note_sync(node, thread)
     return 0
 

@@ -86,4 +86,5 @@ def _trap(thread: Thread, fd: int) -> int:
         result = machine.make("seccomp", _FILTER, len(process.threads) > 1, address)
     if not result:
         process.low.update(range(max(first, _STDERR + 1), first + size))
+        process.masks = None
     return result

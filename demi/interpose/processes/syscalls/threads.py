@@ -282,6 +282,7 @@ def _wait(
     thread.futex = node.futexes.setdefault(key, [])
     thread.futex.append(thread)
     thread.bits, thread.name = bits, "futex"
+    process.last_futex = address
     if timeout and thread is process.monitor:
         note_parking(node, thread)
     return None

@@ -134,8 +134,11 @@ def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
 
 
 def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> None:
-    """Send data that a thread has buffered in the shared page; the connection must have room for all."""
+    """Print or send data that a thread has buffered in the shared page; a connection has room for all."""
     end = opened.pollable
+    if type(end) is ProcessOutput:
+        send(thread, opened, data, 0)
+        return
     done = end.send(data)
     assert done == len(data)
     end.host.wrote(done)
