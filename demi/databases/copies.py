@@ -93,7 +93,9 @@ class DatabaseCopy(ABC):
 
     def indirectly_written(self, written: Collection[str]) -> set[str]:
         """Return the tables that writing these may change through triggers and foreign keys."""
-        if written and self.catalog.has_indirect_writes:
+        if not written:
+            return set()
+        if self.catalog.has_indirect_writes:
             return {ANY_TABLE}
         named = [table for table in self.tables if statement_name(table) in written]
         return set(map(statement_name, self.with_dependents(named)))

@@ -49,7 +49,7 @@ def parse_tables(text: str) -> Tables | None:
                     tree = sqlglot.parse_one(variant, dialect=dialect)
                 except Exception:  # It also fails with errors that are not its own.
                     continue
-                if isinstance(tree, exp.Query | exp.DML | exp.Values | exp.TruncateTable):
+                if isinstance(tree, exp.Query | exp.Values | exp.Copy) or any(_targets(tree)):
                     return _tables_in(tree, is_replace)
     finally:
         logger.disabled = was_disabled

@@ -1,5 +1,7 @@
 """A lost update is found behind each feature of a schema, or the skip names the feature."""
 
+from pathlib import Path
+
 import pytest
 
 from .cases import CORRECT, READ, TABLE, WRITE, Case, race
@@ -162,3 +164,20 @@ def test_postgres(tmp_path, postgres, user):
 @pytest.mark.parametrize("user", ["admin", pytest.param("app", marks=pytest.mark.sweep)])
 def test_mariadb(tmp_path, mariadb, user):
     race(tmp_path, mariadb, user, MARIADB)
+
+
+def test_postgres_with_passwords_and_sessions_that_serve_several_runs(
+    tmp_path, postgres, monkeypatch
+):
+    rules = Path(postgres.socket) / "data/pg_hba.conf"
+    before = rules.read_text()
+    rules.write_text("local all ann trust\nlocal all all scram-sha-256\n")
+    postgres.run("alter role root password 'secret'; select pg_reload_conf();")
+    monkeypatch.setenv("PGPASSWORD", "secret")
+    # Either statement fails in a session that was not reset.
+    leftovers = "create temporary table mine (n int)", "prepare mine as select 1"
+    try:
+        race(tmp_path, postgres, "root", {"sessions": Case(before=leftovers)})
+    finally:
+        rules.write_text(before)
+        postgres.run("select pg_reload_conf();")

@@ -27,10 +27,14 @@ REPLAY_VARIABLE = "DEMI_RACES_REPLAY"
 
 
 class StaleWorkerError(SceneError):
-    """A worker that has served a request before no longer behaves like a new one."""
+    """A worker that has served a request before no longer behaves like a new one.
 
-    def __init__(self) -> None:
+    `cached_tables` are the tables that it no longer reads, if that may be the whole difference.
+    """
+
+    def __init__(self, cached_tables: frozenset[str] = frozenset()) -> None:
         super().__init__("a reused worker has kept state from an earlier request")
+        self.cached_tables = cached_tables
 
 
 class Request(Struct):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
@@ -12,13 +12,13 @@ from demi.databases.model import SceneError
 from demi.databases.sqlite import SqliteCopy
 from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.base import Link, ProxyLink, wait_readable
-from demi.webapp.scenes.databases.proxy import accept_link
 from demi.webapp.scenes.databases.sqlite import SqliteLink
 from demi.webapp.scenes.messages import (
     DatabaseCall,
     Response,
     SqliteOutcome,
     SqliteStatement,
+    StaleWorkerError,
     StartWorker,
     WorkerFailure,
 )
@@ -44,9 +44,28 @@ class Access:
     """The tables that its transaction had written or locked before."""
 
 
-def statement_texts(accesses: Iterable[Access]) -> list[str]:
+def statement_texts(accesses: Sequence[Access]) -> list[str]:
     """Return the statements without their values, by which two runs can be compared."""
     return [access.statement.text for access in accesses]
+
+
+def check_repetition(
+    expected: Sequence[Access], seen: Sequence[Access], count: int | None = None
+) -> None:
+    """Raise StaleWorkerError unless two runs agree in their statements, or in the first `count`."""
+    texts = statement_texts(expected), statement_texts(seen)
+    if texts[0][:count] == texts[1][:count]:
+        return
+    in_both = set(texts[0]) & set(texts[1])
+    written = {table for access in (*expected, *seen) for table in access.statement.locks}
+    skipped = [
+        access.statement.reads
+        for access in (*expected[:count], *seen[:count])
+        if access.statement.text not in in_both
+        and not access.statement.locks
+        and not access.statement.reads & written
+    ]
+    raise StaleWorkerError(frozenset().union(*skipped))
 
 
 class RacingRequest:
@@ -106,11 +125,15 @@ class RacingRequest:
                     return
             elif held:
                 link, statement = held[0]
+                # Whether or not a worker sends such a read, its other statements keep their ordinals.
+                is_cached = self._scene.workers.is_cached_read(statement)
+                if is_cached and self._scene.workers.may_reuse:
+                    statement = Statement(statement.verb, statement.text)
                 locks = frozenset(link.locks if link.in_transaction else ())
                 self.pending = Access(
                     self.index, self._statement_count, statement, self._call, link, locks
                 )
-                self._statement_count += bool(
+                self._statement_count += not is_cached and bool(
                     statement.tables or (statement.ends_transaction and locks)
                 )
                 return
@@ -135,7 +158,9 @@ class RacingRequest:
         elif ready[0] in ends:
             self._relay_bytes(ready[0], ends[ready[0]])
         else:
-            self._proxies.append(accept_link(ready[0], self._scene.listeners[ready[0]]))
+            self._proxies.append(
+                self._scene.listeners[ready[0]].accept(self._scene.workers.may_reuse)
+            )
         return True
 
     def _relay_bytes(self, end: socket.socket, link: ProxyLink) -> None:

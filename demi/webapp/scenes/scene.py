@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +16,7 @@ from demi.databases.redis.copy import RedisCopy
 from demi.databases.sqlite import SqliteCopy
 from demi.servers.installed import installed
 from demi.webapp.outside.rules import load_rules
+from demi.webapp.scenes.databases.proxy import Proxy
 from demi.webapp.scenes.messages import Channel, PrepareScene, SceneOffer
 from demi.webapp.scenes.workers import Workers
 
@@ -111,18 +111,15 @@ class Scene:
         except SceneError:
             copies.end_scene()
             raise
-        self.listeners = {
-            socket.create_server(("127.0.0.1", 0)): copy
-            for copy in self.databases.values()
-            if isinstance(copy, ServerCopy)
-        }
+        proxies = [Proxy(copy) for copy in self.databases.values() if isinstance(copy, ServerCopy)]
+        self.listeners = {proxy.listener: proxy for proxy in proxies}
         paths = {
             copy.address.key: str(copy.path)
             for copy in self.databases.values()
             if isinstance(copy, SqliteCopy)
         }
-        ports = {copy.address.key: port.getsockname()[1] for port, copy in self.listeners.items()}
-        logins = {copy.address.key: copy.login for copy in self.listeners.values() if copy.login}
+        ports = {proxy.copy.address.key: proxy.listener.getsockname()[1] for proxy in proxies}
+        logins = {proxy.copy.address.key: proxy.copy.login for proxy in proxies if proxy.copy.login}
         rules = load_rules(Path.cwd())
         fork.send(PrepareScene(paths, ports, str(copies.folder), offer.imported, rules, logins))
 
@@ -156,6 +153,6 @@ class Scene:
     def close(self) -> None:
         """End the fork and its workers. The copies stay for the next scene."""
         self.workers.close()
-        for listener in self.listeners:
-            listener.close()
+        for proxy in self.listeners.values():
+            proxy.close()
         self._copies.end_scene()

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from demi.databases.model import SceneError
+from demi.databases.statements import ANY_TABLE, Statement
 from demi.webapp.scenes.messages import (
     Channel,
     Message,
@@ -42,6 +43,21 @@ class Workers:
         self.may_reuse = False
         self.has_reused = False
         """Some run has had a worker that was not new."""
+        self.cached_tables: frozenset[str] = frozenset()
+        """The tables that a worker reads only once, as Django does with its sites and content types.
+
+        That is harmless for as long as no request writes them.
+        """
+
+    def is_cached_read(self, statement: Statement) -> bool:
+        """Return whether a statement reads only cached tables. Raise StaleWorkerError if it writes one."""
+        if not self.cached_tables:
+            return False
+        if self.may_reuse and statement.writes & {*self.cached_tables, ANY_TABLE}:
+            raise StaleWorkerError
+        return (
+            bool(statement.reads) and statement.reads <= self.cached_tables and not statement.locks
+        )
 
     def start(self, slot: int, message: StartWorker, terminal: Sequence[int] = ()) -> Worker:
         """Start a request on the idle worker of this slot, or on a new one."""

@@ -103,7 +103,8 @@ class Gate:
         if not frames:  # This is a driver's own thread; the call was announced before it got here.
             return
         self._calls += 1
-        lock = find_held_lock(frames) or self.process_lock
+        # The search for locks is slow, and only the runs on new workers are reported.
+        lock = ("" if self._start.keeps_worker else find_held_lock(frames)) or self.process_lock
         described = describe_frames(frames, self._root)
         self.send(DatabaseCall(self._calls, described, lock, self.asks_row_lock, self.has_slept))
         self.asks_row_lock = self.has_slept = False

@@ -61,10 +61,7 @@ class ProxyLink(Link):
         self.client, self.server = client, server
         self.queue: deque[tuple[Statement | None, bytes]] = deque()
         """What the client has sent and the server has not seen. Only statements are held."""
-        for end in (client, server):
-            end.settimeout(SOCKET_TIMEOUT_SECONDS)
-            if end.family != socket.AF_UNIX:
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _tune(client)
 
     @abstractmethod
     def from_client(self, data: bytes) -> None:
@@ -117,7 +114,15 @@ def wait_readable(sources: Collection[Any], timeout: float) -> list[Any]:
 def connect_socket(host: str, port: int, unix_path: str) -> socket.socket:
     """Connect to a server by TCP, or at `unix_path` if the host is a path."""
     if not host.startswith("/"):
-        return socket.create_connection((host, port), SOCKET_TIMEOUT_SECONDS)
-    server = socket.socket(socket.AF_UNIX)
+        return _tune(socket.create_connection((host, port), SOCKET_TIMEOUT_SECONDS))
+    server = _tune(socket.socket(socket.AF_UNIX))
     server.connect(unix_path)
     return server
+
+
+def _tune(end: socket.socket) -> socket.socket:
+    """Give a socket its timeout, and make it send small messages at once."""
+    end.settimeout(SOCKET_TIMEOUT_SECONDS)
+    if end.family != socket.AF_UNIX:
+        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return end

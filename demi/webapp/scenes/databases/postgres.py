@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import socket
+from contextlib import suppress
+from dataclasses import dataclass
 
 from demi.databases.postgres.copy import PostgresCopy
 from demi.databases.wire import PostgresStatements
@@ -21,6 +23,28 @@ def _message(kind: bytes, body: bytes) -> bytes:
 
 _DEADLOCK = _message(b"E", b"SERROR\0VERROR\0C40P01\0Mdeadlock detected\0\0")
 _ISOLATION = re.compile(r"ISOLATION LEVEL (SERIALIZABLE|\w+ \w+)", re.IGNORECASE)
+_CUSTOM_SETTING = re.compile(
+    r"\bset_config ?\((?!'\w+')|\bSET (LOCAL |SESSION )?\S+\.\S+ ?(=|TO)", re.IGNORECASE
+)
+_LOGGED_IN = _message(b"R", bytes(4))
+_DISCARD = _message(b"Q", b"DISCARD ALL\0")
+_ASK_PASSWORD = _message(b"R", (3).to_bytes(4))
+
+
+@dataclass(frozen=True)
+class IdleSession:
+    """A session on the server that was reset after its worker had left.
+
+    A new session costs the server about as much as a request costs the application, since it is a new
+    process that has to load the catalog.
+    """
+
+    server: socket.socket
+    startup: bytes
+    greeting: bytes
+    """What the server sent between accepting the login and being ready."""
+    backend_pid: int
+    needs_password: bool
 
 
 class PostgresLink(ProxyLink):
@@ -31,9 +55,19 @@ class PostgresLink(ProxyLink):
 
     database: PostgresCopy
 
-    def __init__(self, database: PostgresCopy, client: socket.socket) -> None:
-        host, port = database.address.host, database.address.port
-        super().__init__(database, client, connect_socket(host, port, f"{host}/.s.PGSQL.{port}"))
+    def __init__(
+        self, database: PostgresCopy, client: socket.socket, idle: list[IdleSession] | None
+    ) -> None:
+        """Relay to a session of `idle` or to a new one, and leave it there. None asks for a session that
+        is not shared.
+        """
+        self._idle = idle
+        self._session = idle.pop() if idle else None
+        super().__init__(
+            database, client, self._session.server if self._session else _connect(database)
+        )
+        self._startup = self._greeting = b""
+        self._needs_password = self._is_logged_in = False
         self._from_client, self._from_server = bytearray(), bytearray()
         self._has_started = self._is_deadlock_victim = self._awaits_ready = False
         self._backend_pid = 0
@@ -69,18 +103,45 @@ class PostgresLink(ProxyLink):
                 self.database.refuse("uses a connection with an account of its own")
             options[b"database"] = self.database.name.encode()
             pairs = b"".join(name + b"\0" + value + b"\0" for name, value in options.items())
-            self.server.sendall(_message(b"", code + pairs + b"\0"))
-            self._has_started = True
+            self._startup, self._has_started = _message(b"", code + pairs + b"\0"), True
+            if self._session is not None and self._session.startup != self._startup:
+                self._session.server.close()
+                self._session, self.server = None, _connect(self.database)
+            if self._session is None:
+                self.server.sendall(self._startup)
+            elif self._session.needs_password:
+                self.client.sendall(_ASK_PASSWORD)
+            else:
+                self._continue_session(self._session)
+
+    def _continue_session(self, session: IdleSession) -> None:
+        """Greet the worker as the server greeted the first one of this session."""
+        self._greeting, self._backend_pid = session.greeting, session.backend_pid
+        self._needs_password, self._is_logged_in = session.needs_password, True
+        self.in_transaction = False
+        self.client.sendall(session.greeting)
 
     def _add_to_batch(self, kind: bytes, body: bytes) -> None:
         """Add a client message to the current batch, and queue the batch if this message ends it."""
+        if self._session is not None and not self._is_logged_in:
+            password = (self.database.login or self.database.address).password
+            if (kind, body) != (b"p", password.encode() + b"\0"):
+                self.database.refuse("uses a connection with a password of its own")
+            self._continue_session(self._session)
+            return
+        if kind == b"X":  # The session ends, or is kept, as if the worker had closed its socket.
+            with suppress(OSError):
+                self.client.shutdown(socket.SHUT_RD)
+            return
         self._batch += _message(kind, body)
         sent = self._statements.read(kind, body)
         if kind in b"PQ":
             self.database.check_statement(sent)
+            if _CUSTOM_SETTING.search(sent):  # No reset makes such a setting unknown again.
+                self._idle = None
         if kind in b"EQ":
             self._executed.append(sent)
-        if kind in b"QSHXFpcf":
+        if kind in b"QSHFpcf":
             sql = "; ".join(dict.fromkeys(self._executed))
             if sql[:5].upper().startswith(("BEGIN", "START", "SET")) and (
                 level := _ISOLATION.search(sql)
@@ -102,6 +163,8 @@ class PostgresLink(ProxyLink):
         forwarded, end = [], 0
         for kind, body, end in postgres_messages(self._from_server):  # noqa: B007
             message = _message(bytes([kind]), body)
+            if not self._is_logged_in:
+                self._note_login(message)
             if kind == ord("K"):
                 self._backend_pid = int.from_bytes(body[:4])
             elif kind == ord("Z"):
@@ -113,6 +176,14 @@ class PostgresLink(ProxyLink):
             forwarded.append(message)
         del self._from_server[:end]
         self.client.sendall(b"".join(forwarded))
+
+    def _note_login(self, message: bytes) -> None:
+        """Remember how the server greets a worker, so that the session can serve another one."""
+        if message == _LOGGED_IN or self._greeting:
+            self._greeting += message
+        else:
+            self._needs_password = True
+        self._is_logged_in = message.startswith(b"Z")
 
     def _check_error(self, body: bytes) -> None:
         """Raise SceneError for an error that the copy or its account has caused."""
@@ -136,7 +207,35 @@ class PostgresLink(ProxyLink):
         return True
 
     def close(self) -> None:
-        """Terminate a statement that is still running, and close the link."""
+        """Terminate a statement that is still running, and close the link or keep its session."""
         if self.is_running:
             self.database.query(f"select pg_terminate_backend({self._backend_pid})")
+        elif self._idle is not None and self._reset_session():
+            self.client.close()
+            login = self._startup, self._greeting, self._backend_pid, self._needs_password
+            self._idle.append(IdleSession(self.server, *login))
+            return
         super().close()
+
+    def _reset_session(self) -> bool:
+        """End the transaction, and drop all locks and settings. Return whether the session is as new."""
+        has_pending_data = (
+            self.queue or self._batch or self._from_server or self._is_deadlock_victim
+        )
+        if not self._is_logged_in or not self._awaits_ready or has_pending_data:
+            return False
+        answer = b""
+        with suppress(OSError):
+            self.server.sendall(_message(b"Q", b"ROLLBACK\0") * self.in_transaction + _DISCARD)
+            while data := self.server.recv(1 << 16):
+                answer += data
+                kinds = [kind for kind, _, _ in postgres_messages(answer)]
+                if kinds.count(ord("Z")) > self.in_transaction:
+                    return ord("E") not in kinds
+        return False
+
+
+def _connect(database: PostgresCopy) -> socket.socket:
+    """Open a socket to the server of a copy."""
+    host, port = database.address.host, database.address.port
+    return connect_socket(host, port, f"{host}/.s.PGSQL.{port}")
