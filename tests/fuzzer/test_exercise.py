@@ -1,0 +1,171 @@
+"""The record of a search: it merges and stores whole, and its rule errs in neither direction."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import fields, replace
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import demi
+from demi.core.errors import TargetError
+from demi.core.exercise import ANY_FAULT, Exercise, Gap, merge_exercises
+from demi.core.target import TRY_SWITCHES
+from demi.core.world import Reply
+from demi.fuzzer.aiming import deal_turn
+from demi.fuzzer.diagnostics import in_sample
+from demi.fuzzer.instrumentation import BLOCK_RUNS
+from demi.scheduler.strategies.mixed import ROTATION
+from tests.fuzzer.test_tactics import program
+
+
+def full_record() -> Exercise:
+    """Return a record in which no field has its default."""
+    special: dict[str, Any] = {
+        "possible": {("input", "a"): 1},
+        "happened": {("input", "a"): 1},
+        "states": {7: 1},
+        "run_digests": {7: 1},
+        "replies": {Reply("add", True): 1},
+        "goals": {ANY_FAULT},
+        "reached": {ANY_FAULT},
+        "pairs": {("a", "b")},
+    }
+    by_type = {"int": 1, "float": 1.5, "bool": True, "set[str]": {"a"}}
+    by_type |= {"dict[str, int]": {"a": 1}, "dict[str, str]": {"a": "b"}}
+    by_type |= {"tuple[str, str]": ("a", "b")}
+    return Exercise(
+        **{one.name: special.get(one.name) or by_type[str(one.type)] for one in fields(Exercise)}
+    )
+
+
+def test_no_field_is_lost_in_a_merge_or_in_a_file() -> None:
+    record = full_record()
+    assert merge_exercises([Exercise(), record, Exercise()]) == record
+    assert Exercise.from_saved(json.loads(json.dumps(record.to_saved()))) == record
+
+
+@pytest.mark.parametrize(
+    ("record", "gap"),
+    [
+        (Exercise(unconfirmed={"Serial/x": "it did not recur"}), Gap.UNCONFIRMED),
+        (Exercise(unchecked={"POST /a": "a worker died"}), Gap.UNCHECKED),
+        (Exercise(races_requests=True, wrote={"POST /a"}), Gap.NO_PAIR),
+        (Exercise(left_out={"POST /a": "skipped"}), None),
+    ],
+)
+def test_the_rule(record: Exercise, gap: Gap | None) -> None:
+    assert (record.inconclusive and record.inconclusive.gap) == gap
+
+
+class Listener(demi.Node):
+    def on_message(self, ctx: Any, sender: str, msg: object) -> None:
+        pass
+
+
+def rarely_talks() -> Any:
+    class Caller(demi.Node):
+        def on_start(self, ctx: Any) -> None:
+            ctx.set_timer("call", 1.0)
+            ctx.set_timer("other", 1.0)
+
+        def on_timer(self, ctx: Any, name: str) -> None:
+            if name == "call" and ctx.random.random() < 0.01:
+                ctx.send("b", "hello")
+
+    target = demi.actors("rare", {"a": Caller, "b": Listener})
+    target.invariant(name="holds")(lambda view: None)
+    return target
+
+
+def test_a_message_outside_the_sample_counts_and_no_early_look_ends_the_search(
+    tmp_path: Path,
+) -> None:
+    from demi.engine.hunt import run_hunt
+    from demi.engine.prepare import prepare_hunt
+    from demi.engine.project import Project
+    from demi.engine.settings import NOWHERE, Settings
+
+    def talks(seed: int) -> bool:
+        return bool(demi.fuzz(rarely_talks(), runs=1, seed=seed).activity.sent)
+
+    seeds = [seed for seed in range(500) if talks(seed)]
+    gap, talker = max((later - earlier, later) for earlier, later in pairwise(seeds))
+    number = 41
+    assert gap > number and not in_sample(number)
+    for runs, expected in ((number, Gap.NO_MESSAGE), (number + 1, None)):
+        project = Project()
+        settings = Settings(
+            runs=runs, seed=talker - number, workers=1, store=NOWHERE, out=str(tmp_path)
+        )
+        prepared = prepare_hunt(project, project.load(rarely_talks()), settings)
+        with prepared.subject:
+            result = run_hunt(prepared).result
+        assert (result.runs, result.blind and result.blind.gap) == (runs, expected)
+
+
+COUNTER = """
+total = 0
+def add():
+    global total
+    with lock:
+        total = int(total) + 1
+lock = threading.Lock()
+def main():
+    together(add, add)
+"""
+
+
+def test_a_single_program_needs_no_message_and_the_record_counts_its_variant(
+    tmp_path: Path,
+) -> None:
+    target = program(tmp_path, COUNTER)
+    hunt = demi.fuzz(target, runs=BLOCK_RUNS + 3, expect="crash")
+    assert (hunt.exit_code, hunt.activity.tactics[TRY_SWITCHES]) == (0, 3)
+    assert not hunt.activity.left_out
+    short = demi.fuzz(target, runs=3, expect="crash")
+    assert not short.activity.tactics and short.activity.left_out
+
+
+def test_a_program_that_no_run_lets_end_is_not_tested(tmp_path: Path) -> None:
+    hunt = demi.fuzz(program(tmp_path, COUNTER), runs=3, steps=1, expect="crash")
+    gap = hunt.activity.inconclusive
+    assert gap is not None and gap.gap is Gap.CUT_OFF
+    assert (
+        demi.fuzz(program(tmp_path, COUNTER), runs=3, steps=gap.steps, expect="crash").exit_code
+        == 0
+    )
+
+
+def test_a_variant_that_cannot_be_built_is_no_success(tmp_path: Path) -> None:
+    plain = program(tmp_path, COUNTER).target
+
+    def make(config: Any) -> Any:
+        if TRY_SWITCHES in config:
+            raise TargetError("cannot instrument")
+        return plain.make(config)
+
+    hunt = demi.fuzz(replace(plain, make=make), runs=2 * BLOCK_RUNS, expect="crash")
+    assert (hunt.exit_code, hunt.activity.failed_tactics) == (
+        5,
+        {TRY_SWITCHES: "cannot instrument"},
+    )
+    without = demi.fuzz(
+        replace(plain, make=plain.make),
+        runs=2 * BLOCK_RUNS,
+        expect="crash",
+        settings={TRY_SWITCHES: ""},
+    )
+    assert without.exit_code == 0
+
+
+def test_every_tactic_meets_every_strategy_although_their_numbers_share_a_divisor() -> None:
+    deck = range(2 * len(ROTATION))
+    dealt = [deal_turn(deck, index) for index in range(100 * len(deck))]
+    assert len({(item, index % len(ROTATION)) for index, (item, _) in enumerate(dealt)}) == len(
+        deck
+    ) * len(ROTATION)
+    assert sorted(dealt) == [(item, turn) for item in deck for turn in range(100)]
