@@ -16,7 +16,7 @@ from demi.core.errors import ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Severity, as_columns
 from demi.core.secrets import MASK, Masker, mask_arguments
-from demi.history.anomaly import RACE
+from demi.history.report_rows import RACE, REMARKS, REQUEST, RESULT, Row
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -280,24 +280,39 @@ def _violation_lines(
     severity = violation.severity
     head = Severity.POSSIBLE.label if condition and severity.fails() else severity.label
     style = "bad" if severity.fails() else "warn"
-    title = f"{violation.fingerprint}  ({shorten(violation.detail.text)})"
+    title = f"{violation.group}  ({shorten(violation.detail.text)})"
+    if violation.group != violation.fingerprint:  # which `--expect` and the list of findings use
+        where += f", fingerprint {violation.fingerprint}"
     room = HEAD - 1  # one space after "VIOLATED"
     if len(title) + len(where) + 3 + room <= WIDTH:
         lines = [Line(head, f"{title}   {where}", style, room=room)]
     else:
         lines = [Line(head, title, style, room=room), Line("", where)]
     explanation = cause.lines if cause else ()
-    rows = [row for row in violation.detail.rows if row[0] != RACE or not explanation]
-    for row in as_columns(rows, WIDTH):
-        lines.append(Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False))
+    apart = (*REMARKS, REQUEST, *([RACE] if explanation else []))
+    lines += _table_lines([row for row in violation.detail.rows if row[0] not in apart])
     lines += explanation
+    lines += [Line(label, text) for label, text, _ in violation.detail.rows if label in REMARKS]
     return [*lines, Line("only if", condition, "warn")] if condition else lines
 
 
+def _table_lines(rows: Sequence[Row]) -> list[Line]:
+    """Align the requests and responses of a violation. Long ones are cut, but not the rows that differ."""
+    lines = []
+    for (label, left, right), row in zip(rows, as_columns(rows, WIDTH), strict=True):
+        if label == RESULT and row.endswith("…"):
+            lines.append(Line(label, f"  {left}  {shorten(right)}", hang=4))
+        else:
+            lines.append(Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False))
+    return lines
+
+
 def _advice_lines(violation: Violation) -> list[Line]:
-    """Return a violation's advice unwrapped, since it may have to be pasted into a file."""
+    """Return a violation's advice and the commands that send its requests, unwrapped for pasting."""
     rows = violation.detail.advice.splitlines()
-    return [Line("" if index else "advice", row, wrap=False) for index, row in enumerate(rows)]
+    lines = [Line("" if index else "advice", row, wrap=False) for index, row in enumerate(rows)]
+    commands = [text for label, text, _ in violation.detail.rows if label == REQUEST]
+    return lines + [Line("" if n else REQUEST, text, wrap=False) for n, text in enumerate(commands)]
 
 
 def shorten(text: str) -> str:

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from demi.console.messages import command
+from demi.console.messages import command, violation_message
+from demi.console.violation import finding_message
+from demi.console.writer import Line, format_lines, layout
 from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.engine.project import Project
 from demi.engine.races import KeptRace, keep_races
-from demi.history.anomaly import RACE, RESULT
-from demi.render.cause import describe_pattern, listed_pattern
+from demi.racing.report import request_rows
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import SceneReport
 
-WIDTH, LABEL_WIDTH = 110, 12
 MAX_REASONS, MAX_OPERATIONS = 8, 3
 """How much is said about skipped work without `-v`."""
 
@@ -41,25 +41,26 @@ def report_races(
         if severity is Severity.FAILURE or (verbose and severity is not Severity.ACCEPTED):
             lines += [*_describe_race(kept), ""]
         elif severity is not Severity.ACCEPTED:
-            lines += _wrap_with_label(
-                severity.label, f"{kept.violation.detail.text} ({_view_command(kept)})"
+            lines += _labelled(
+                severity.label,
+                f"{kept.violation.group}: {kept.violation.detail.text} ({_view_command(kept)})",
             )
     lines += _describe_skips(report, verbose)
     for warning in result.warnings:
-        lines += _wrap_with_label("warning", warning)
+        lines += _labelled("warning", warning)
     grades = Counter(map(_grade, result.races))
     found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
-    lines += _wrap_with_label(
+    lines += _labelled(
         "raced",
         f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
         f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}",
     )
     gap = result.exercise.inconclusive
     if found or gap is None:
-        lines += _wrap_with_label("found", found or "no race in the schedules that were tried")
+        lines += _labelled("found", found or "no race in the schedules that were tried")
     if gap is not None:
-        lines += _wrap_with_label("result", f"inconclusive: {gap.why}.")
-        lines += _wrap_with_label("remedy", gap.remedy)
+        lines += _labelled("result", f"inconclusive: {gap.why}.")
+        lines += _labelled("remedy", gap.remedy)
     return lines, result.exit_code
 
 
@@ -80,35 +81,22 @@ def _view_command(kept: KeptRace) -> str:
     return command("view", _reference(kept)) if kept.path else "not saved"
 
 
-def _describe_race(kept: KeptRace) -> Iterator[str]:
-    """Yield the summary lines for one race: its kind, cause, test and next commands."""
+def _describe_race(kept: KeptRace) -> list[str]:
+    """Return the report of one race, as every command prints it, with the test that has shown it."""
     detail = kept.violation.detail
-    number = f" (finding {kept.match.finding.id})" if kept.match else ""
-    title, _, place = detail.key.partition(": ")
-    yield f"{title.upper()}: {place}{number}"
-    yield from _wrap_with_label("", detail.text)
-    if pattern := listed_pattern(kept.violation):
-        yield from _wrap_with_label("cause", describe_pattern(pattern))
-    yield from _wrap_with_label("test", kept.race.test, wrap=False)
-    previous = ""
-    for label, left, right in detail.rows:
-        shown, previous = label if label != previous else "", label
-        if not right:
-            yield from _wrap_with_label(shown, left)
-        elif label == RACE and len(left) + len(right) > WIDTH - LABEL_WIDTH - 2:
-            yield from _wrap_with_label(shown, left, wrap=False)
-            yield from _wrap_with_label(
-                "", f"   {_cut(right, WIDTH - LABEL_WIDTH - 3)}", wrap=False
-            )
-        else:
-            room = (WIDTH - LABEL_WIDTH) * (3 if label == RESULT else 1)
-            yield from _wrap_with_label(shown, _cut(f"{left}  {right}", room), wrap=label == RESULT)
-    for line in detail.advice.splitlines():
-        yield from _wrap_with_label("", line, wrap=False)
-    if kept.path is not None:
-        commands = (command(name, _reference(kept)) for name in ("view", "debug"))
-        for index, text in enumerate(commands):
-            yield from _wrap_with_label("" if index else "next", text, wrap=False)
+    detail = replace(detail, rows=(*detail.rows, *request_rows(kept.race.commands)))
+    names = ("view", "replay", "debug") if kept.path else ()
+    message = violation_message(
+        kept.trace,
+        replace(kept.violation, detail=detail),
+        saved=kept.path,
+        next_commands=[command(name, _reference(kept)) for name in names],
+        finding=finding_message(kept.match) if kept.match else None,
+    )
+    # Lines without a label continue the headline.
+    end = next(n for n, line in enumerate(message.lines) if n and line.head)
+    test = Line("test", kept.race.test, wrap=False)
+    return format_lines([*message.lines[:end], test, *message.lines[end:]]).splitlines()
 
 
 def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
@@ -122,26 +110,13 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
         operations = by_reason[reason]
         shown = operations if verbose else operations[:MAX_OPERATIONS]
         more = f" and {len(operations) - len(shown)} more" if len(shown) < len(operations) else ""
-        yield from _wrap_with_label("skipped", f"{', '.join(shown)}{more}: {reason}")
+        yield from _labelled("skipped", f"{', '.join(shown)}{more}: {reason}")
     if not verbose and len(reasons) > MAX_REASONS:
-        yield from _wrap_with_label(
+        yield from _labelled(
             "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"
         )
 
 
-def _wrap_with_label(label: str, text: str, wrap: bool = True) -> list[str]:
+def _labelled(label: str, text: str) -> list[str]:
     """Return text as wrapped lines, with `label` in the first column of the first."""
-    parts = (
-        textwrap.wrap(text, WIDTH - LABEL_WIDTH, break_long_words=False, break_on_hyphens=False)
-        if wrap
-        else [text]
-    )
-    return [
-        f"{'' if index else label:<{LABEL_WIDTH}}{part}".rstrip()
-        for index, part in enumerate(parts)
-    ]
-
-
-def _cut(text: str, width: int) -> str:
-    """Shorten text to `width` characters, ending with an ellipsis."""
-    return text if len(text) <= width else text[: width - 1] + "…"
+    return layout(Line(label, text))

@@ -149,7 +149,8 @@ def _load_confined(
     """Build the in-process target of the web application at `place`, or return a `Restart` if it needs
     real processes or database servers instead.
     """
-    from demi.webapp.config import GRADED_RULES, RULES
+    from demi.racing.rules import GRADED_RULES
+    from demi.webapp.config import RULES
     from demi.webapp.inprocess.discovery import inspect_app
     from demi.webapp.inprocess.target import target_of
     from demi.webapp.multiprocess.fallback import explain_fallback

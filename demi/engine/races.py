@@ -22,14 +22,13 @@ from demi.store.database import Purpose, begin, open_store
 from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
-from demi.webapp.accepted import AcceptedList
-from demi.webapp.verdict import describe_unused_entries
+from demi.webapp.accepted import load_accepted
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import Race, SceneReport
 
 COMMAND = "pytest"
-CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITransport or WebTest"
+CLIENTS = "Django's test client, Flask's, Falcon's, Starlette's TestClient, httpx's ASGITransport or WebTest"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +36,7 @@ class KeptRace:
     """A race, with its trace file and its finding if it was saved and stored."""
 
     race: Race
+    trace: Trace
     violation: Violation
     path: Path | None = None
     match: FindingMatch | None = None
@@ -59,7 +59,7 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     for race in report.races:
         trace = loads(race.trace)
         assert trace.violation is not None
-        entry = KeptRace(race, mask_violation(Masker(), trace.violation))
+        entry = KeptRace(race, trace, mask_violation(Masker(), trace.violation))
         if trace.violation.severity is not Severity.ACCEPTED:
             # The search has minimized it, which the store recognizes by a parent.
             trace = replace(trace, header=replace(trace.header, parent=digest(trace)))
@@ -71,8 +71,8 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
                 warnings.append(f"a finding was not stored: {error}")
         kept.append(entry)
     kept.sort(key=lambda entry: (worst_first(entry.violation), entry.race.fingerprint))
-    accepted = AcceptedList.load(Path.cwd())
-    warnings += describe_unused_entries(accepted, (entry.violation.detail for entry in kept))
+    accepted = load_accepted(Path.cwd())
+    warnings += accepted.describe_unused(entry.violation.detail for entry in kept)
     exercise = exercise_of(report)
     exit_code = ExitCode.NOTHING if exercise.inconclusive else ExitCode.OK
     if any(entry.violation.severity.fails(settings.strict) for entry in kept):

@@ -21,13 +21,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from demi.core.errors import ExitCode
+from demi.core.errors import ExitCode, TraceError
 from demi.core.formatting import plural
 from demi.core.invariant import Severity, same_bug
-from demi.store.findings import GONE, STILL, UNCLEAR
+from demi.store.findings import GONE, STILL, UNCLEAR, Finding
+from demi.trace.codec import load
 
 ENDS_PROCESS = "crash/ProcessDied"
 """The fingerprint of a run that ends the process in which it runs."""
+
+INVARIANT = "Serial"
+"""The invariant of races, whose drivers tell the recorded anomaly from others of the same requests."""
 
 MIN_EVENT_SHARE = 0.5
 """If a smaller share of a trace's events can happen, "no violation" says little."""
@@ -61,6 +65,8 @@ class Reproduction:
     """The options that select today's defaults instead."""
     severity: Severity = Severity.FAILURE
     """The severity of the violation that still occurs."""
+    other: str = ""
+    """The fingerprint of another failure that appeared in a complete search of a race's requests."""
 
 
 def recheck_finding(
@@ -167,14 +173,27 @@ def interpret_replay(
     if seen and same_bug(fingerprint, seen):
         severity = Severity(messages["summary"].get("severity") or Severity.FAILURE)
         return Reproduction(STILL, _describe_failure(messages), severity=severity)
-    if seen:
-        return Reproduction(UNCLEAR, f"its run now shows {seen}")
     if orders and orders["refused"]:
         return Reproduction(UNCLEAR, str(orders["refused"]))
+    if seen:
+        is_race = orders and all(name.startswith(f"{INVARIANT}/") for name in (fingerprint, seen))
+        return Reproduction(UNCLEAR, f"its run now shows {seen}", other=seen if is_race else "")
     if replay is None:
         tried = plural(orders["tried"] if orders else 0, "order")
         return Reproduction(GONE, f"the finding's requests do not fail in any of {tried}")
     return _interpret_passing_replay(replay, orders)
+
+
+def without_known_races(result: Reproduction, stored: Sequence[Finding]) -> Reproduction:
+    """Return a race as gone if all that its requests still show is another one of the `stored` findings."""
+    for finding in stored if result.other else ():
+        names = {finding.fingerprint}
+        with suppress(TraceError):  # The headline is only in the trace.
+            violation = load(finding.trace).violation
+            names |= {violation.group} if violation else set()
+        if result.other in names:
+            return Reproduction(GONE, f"its requests now show only finding {finding.id}")
+    return result
 
 
 def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:

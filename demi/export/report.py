@@ -52,7 +52,7 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
     for source in bad:
         trace, found = source.trace, source.trace.violation
         assert found is not None  # they were chosen for it
-        head = f"<b>{markup(found.fingerprint)}</b> in {markup(trace.header.target)}"
+        head = f"<b>{markup(found.group)}</b> in {markup(trace.header.target)}"
         told += [
             f"<details><summary>{head}: {markup(safe(found.detail.text))}, {len(trace)} events</summary>",
             _code_fence(_picture(trace)),

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
-from demi.history.racing import read_tables, written_tables
+from demi.databases.statements import read_tables, written_tables
 
 
 class Pattern(NamedTuple):

@@ -12,6 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from demi.databases.statements import Statement as TableAccess
+from demi.databases.statements import parse_sql
+
 ServiceRequest = Mapping[str, Any]
 """A request: `operation` (`POST /items/{id}/buy`), `method`, `path`, and optionally `body` and `form`."""
 
@@ -108,10 +111,25 @@ class Statement(NamedTuple):
     request: int
     """The position of the request in `Scenario.at_once`."""
     sql: str
-    source: str = ""
-    """The application's line that executed it, as in `shop/orders.py:31`."""
+    frames: tuple[str, ...] = ()
+    """The application's lines that executed it, the innermost first, as in `shop/orders.py:31 buy`."""
     changed: bool = True
     """False if the statement is known to have changed no row."""
+    described: TableAccess | None = None
+    """Its tables, if the backend knows more of them than `sql` says, or if that is a Redis command."""
+
+    @property
+    def access(self) -> TableAccess:
+        """The tables that it reads and writes."""
+        return self.described or parse_sql(self.sql)
+
+
+class Raised(NamedTuple):
+    """An exception that ended a request."""
+
+    text: str
+    """Its type and message."""
+    frames: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,18 +148,26 @@ class ServiceRun:
     """The declared foreign keys: for each table, the table that each column refers to."""
     clock: tuple[float, float] | None = None
     """The application's time at the start and at the end of the run, in seconds, if it is known."""
+    errors: Mapping[int, Raised] = field(default_factory=dict)
+    """The exceptions of the concurrent requests by their position, if the backend sees them."""
+    read_tables: frozenset[str] | None = None
+    """The tables that the concurrent requests queried, if the backend sees that but not `statements`."""
 
     def as_data(self) -> list[Any]:
-        """Return the responses, the state and the clock as JSON data."""
+        """Return the responses, the state, the clock and the queried tables as JSON data."""
         parts = [[*map(_fields, part)] for part in (self.first, self.at_once, self.then)]
-        return parts if self.clock is None else [*parts, [*self.clock]]
+        if self.clock is None:
+            return parts
+        queried = [] if self.read_tables is None else [sorted(self.read_tables)]
+        return [*parts, [*self.clock], *queried]
 
     @classmethod
     def of(cls, data: Sequence[Any]) -> ServiceRun:
         """Create a run from the JSON data that `as_data` returned."""
         first, at_once, then = ([row and HttpResult(*row) for row in part] for part in data[:3])
         clock = (data[3][0], data[3][1]) if len(data) > 3 else None
-        return cls(tuple(first), tuple(at_once), tuple(then), clock=clock)
+        queried = frozenset(data[4]) if len(data) > 4 else None
+        return cls(tuple(first), tuple(at_once), tuple(then), clock=clock, read_tables=queried)
 
 
 def _fields(result: HttpResult | None) -> list[object] | None:

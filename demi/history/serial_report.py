@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from demi.core.invariant import as_columns
-from demi.history.anomaly import CONCURRENT, SETUP
+from demi.history.report_rows import CONCURRENT, SETUP
 from demi.history.serial import (
     TABLE,
     HttpResult,

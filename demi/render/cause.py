@@ -26,7 +26,7 @@ from demi.core.locations import (
     SENT,
     WAITING,
 )
-from demi.history.anomaly import RACE, TEXT_MAX
+from demi.databases.statements import written_tables
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
     LOCK_ORDER,
@@ -35,7 +35,7 @@ from demi.history.patterns import (
     Pattern,
     recognize_race,
 )
-from demi.history.racing import written_tables
+from demi.history.report_rows import RACE, REQUEST, TEXT_MAX
 from demi.render.cells import brief, safe
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
@@ -397,7 +397,9 @@ def cause_data(trace: Trace) -> dict[str, object]:
 
 def outcome_lines(violation: Violation, width: int) -> list[str]:
     """Return the table of the requests and their concurrent and sequential results, not yet escaped."""
-    return as_columns([row for row in violation.detail.rows if row[0] != RACE], width)
+    return as_columns(
+        [row for row in violation.detail.rows if row[0] not in (RACE, REQUEST)], width
+    )
 
 
 def explanation_lines(trace: Trace, width: int, plain: bool = False) -> list[tuple[str, str]]:

@@ -14,7 +14,7 @@ from itertools import permutations
 from typing import NamedTuple
 
 from demi.core.events import Kind
-from demi.history.racing import read_tables, written_tables
+from demi.databases.statements import read_tables, written_tables
 from demi.render.payloads import sql_of
 from demi.trace.model import Entry, Trace
 

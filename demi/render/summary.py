@@ -162,7 +162,7 @@ def _verdict(trace: Trace, plain: bool) -> str:
     violation = trace.violation
     assert violation is not None
     where = f"at step {violation.step + 1}" if len(trace) else "while starting"
-    return f"VIOLATED {safe(violation.fingerprint, plain)} {where}"
+    return f"VIOLATED {safe(violation.group, plain)} {where}"
 
 
 def _pluralize(count: int, singular: str, many: str = "") -> str:

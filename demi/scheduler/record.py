@@ -18,7 +18,7 @@ from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import CITED, DEADLOCKED, CodePoint, SupportsLocations, Suspension
 from demi.core.world import Facts, Step, SupportsDeferredRecording, World, supports
-from demi.history.anomaly import RACE
+from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.model import ALSO, DRAWN, Entry

@@ -177,7 +177,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
             told = describe_node_history(found, node, seen, model.facts.read_step, plain)
             lines += [(line, "") for line in told]
     where = f"step {model.violating_step}" if model.violating_step else "while starting"
-    return Section(f"VIOLATED {safe(found.fingerprint, plain)} {where}", tuple(lines))
+    return Section(f"VIOLATED {safe(found.group, plain)} {where}", tuple(lines))
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:

@@ -2,13 +2,15 @@
 
 from collections.abc import Mapping
 
+from demi.racing.rules import COMMON_RULES, STRICT_RULES
+
 API = "api"
 """The node of the application."""
 CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
 FIRST, AT_ONCE, THEN = "first", "at once", "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
-SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": 3}
+SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": COMMON_RULES}
 """The settings of every web target, with their defaults."""
 WITH, WORKER, SETUP = "with", "worker", "setup"
 OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER)
@@ -16,17 +18,7 @@ OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER)
 
 RULES = "rules"
 """The setting that says by which rules a run is executed and checked, so that old traces replay."""
-GRADED_RULES = 2
-"""The rules with grades, a random stream for each request, and stubs for outside services.
-
-Under version 1, which traces without the setting have, any difference from all orders is a failure.
-"""
-COMMON_RULES = 3
-"""The rules that are the same for every way of running an application; see `demi.racing.excuses`.
-
-Under them, all web services of a Compose file are started.
-"""
-SINCE = {RULES: 1, SETUP: ""}
+SINCE = {RULES: STRICT_RULES, SETUP: ""}
 """The values of the settings that older traces lack."""
 
 

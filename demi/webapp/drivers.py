@@ -72,6 +72,23 @@ class InProcessDriver(WebDriver):
             return None
         return Workers(count, lambda: InProcessSearch(subject, scope, plan, keep))
 
+    def recheck(
+        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+    ) -> RecheckResult:
+        """Run the recorded requests in other orders, and look for the recorded anomaly among all others."""
+        from demi.racing.checker import INVARIANT, RaceChecker
+
+        recorded = trace.violation
+        judges = [getattr(invariant, "judge", None) for invariant in subject.invariants]
+        checker = next((judge for judge in judges if isinstance(judge, RaceChecker)), None)
+        if checker is None or recorded is None or recorded.invariant != INVARIANT:
+            return super().recheck(subject, trace, attempts, keep_going)
+        checker.sought = recorded.detail
+        try:
+            return super().recheck(subject, trace, attempts, keep_going)
+        finally:
+            checker.sought = None
+
 
 class MultiprocessDriver(WebDriver):
     """Searches an application that runs as processes, which are started once for many runs."""
@@ -110,7 +127,6 @@ class MultiprocessDriver(WebDriver):
     ) -> RecheckResult:
         """Send the recorded requests to a newly started system, in every order with one switch."""
         from demi.history.serial import Scenario
-        from demi.history.serial_report import refused_since
         from demi.webapp.multiprocess.recorded import ORDERS
         from demi.webapp.multiprocess.search import ServiceHunt
 
@@ -120,9 +136,6 @@ class MultiprocessDriver(WebDriver):
         plan = FuzzPlan(subject.target.profile(config), trace.header.strategy)
         hunt = ServiceHunt(subject.target, config, plan, 1, True)
         try:
-            seen, run, tried = hunt.again(scenario)
+            return hunt.again(scenario, trace.violation)
         finally:
             hunt.close()
-        recorded = trace.violation
-        rejected = refused_since(recorded.detail.rows, run) if recorded and run else ""
-        return RecheckResult(seen, tried, rejected)

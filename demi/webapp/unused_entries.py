@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from demi.fuzzer.results import HuntResult
-from demi.webapp import verdict
-from demi.webapp.accepted import AcceptedList
+from demi.webapp.accepted import load_accepted
 from demi.webapp.outside.notices import describe_unused_rules
 from demi.webapp.outside.rules import load_rules
 
@@ -17,6 +16,6 @@ def describe_unused_entries(result: HuntResult) -> list[str]:
         return []
     details = [advisory.first.violation.detail for advisory in result.advisories]
     return [
-        *verdict.describe_unused_entries(AcceptedList.load(Path.cwd()), details),
+        *load_accepted(Path.cwd()).describe_unused(details),
         *describe_unused_rules(load_rules(Path.cwd()), result.notices),
     ]

@@ -23,7 +23,7 @@ from demi.core.errors import ExitCode, StoreError
 from demi.core.invariant import Severity
 from demi.engine.hunt_store import current_commit, timestamp
 from demi.engine.prepare import worker_count
-from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding
+from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding, without_known_races
 from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
 from demi.engine.settings import parse
 from demi.store import findings as table
@@ -64,7 +64,13 @@ def again(
         root = store.folder.parent.resolve()
         chosen = [table.finding(store, number) for number in numbers or ()]
         chosen = chosen or [*table.findings(store)]
-        for finding, result in _check_all(session, chosen, root, seconds, worker_count(settings)):
+        for finding, checked in _check_all(session, chosen, root, seconds, worker_count(settings)):
+            others = (
+                [other for other in table.findings(store, finding.target) if other.id != finding.id]
+                if checked.other
+                else []
+            )
+            result = without_known_races(checked, others)
             try:
                 table.store_recheck_result(
                     store, finding.id, result.verdict, result.reason, commit, timestamp()

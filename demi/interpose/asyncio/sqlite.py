@@ -10,7 +10,7 @@ from demi.interpose.asyncio import host_threads, thread_loop, threading_patches
 from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.preemption import StoppableModule
 from demi.interpose.asyncio.request_scope import request_label
-from demi.interpose.python.call_sites import application_line
+from demi.interpose.python.call_sites import application_stack
 from demi.interpose.python.patching import install, remove
 from demi.interpose.python.process_setup import SilentFinalizers, collect_during_run
 from demi.interpose.python.sqlite import PATCHES, register_hosts
@@ -62,9 +62,9 @@ class _LoopHost:
         self._host.loop.refusals.append(error)
 
     def log(self, sql: str, changed: bool) -> None:
-        """Record an SQL statement with its request and source line."""
+        """Record an SQL statement with its request and source lines."""
         self.databases.statements.append(
-            Statement(request_label(), sql, application_line(), changed)
+            Statement(request_label(), sql, application_stack(), changed)
         )
 
     def add_connection(self, connection: sqlite3.Connection) -> None:

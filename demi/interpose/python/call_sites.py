@@ -87,20 +87,20 @@ def importing_modules(frames: Iterable[types.FrameType] | None = None) -> list[s
     return found
 
 
-def application_line() -> str:
-    """Return the innermost line of the user's own code on the stack, as `relative/file.py:12`.
+def application_stack(most: int = 6) -> tuple[str, ...]:
+    """Return the innermost frames of the user's own code on the stack, as `relative/file.py:12 function`.
 
-    Installed packages are skipped too. The result is "" if no such line is on the stack.
+    Installed packages are skipped too, so the result may be empty.
     """
     frame: types.FrameType | None = sys._getframe(1)
-    folder = os.getcwd()
-    while frame is not None:
+    folder, frames = os.getcwd(), list[str]()
+    while frame is not None and len(frames) < most:
         if file := _application_file(frame.f_code.co_filename, folder):
-            return f"{file}:{frame.f_lineno}"
-        if frame.f_code.co_name in _RUNS_PROGRAM and _is_runtime_file(frame.f_code.co_filename):
+            frames.append(f"{file}:{frame.f_lineno} {frame.f_code.co_name}")
+        elif frame.f_code.co_name in _RUNS_PROGRAM and _is_runtime_file(frame.f_code.co_filename):
             break
         frame = frame.f_back
-    return ""
+    return tuple(frames)
 
 
 _RUNS_PROGRAM = {"drain", "call_now", "run"}

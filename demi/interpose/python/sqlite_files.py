@@ -47,8 +47,8 @@ class Statement(NamedTuple):
     request: str
     """The label of the request that was being served, or ""."""
     sql: str
-    source: str
-    """The innermost line of the application's own code, as `relative/file.py:12`, or ""."""
+    frames: tuple[str, ...]
+    """The innermost frames of the application's own code, as `relative/file.py:12 function`."""
     changed: bool = False
     """It inserted, updated or deleted at least one row."""
 

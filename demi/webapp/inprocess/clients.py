@@ -21,15 +21,15 @@ from demi.history.serial import (
     ServiceRun,
 )
 from demi.history.serial_invariant import Serial
-from demi.history.serial_report import refused_since
 from demi.importers.http_session import HttpSession
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import PORT
-from demi.webapp.accepted import AcceptedList
+from demi.racing.checker import RaceChecker
+from demi.racing.recheck import why_not_exercised
+from demi.webapp.accepted import load_accepted
 from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, THEN
 from demi.webapp.inprocess.effects import graded_run, request_headers, with_state, with_statements
 from demi.webapp.results import describe_request, positions_of, with_location
-from demi.webapp.verdict import WebChecker
 
 
 class Exchange(NamedTuple):
@@ -239,7 +239,7 @@ def observed_run(view: View) -> tuple[Scenario, ServiceRun] | None:
 
 def serial_invariant(backend: SerialRun, rules: int) -> Serial:
     """Return the invariant that checks an in-process application against its sequential runs."""
-    checker = WebChecker(backend, rules, AcceptedList.load(Path.cwd()), seeded=True)
+    checker = RaceChecker(backend, rules, load_accepted(Path.cwd()), seeded=True)
 
     def observe(view: View) -> tuple[Scenario, ServiceRun] | None:
         """Return the run's requests and outcome once it is complete, else None."""
@@ -250,7 +250,10 @@ def serial_invariant(backend: SerialRun, rules: int) -> Serial:
     return Serial(checker, observe)
 
 
-def explain_refusal(view: View, recorded: Violation) -> str:
-    """Say which request the application no longer accepts; see `Profile.refused`."""
+def explain_refusal(serial: Serial, view: View, recorded: Violation) -> str:
+    """Say why the requests of a recorded race no longer test it; see `Profile.refused`."""
     observed = observed_run(view)
-    return "" if observed is None else refused_since(recorded.detail.rows, observed[1])
+    if observed is None or recorded.invariant != serial.name:
+        return ""
+    assert isinstance(serial.judge, RaceChecker)
+    return why_not_exercised(serial.judge, observed[0], recorded.detail)

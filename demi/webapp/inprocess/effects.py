@@ -17,6 +17,7 @@ from demi.history.serial import (
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.outside import OutsidePeer
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER
+from demi.racing.rules import COMMON_RULES
 from demi.webapp.config import AT_ONCE
 from demi.webapp.inprocess.memory import VALUES_MAX, read_variables
 from demi.webapp.outside.notices import describe_calls
@@ -44,6 +45,7 @@ class GradedRun:
     stub: Stub
     started: float
     """The virtual time at which the application started."""
+    rules: int
     variant: int = PLAIN
 
     def __call__(self, host: str, port: int, label: str) -> OutsidePeer | None:
@@ -51,11 +53,11 @@ class GradedRun:
         return open_peer(self.stub, host, port, label)
 
 
-def begin_graded_run(api: Host, rules: Sequence[StubRule]) -> None:
+def begin_graded_run(api: Host, stubs: Sequence[StubRule], rules: int) -> None:
     """Connect the application to a new stub. A restarted application keeps that of its run."""
     run = graded_run(api)
     if run is None:
-        api.loop.outside = GradedRun(api, Stub(rules), api.seconds())
+        api.loop.outside = GradedRun(api, Stub(stubs), api.seconds(), rules)
     else:
         run.api = api
 
@@ -93,7 +95,7 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
     if run is None:
         return replace(responses, then=(*responses.then, *state))
     api = run.api
-    variables, too_large = read_variables(api.modules)
+    variables, too_large = read_variables(api.modules, run.rules >= COMMON_RULES)
     state += [HttpResult(MEMORY + name, 200, value) for name, value in variables.items()]
     state += file_results({_relative(path): data for path, data in api.written_files().items()})
     state += outgoing_results(run.stub.messages)
@@ -116,7 +118,7 @@ def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int])
     """Add to the responses of a run the SQL statements of the concurrent requests at some positions."""
     indexes = {f"{AT_ONCE} {position}": index for index, position in enumerate(positions)}
     statements = (
-        Statement(indexes[entry.request], entry.sql, entry.source, entry.changed)
+        Statement(indexes[entry.request], entry.sql, entry.frames, entry.changed)
         for entry in host.loop.threads.databases.statements
         if entry.request in indexes
     )

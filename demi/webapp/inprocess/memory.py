@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 from datetime import date, time, timedelta
@@ -12,14 +11,12 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 from uuid import UUID
 
+from demi.racing.excuses import BOOKKEEPING_VARIABLE
+
 VALUES_MAX = 20_000
 """A variable with more values than this is not compared."""
 DEPTH_MAX = 12
-_BOOKKEEPING = re.compile(
-    r"(?<![a-z])(\w*cache[sd]?|memo|locks?|pools?|metrics?|\w*flight|waiters|logs?)(?![a-z])|^__|^_sa_",
-    re.I,
-)
-"""Names of variables that depend on the schedule in correct programs too."""
+_INTERNAL = "__", "_sa_"
 _OPAQUE = object()
 
 
@@ -27,11 +24,14 @@ class _TooLargeError(Exception):
     """A variable has more than `VALUES_MAX` values."""
 
 
-def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, object], list[str]]:
+def read_variables(
+    modules: Mapping[str, ModuleType], with_bookkeeping: bool = True
+) -> tuple[dict[str, object], list[str]]:
     """Return the variables of an application's own modules as JSON data, and the names of the too large.
 
     The attributes of the application's own classes and objects, and of `app.state`, count as variables.
-    Nothing of the application is called, and objects of libraries are left out.
+    Nothing of the application is called, and objects of libraries are left out. Older traces were
+    graded without the variables that are named like caches and locks.
     """
     own = {
         name
@@ -40,25 +40,43 @@ def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, object]
     }
     variables, too_large = {}, []
     visited: set[int] = set()
-    for module_name in sorted(own):
-        for name, value in _flatten(module_name, vars(modules[module_name]), own, visited):
-            try:
-                data = _Copier(own).copy(value)
-            except _TooLargeError:
-                too_large.append(name)
-            else:
-                if data is not _OPAQUE:
-                    variables[name] = data
+    postponed: list[tuple[str, str, object]] = []
+    found = [
+        variable
+        for name in sorted(own)
+        for variable in _flatten(name, vars(modules[name]), own, visited, postponed)
+    ]
+    # These come last, so that data which also has a plain name is not excused by the other one.
+    for prefix, name, value in postponed if with_bookkeeping else ():
+        found += _flatten(prefix, {name: value}, own, visited, None)
+    for name, value in found:
+        try:
+            data = _Copier(own).copy(value)
+        except _TooLargeError:
+            too_large.append(name)
+        else:
+            if data is not _OPAQUE:
+                variables[name] = data
     return variables, too_large
 
 
 def _flatten(
-    prefix: str, namespace: Mapping[str, object], own: Collection[str], visited: set[int]
+    prefix: str,
+    namespace: Mapping[str, object],
+    own: Collection[str],
+    visited: set[int],
+    postponed: list[tuple[str, str, object]] | None,
 ) -> Iterator[tuple[str, object]]:
-    """Yield the variables of a namespace. An object that has several names gets the first."""
+    """Yield the variables of a namespace. An object that has several names gets the first.
+
+    Those that are named like caches and locks are appended to `postponed` instead, if that is given.
+    """
     for name, value in [*namespace.items()]:
         kind = type(value)  # `isinstance` would ask a proxy, which may run the application's code
-        if not isinstance(name, str) or _BOOKKEEPING.search(name) or id(value) in visited:
+        if not isinstance(name, str) or name.startswith(_INTERNAL) or id(value) in visited:
+            continue
+        if postponed is not None and BOOKKEEPING_VARIABLE.search(name):
+            postponed.append((prefix, name, value))
             continue
         if not issubclass(kind, str | int | float | tuple | Enum | type(None)):
             visited.add(id(value))
@@ -71,7 +89,7 @@ def _flatten(
         else:
             yield f"{prefix}.{name}", value
             continue
-        yield from _flatten(f"{prefix}.{name}", inner, own, visited)
+        yield from _flatten(f"{prefix}.{name}", inner, own, visited, postponed)
 
 
 def _attributes(value: object, own: Collection[str]) -> dict[str, object] | None:
@@ -137,6 +155,10 @@ class _Copier:
             attributes = _attributes(value, self._own)
             if attributes is None:
                 return _OPAQUE
-            pairs = [pair for pair in attributes.items() if not _BOOKKEEPING.search(pair[0])]
+            pairs = [
+                pair
+                for pair in attributes.items()
+                if not (pair[0].startswith(_INTERNAL) or BOOKKEEPING_VARIABLE.search(pair[0]))
+            ]
         copied = ((key, self.copy(item)) for key, item in pairs if key is not _OPAQUE)
         return {str(key): item for key, item in copied if item is not _OPAQUE}

@@ -12,6 +12,7 @@ from demi.core.target import Config, Scope
 from demi.fuzzer.plan import FuzzPlan, program_of
 from demi.fuzzer.results import Block, FoundRun
 from demi.fuzzer.run import RunSpan, fill_block, one_run
+from demi.racing.checker import describe_unsteady
 from demi.scheduler.execute import Subject, usual_causes
 from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
@@ -20,7 +21,6 @@ from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.forked_backend import ForkedBackend
 from demi.webapp.inprocess.forks import START_SEED
 from demi.webapp.ordering import SEED_PERIOD, Ordering
-from demi.webapp.verdict import describe_unsteady
 
 _UNFINISHED = None, ExitReason.STEPS, ExitReason.STOPPED
 """The ends of runs that never came to be compared with the sequential ones."""

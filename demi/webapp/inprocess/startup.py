@@ -23,10 +23,10 @@ from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
 from demi.interpose.asyncio.world import AsyncioWorld
+from demi.racing.rules import GRADED_RULES
 from demi.webapp.config import (
     API,
     CLIENTS,
-    GRADED_RULES,
     RULES,
     SETTINGS,
     SETUP,
@@ -82,7 +82,7 @@ def build_services(
     async def api(host: Host, **config: Any) -> None:
         """Load the application on the `api` host, serve it, and run the set-up hooks."""
         if config[RULES] >= GRADED_RULES:
-            begin_graded_run(host, stub_rules)
+            begin_graded_run(host, stub_rules, config[RULES])
         if prepare is not None:
             prepare(look.module(host), given=config)
         if not (look.roots or look.is_imported_once):

@@ -206,7 +206,7 @@ class ApplicationBuilder(TargetBuilder):
             beginning=beginning,
             interrupted=API,
             again=None if mixed else again,
-            refused=explain_refusal,
+            refused=lambda view, recorded: explain_refusal(self._serial(config), view, recorded),
         )
 
     @cached_property

@@ -1,7 +1,7 @@
 """Run scenarios against a deployment that is started once for many runs.
 
 A start costs seconds and a run milliseconds, so only the stored data is restored between two runs. The
-application's memory stays, which is why `confirmation.py` repeats every finding from a fresh start.
+application's memory stays, which is why `racer.py` repeats every finding from a fresh start.
 """
 
 from __future__ import annotations
@@ -675,7 +675,8 @@ class ProcessBackend:
         self._shift_clocks(shift)
         try:
             session, setup = self._set_up(scenario, log_in_again=shift > 0)
-            results, printed, self._heard = {}, len(self.service_output()), self._listener
+            results, printed = {}, len(self.service_output())
+            heard = self._heard = self._listener or Heard([], [])
             for position in order:
                 request = scenario.at_once[position]
                 if "job" in request:
@@ -686,14 +687,20 @@ class ProcessBackend:
                 results[position] = self._send(session, request)
                 if variant != BACK_TO_BACK:
                     self._run_jobs(QUEUED)
-            if self._heard is not None:
-                self._heard.output.extend(self.service_output()[printed:])
-                self._heard = None
+            heard.output.extend(self.service_output()[printed:])
+            self._heard = None
+            queried = frozenset(
+                entry.table for entry in self._accesses_in(heard) if not entry.writes
+            )
             concurrent = tuple(map(results.get, range(len(scenario.at_once))))
             jobs = {request["job"] for request in scenario.at_once if "job" in request}
             jobs -= {scenario.at_once[position].get("job") for position in order}
-            return ServiceRun(setup, concurrent, self._finish(scenario, session, jobs))
+            then = self._finish(scenario, session, jobs)
+            return ServiceRun(
+                setup, concurrent, then, read_tables=queried if heard.messages else None
+            )
         finally:
+            self._heard = None
             self._shift_clocks(-shift)
 
     def _at_once(self, scenario: Scenario, switch: Switch) -> ServiceRun:

@@ -28,6 +28,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.core.errors import TargetError
 from demi.core.target import Target
 from demi.interpose.processes.program import Server
+from demi.racing.rules import COMMON_RULES
 from demi.servers.compose_config import (
     ComposeService,
     Config,
@@ -39,7 +40,7 @@ from demi.servers.compose_config import (
 from demi.servers.databases import DATABASES
 from demi.servers.images import data_of, image_name, program_in, server_of, source_in
 from demi.servers.toml_targets import TargetFile
-from demi.webapp.config import COMMON_RULES, RULES, SETUP, WORKER, lines_of_setting
+from demi.webapp.config import RULES, SETUP, WORKER, lines_of_setting
 from demi.webapp.loading import is_sql_hook
 from demi.webapp.multiprocess.deployment import (
     DatabaseNode,

@@ -26,9 +26,10 @@ from demi.core.world import World
 from demi.importers.api_document import read_api_document
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
+from demi.racing.rules import GRADED_RULES
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, GRADED_RULES, OPTIONAL_SETTINGS, RULES, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, RULES, SETTINGS, SINCE
 from demi.webapp.loading import is_shell_hook, is_sql_hook
 from demi.webapp.multiprocess.effects import EFFECTS, add_effects_node
 from demi.webapp.multiprocess.environment import programs_in, sockets_in

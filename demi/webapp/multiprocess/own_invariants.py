@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from demi.core.target import Config, Target
 from demi.history.serial import Scenario, ServiceRun
+from demi.racing.schedules import Schedule
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.strategies.switch import Switch
@@ -16,7 +17,7 @@ from demi.trace.model import Trace
 from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
-from demi.webapp.multiprocess.confirmation import Suspect, find_switch, recurs
+from demi.webapp.multiprocess.racer import ProcessRacer, recurs
 from demi.webapp.multiprocess.recorded import ORDERS
 
 
@@ -29,20 +30,20 @@ class InvariantSearch:
     target: Target
     config: Config
     system: ProcessBackend
+    racer: ProcessRacer
     invariants: Sequence[StoredDataInvariant]
     unconfirmed: list[str] = field(default_factory=list)
     """The invariants that were violated, but never after a fresh start."""
     _reported: set[str] = field(default_factory=set)
 
-    def check(
-        self, scenario: Scenario, run: ServiceRun, switch: Switch, events_left: int
-    ) -> Trace | None:
+    def check(self, scenario: Scenario, run: ServiceRun, schedule: Schedule) -> Trace | None:
         """Return the trace of the first invariant that a concurrent run violates, unless it is known."""
         for invariant in self.invariants if run.then else ():
             detail = None if invariant.name in self._reported else invariant.evaluate(run.then)
             if detail is not None:
-                trace = find_switch(
-                    Suspect(scenario, detail, switch, events_left, False),
+                trace = self.racer.find_switch(
+                    scenario,
+                    schedule,
                     lambda again: self._record(
                         scenario, lambda fresh: fresh.at_once(scenario, again)
                     ),

@@ -16,11 +16,12 @@ from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, 
 from demi.history.serial_invariant import Serial
 from demi.history.serial_runs import SequentialRunNotRecorded
 from demi.importers.http_session import HttpSession
-from demi.webapp.accepted import AcceptedList
-from demi.webapp.config import CLIENTS, GRADED_RULES, RULES
+from demi.racing.checker import RaceChecker
+from demi.racing.rules import GRADED_RULES
+from demi.webapp.accepted import load_accepted
+from demi.webapp.config import CLIENTS, RULES
 from demi.webapp.multiprocess.task_queues import is_bookkeeping_key
 from demi.webapp.results import describe_request, positions_of, table_results, with_location
-from demi.webapp.verdict import WebChecker
 
 ORDERS = "orders"
 """The setting that holds a recorded run's scenario and its sequential runs, as JSON."""
@@ -100,7 +101,7 @@ class RecordedSerialCheck:
         self._stores = recorded.get("databases", ())
         self._rules = config[RULES]
         evidence = recorded.get("gave", {})
-        self._checker = WebChecker(None, self._rules, AcceptedList.load(Path.cwd()), evidence)
+        self._checker = RaceChecker(None, self._rules, load_accepted(Path.cwd()), evidence)
         # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
         clocks = [ServiceRun.of(data).clock for runs in evidence.values() for data in runs.values()]
         self._clock = min(filter(None, clocks), default=None)

@@ -1,7 +1,7 @@
 """Search an application that runs as processes, in a system that is started once for many runs.
 
 Two requests have few interleavings with one context switch, so one run of the search tries all of them.
-What no sequential order explains is then confirmed from a fresh start; see `confirmation.py`.
+What no sequential order explains is then confirmed from a fresh start; see `racer.py`.
 """
 
 from __future__ import annotations
@@ -11,43 +11,42 @@ import shlex
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from pathlib import Path
 
 from demi.core.errors import DemiError, TargetError
 from demi.core.exercise import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSES, REFUSED, Exercise
-from demi.core.invariant import Severity, Violation
+from demi.core.invariant import Violation
 from demi.core.target import Config, Target, configure
+from demi.fuzzer.driver import RecheckResult
 from demi.fuzzer.plan import FuzzPlan, counts
 from demi.fuzzer.results import Block, FoundRun
 from demi.fuzzer.run import RunSpan, add_violation
-from demi.history.serial import Scenario, SerialRun, ServiceRun
+from demi.history.serial import Scenario, ServiceRun
+from demi.racing.confirm import confirm
+from demi.racing.recheck import recheck
+from demi.racing.search import RaceSearch, Suspect
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason
-from demi.scheduler.strategies.switch import Switch
 from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
-from demi.webapp.accepted import AcceptedList
+from demi.webapp.accepted import load_accepted
 from demi.webapp.config import RULES, WITH
 from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
-from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
 from demi.webapp.multiprocess.environment import NO_SERVERS
 from demi.webapp.multiprocess.own_invariants import InvariantSearch
+from demi.webapp.multiprocess.racer import ProcessRacer, hangs
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
 from demi.webapp.multiprocess.services import join_services
 from demi.webapp.ordering import Ordering
 from demi.webapp.probing import Outcome, Prober
 from demi.webapp.scenarios import Pair, read_catalog
-from demi.webapp.verdict import WebChecker
 
 DRAWS = 4
 """How many sets of values are tried for a pair of requests until one of the requests succeeds."""
-RUNS_BEFORE_RESTART = 2000
-"""After about so many runs the system is restarted, because its databases are full of dead rows."""
 
 
 def service_engine(
@@ -96,11 +95,8 @@ class ServiceHunt:
         self._system = ProcessBackend(
             self._deployment, Subject(started, configure(started)), config[RULES]
         )
-        self._accepted = AcceptedList.load(Path.cwd())
-        self._checker = self._make_checker(self._system.serial)
-        self._confirmer = Confirmer(
-            target, self._config, self._system, self._run_concurrently, self._make_checker
-        )
+        self._racer = ProcessRacer(target, self._config, self._system, load_accepted(Path.cwd()))
+        self._checker = self._racer.checker
         self._settled: dict[str, Violation | None] = {}
         """For each fingerprint, what a fresh start showed."""
         self._ordering: Ordering | None = None
@@ -111,7 +107,7 @@ class ServiceHunt:
         ]
         own = [entry for entry in checked if isinstance(entry, StoredDataInvariant)]
         self._checks_serial = len(own) < len(checked) or not own
-        self._own = InvariantSearch(target, self._config, self._system, own)
+        self._own = InvariantSearch(target, self._config, self._system, self._racer, own)
         self._own_traces: list[Trace] = []
         self._unsteady: set[frozenset[str]] = set()
 
@@ -220,24 +216,30 @@ class ServiceHunt:
         self._system.world.notices.add(f"the application {reason} {kinds}, so demi starts its own")
         return True
 
-    def again(self, scenario: Scenario) -> tuple[Violation | None, ServiceRun | None, int]:
-        """Retest a scenario from a fresh start, and return its violation or None, one of its runs, and
-        the number of runs made.
-
-        Without a violation, the run is one in which the most requests succeeded.
-        """
+    def again(self, scenario: Scenario, recorded: Violation | None) -> RecheckResult:
+        """Start the system, and search a scenario anew for the violation that it has shown."""
         self._system.start()
         self._system.snapshot_databases()
-        runs, mildest = list[ServiceRun](), None
-        for run, suspect in self._interleavings(scenario):
-            runs.append(run)
-            if suspect is not None and suspect.detail.severity is not Severity.FAILURE:
-                mildest = mildest or Violation(RecordedSerialCheck.name, suspect.detail, 0)
-            elif suspect is not None and (violation := self._confirm_once(suspect)[0]):
-                return violation, run, len(runs)
+        if recorded is not None and recorded.invariant == RecordedSerialCheck.name:
+            return recheck(self._racer, scenario, recorded.detail)
+        runs = [run for run, _ in self._interleavings(RaceSearch(self._racer, scenario), scenario)]
         trace = next(iter(self._own_traces), None) or next(self._own.try_crashes(scenario), None)
-        best = max(runs, key=lambda run: sum(result.succeeded for result in run.at_once if result))
-        return (trace.violation if trace else mildest), best, len(runs)
+        if trace is not None:
+            return RecheckResult(trace.violation, len(runs))
+        if self._own.unconfirmed:
+            return RecheckResult(None, len(runs), "it appeared again, but not after a fresh start")
+        succeeded = {
+            result.operation
+            for run in runs
+            for result in run.at_once
+            if result and result.succeeded
+        }
+        refused = [
+            entry["operation"] for entry in scenario.at_once if entry["operation"] not in succeeded
+        ]
+        return RecheckResult(
+            None, len(runs), f"{refused[0]} succeeds in no order" if refused else ""
+        )
 
     def close(self) -> None:
         """Stop all servers."""
@@ -269,18 +271,17 @@ class ServiceHunt:
         Return False, and enter nothing, if every request is refused and other values can be tried.
         """
         steps_before, stats = self._system.steps, Exercise(runs=1, runs_with_choice=1)
-        responses, suspects = Counter[str](), dict[tuple[str, Severity], Suspect]()
+        responses, search = Counter[str](), RaceSearch(self._racer, scenario)
         operations = frozenset(request["operation"] for request in scenario.at_once)
         # Whether a request is refused may depend on how far a job has come.
         has_job = any("job" in request for request in scenario.at_once)
-        for run, suspect in self._interleavings(scenario):
+        for run, is_suspect in self._interleavings(search, scenario):
             if self._checks_serial and self._checker.is_unsteady(scenario):
                 self._unsteady.add(operations)
             results = [result for result in run.at_once if result and not result.is_job]
             responses.update(f"{result.status} {result.operation}" for result in results)
-            if suspect is not None:
-                suspects.setdefault((suspect.detail.key, suspect.detail.severity), suspect)
-                if suspect.hangs:  # every further order would cost a restart
+            if is_suspect:
+                if hangs(run):  # every further order would cost a restart
                     break
             elif all(result.status >= BAD_STATUS for result in results) and not has_job:
                 if not last and not self._checker.is_unsteady(scenario):
@@ -292,7 +293,7 @@ class ServiceHunt:
         stats.response_counts = dict(responses)
         stats.possible = stats.happened = {(INPUT, "ask"): responses.total()}
         block.activity.append((number, stats))
-        is_violated = self._report(suspects.values(), number, block)
+        is_violated = self._report(search.suspects, number, block)
         block.sizes.append(self._system.steps - steps_before)
         block.ends.append(ExitReason.VIOLATION if is_violated else ExitReason.STRATEGY)
         return True
@@ -300,10 +301,11 @@ class ServiceHunt:
     def _report(self, suspects: Iterable[Suspect], number: int, block: Block) -> bool:
         """Record the worst confirmed failure and all notes in the results; return whether there was any."""
         plan, is_violated, has_failed = self._plan, False, False
-        for suspect in sorted(suspects, key=lambda suspect: -suspect.detail.rank):
+        for suspect in suspects:
+            detail = suspect.finding.detail
             # Confirming costs several starts, so a note that does not fail the search is only listed.
-            if not suspect.detail.severity.fails(plan.strict):
-                note = Violation(RecordedSerialCheck.name, suspect.detail, 0)
+            if not detail.severity.fails(plan.strict):
+                note = Violation(RecordedSerialCheck.name, detail, 0)
                 add_violation(block, plan, FoundRun(number, 0, note, 0), wanted=counts(plan, note))
                 is_violated = True
             elif not has_failed:
@@ -325,73 +327,22 @@ class ServiceHunt:
 
     def _confirm_once(self, suspect: Suspect) -> tuple[Violation | None, Trace | None]:
         """Return the violation that a fresh start shows, and its trace unless it is known already."""
-        key = suspect.detail.key
+        key = suspect.finding.headline
         if key in self._settled:
             return self._settled[key], None
-        trace = self._confirmer.confirm(suspect)
+        trace = confirm(self._racer, suspect)
         self._settled[key] = None if trace is None else trace.violation
         return self._settled[key], trace
 
-    def _interleavings(self, scenario: Scenario) -> Iterator[tuple[ServiceRun, Suspect | None]]:
-        """Run a scenario with one switch at each point, and check each run.
-
-        A switch matters where the first request has just reached a server, because the reply is then
-        stale when the request resumes.
-        """
-        requests = scenario.at_once
-        are_equal = all(request == requests[0] for request in requests)
-        for first in range(1 if are_equal else len(requests)):
-            service = self._system.world.index[
-                requests[first].get("service") or self._deployment.service
-            ]
-            whole = Switch(MAX_SWITCH_DEPTH, first)
-            yield self._check(scenario, whole, 0)
-            for depth, (node, _) in enumerate(whole.way[:-1], 1):
-                if node != service:
-                    yield self._check(scenario, Switch(depth, first), len(whole.way) - depth)
-
-    def _check(
-        self, scenario: Scenario, switch: Switch, events_left: int
-    ) -> tuple[ServiceRun, Suspect | None]:
-        """Run a scenario with one switch; return the run, and a suspect if no sequential order
-        explains it.
-        """
-        run = self._run_concurrently(scenario, switch)
-        if trace := self._own.check(scenario, run, switch, events_left):
-            self._own_traces.append(trace)
-        if not self._checks_serial:
-            return run, None
-        hangs = _hangs(run)
-        if hangs:  # no state was read, so the sequential runs must have none either
-            with self._system.reading_only(()):
-                detail = self._make_checker(self._system.serial).verdict(
-                    replace(scenario, then=()), run
-                )
-        else:
-            detail = self._checker.verdict(scenario, run)
-        return run, None if detail is None else Suspect(
-            scenario, detail, switch, events_left, hangs
-        )
-
-    def _run_concurrently(self, scenario: Scenario, switch: Switch) -> ServiceRun:
-        """Run a scenario with one switch, restarting the system after a hang or after many runs."""
-        if (
-            self._system.steps - self._system.steps_at_start
-            > RUNS_BEFORE_RESTART * MAX_SWITCH_DEPTH
-        ):
-            self._system.restart()
-        run = self._system.at_once(scenario, switch)
-        if _hangs(run):
-            self._system.restart()
-        return run
-
-    def _make_checker(self, run: SerialRun) -> WebChecker:
-        """Create a checker that compares runs with those of `run` and reports its notices to the world."""
-        checker = WebChecker(run, self._config[RULES], self._accepted)
-        checker.notify = self._system.world.notices.add
-        return checker
-
-
-def _hangs(run: ServiceRun) -> bool:
-    """Return whether any concurrent request of a run got no response."""
-    return any(result is not None and not result.status for result in run.at_once)
+    def _interleavings(
+        self, search: RaceSearch, scenario: Scenario
+    ) -> Iterator[tuple[ServiceRun, bool]]:
+        """Run each schedule of a scenario, and yield the run and whether no sequential order explains it."""
+        for schedule in search.schedules():
+            if self._checks_serial:
+                run, suspects = search.run(schedule)
+            else:
+                run, suspects = self._racer.run_concurrently(scenario, schedule), []
+            if trace := self._own.check(scenario, run, schedule):
+                self._own_traces.append(trace)
+            yield run, bool(suspects)

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
+from collections.abc import Iterator, Sequence
+
+from demi.core.target import Config
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
+from demi.history.report_rows import CONCURRENT
+from demi.racing.recheck import recheck
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
-from demi.webapp.scenes.messages import FIRST_REFUSAL_STATUS
+from demi.webapp.scenes.backend import SceneBackend
+from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.replay import load_pair
-from demi.webapp.scenes.search import PairSearch
+
+CANDIDATES_MAX = 4
+"""So many requests of the recorded operation are raced. Each of them costs a run of the test."""
 
 
 class SceneDriver(DefaultDriver):
@@ -21,23 +29,49 @@ class SceneDriver(DefaultDriver):
     def recheck(
         self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
     ) -> RecheckResult:
-        """Try every single preemption of the recorded pair, and return the failure that still appears."""
-        pair = load_pair(subject.config)
-        for order in ((0, 1),) if pair.is_symmetric else ((0, 1), (1, 0)):
-            status = pair.sequential(order).responses[order[0]].status
-            if status >= FIRST_REFUSAL_STATUS:
-                operation = pair.requests[order[0]].operation
-                return RecheckResult(None, 0, f"{operation} is now answered {status} even alone")
-        search = PairSearch(pair)
-        recorded = trace.violation.fingerprint if trace.violation else ""
-        tried = 0
-        # With no conflict left to stop at, the schedule without a preemption is the only one.
-        for schedule in search.single_preemptions() or [(0, ())]:
-            search.run(schedule)
-            tried += 1
-            if recorded in search.found:
-                return RecheckResult(search.found[recorded][0], tried)
-        failing = (
-            violation for violation, _ in search.found.values() if violation.severity.fails()
-        )
-        return RecheckResult(next(failing, None), tried)
+        """Search the recorded operations wherever their test sends them now."""
+        recorded = trace.violation
+        rows = recorded.detail.rows if recorded else ()
+        operations = [left.partition(": ")[2] for label, left, _ in rows if label == CONCURRENT]
+        if recorded is None or not operations:
+            return RecheckResult(None, 0, "the trace does not say which operations have raced")
+        results = []
+        for settings in [*_find_requests(load_pair(subject.config), subject.config, operations)]:
+            pair = load_pair(settings)
+            if [request.operation for request in pair.requests] == operations:
+                results.append(recheck(SceneBackend(pair), pair.scenario, recorded.detail))
+                if is_same_violation(recorded, results[-1].violation):
+                    return results[-1]
+        tried = sum(result.attempts for result in results)
+        if exercised := [result for result in results if not result.rejected]:
+            return RecheckResult(
+                next(filter(None, (entry.violation for entry in exercised)), None), tried
+            )
+        missing = f"its test no longer sends {' and '.join(dict.fromkeys(operations))}"
+        return RecheckResult(None, tried, results[0].rejected if results else missing)
+
+
+def _find_requests(pair: Pair, settings: Config, operations: Sequence[str]) -> Iterator[Config]:
+    """Yield the settings under which a test's requests are the recorded operations, the likeliest first.
+
+    A trace names its requests by their numbers, which change whenever a line is added to the test.
+    """
+    sent = {entry.number: entry for entry in (pair.scene.observed, *pair.scene.neighbours)}
+
+    def nearest(operation: str, number: int) -> list[int]:
+        """Return the numbers of the requests of an operation, the successful writes and nearest first."""
+        found = (n for n, entry in sent.items() if entry.request.operation == operation)
+        return sorted(found, key=lambda n: (not sent[n].is_successful_write, abs(n - number), -n))
+
+    for number in nearest(operations[0], settings["request"])[:CANDIDATES_MAX]:
+        shift = number - settings["request"]
+        moved = {**settings, "request": number}
+        if settings["partner_credentials"]:
+            moved["partner_credentials"] += shift
+        if settings["partner_test"] == settings["test"]:
+            is_itself = settings["partner_request"] == settings["request"]
+            others = nearest(operations[1], settings["partner_request"] + shift)
+            partners = [other for other in others if (other == number) == is_itself]
+            yield from ({**moved, "partner_request": other} for other in partners[:1])
+        else:
+            yield moved

@@ -66,6 +66,8 @@ class Observation(Struct):
     writes: set[tuple[str, str]] = set()
     """The verb and the table of each writing statement."""
     databases: list[str] = []
+    atomic_requests: bool | None = None
+    """Whether Django's setting of that name is on in the test; None for other frameworks."""
 
     @property
     def written_tables(self) -> set[str]:
@@ -107,6 +109,15 @@ class Race(Struct):
     severity: str
     test: str
     trace: bytes
+    tables: frozenset[str] = frozenset()
+    """The racing tables whose rows differ."""
+    commands: list[str] = []
+    """The shell commands that send its requests. A trace holds nothing of a request's content."""
+
+    def covers(self, other: Race) -> bool:
+        """Return whether this is the same finding as another one, and shows all of its tables."""
+        is_same = (self.fingerprint, self.severity) == (other.fingerprint, other.severity)
+        return is_same and self.tables >= other.tables
 
 
 class Skip(Struct, frozen=True, order=True):
@@ -156,13 +167,10 @@ class SceneReport(Struct, tag=True):
     skips: set[Skip] = set()
 
     def add(self, other: SceneReport) -> None:
-        """Add another report, keeping the first race of each fingerprint."""
+        """Add another report, keeping the first race of each fingerprint unless a later one shows more."""
         for race in other.races:
-            if all(
-                (race.fingerprint, race.severity) != (known.fingerprint, known.severity)
-                for known in self.races
-            ):
-                self.races.append(race)
+            if not any(known.covers(race) for known in self.races):
+                self.races = [*(known for known in self.races if not race.covers(known)), race]
         self.requests += other.requests
         self.database_requests += other.database_requests
         self.writing |= other.writing

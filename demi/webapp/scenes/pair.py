@@ -4,23 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 
 import msgspec
 
 from demi.core.events import Program
 from demi.core.invariant import Detail, Invariant, StateInvariant, View
 from demi.core.target import Config, Profile, Target
-from demi.webapp.accepted import AcceptedList
+from demi.racing.accepted import AcceptedList
+from demi.racing.checker import INVARIANT, CapturedRequests, RaceChecker
+from demi.racing.rules import COMMON_RULES, GRADED_RULES
 from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
 from demi.webapp.scenes.messages import TARGET_NAME
+from demi.webapp.scenes.outcomes import PairOutcomes
 from demi.webapp.scenes.partners import Partner
 from demi.webapp.scenes.scene import Scene, StartState
-from demi.webapp.scenes.verdict import PairChecker
-from demi.webapp.scenes.world import SceneWorld
+from demi.webapp.scenes.world import REQUEST_NODES, SceneWorld
 
 TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
-INVARIANT_NAME = "Serial"
 INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"
+SINCE = {"rules": GRADED_RULES}
+"""The values of the settings that older traces lack."""
 
 
 class PairConfig(msgspec.Struct):
@@ -41,6 +45,9 @@ class PairConfig(msgspec.Struct):
     """The tables whose statements are events; empty for all tables."""
     manage_py: str = ""
     """The script that runs the test, if that is not pytest."""
+    finding: str = ""
+    """If the run shows several defects, the headline of the one that the trace is about."""
+    rules: int = COMMON_RULES
 
     def as_settings(self) -> dict[str, object]:
         """Return the fields as the settings of a target."""
@@ -95,22 +102,29 @@ class Pair:
             partner_request=partner.donor.observed.number,
             partner_credentials=partner.credentials,
         )
-        self.checker = PairChecker(scene, start, self.requests, self.sequential, accepted)
+        self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
+        self.scenario = self.outcomes.scenario
+        captured = CapturedRequests(REQUEST_NODES, self.outcomes.remarks)
+        self.checker = RaceChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
         self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}
-        invariant = StateInvariant(INVARIANT_NAME, INVARIANT_DOC, self._check, local=True)
-        self.invariants: list[Invariant] = [invariant]
         self.target = Target(
             TARGET_NAME,
             TARGET_DOC,
             self.make_world,
-            lambda _: self.invariants,
+            self.invariants,
             make_profile,
             PairConfig().as_settings(),
+            since=SINCE,
         )
 
     def make_world(self, config: Config) -> SceneWorld:
         """Return a world whose events are the statements on the configured tables."""
         return SceneWorld(self.scene, self.start, self.requests, set(config["tables"]) or None)
+
+    def invariants(self, config: Config) -> list[Invariant]:
+        """Return the invariant that compares a run with the sequential orders."""
+        check = partial(self._check, config["finding"])
+        return [StateInvariant(INVARIANT, INVARIANT_DOC, check, local=True)]
 
     def sequential(self, order: tuple[int, ...], variant: int = 0) -> RunRecord:
         """Run the requests of `order` sequentially. Each such run is made once."""
@@ -130,7 +144,10 @@ class Pair:
         if other.start is self.start:
             self._sequential |= {key: run for key, run in other._sequential.items() if key[1]}
 
-    def _check(self, view: View) -> Detail | None:
+    def _check(self, headline: str, view: View) -> Detail | None:
         """Once both requests have ended, return how the run differs from every sequential order, or None."""
         assert isinstance(view, SceneWorld)
-        return self.checker.check(view.execution.record()) if view.quiescent() else None
+        if not view.quiescent():
+            return None
+        run = self.outcomes.service_run(view.execution.record())
+        return self.checker.verdict(self.scenario, run, headline)

@@ -4,15 +4,23 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
+import msgspec
+
 from demi.core.errors import DemiError
-from demi.core.invariant import Severity, Violation
+from demi.core.invariant import Severity
 from demi.databases.model import SceneError
+from demi.history.report_rows import REQUEST
 from demi.history.serial import OTHERS
+from demi.racing.checker import INVARIANT
+from demi.racing.confirm import confirm
+from demi.racing.search import RaceSearch, Suspect
 from demi.trace.codec import encode
 from demi.trace.model import Trace
-from demi.webapp.accepted import AcceptedList
+from demi.webapp.accepted import load_accepted
+from demi.webapp.scenes.backend import SceneBackend
 from demi.webapp.scenes.execution import Execution, RunRecord
 from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
@@ -33,7 +41,6 @@ from demi.webapp.scenes.partners import (
 )
 from demi.webapp.scenes.racing_request import Access, statement_texts
 from demi.webapp.scenes.scene import Scene
-from demi.webapp.scenes.search import PairSearch
 from demi.webapp.scenes.spool import spool_race
 
 MAX_WARM_UPS = 3
@@ -55,10 +62,10 @@ class Racer:
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
-        self._accepted = AcceptedList.load(Path(options.root))
+        self._accepted = load_accepted(Path(options.root))
         self._donors: list[Donor] = []
         self._paired: set[frozenset[str]] = set()
-        self._reported: set[tuple[str, str]] = set()
+        self._reported: list[Race] = []
         self._racy_inserts: set[tuple[str, str]] = set()
         """The table and the source line of each lazily created row whose race has been found."""
 
@@ -236,59 +243,74 @@ class Racer:
 
     def _search(self, pair: Pair) -> set[str]:
         """Search a pair, report what is new, and return the tables that were involved in races."""
-        search = PairSearch(pair)
-        # Without a conflict to stop at, one concurrent run still shows that the pair can be raced.
-        schedules = search.single_preemptions() or [(0, ())]
+        backend = SceneBackend(pair, self._renew)
+        search = RaceSearch(backend, pair.scenario)
+        schedules = [*search.schedules()]
         budget = max(0, min(self._runs_left, -(-self._options.runs // PAIRS_IN_BUDGET)))
-        for schedule in schedules[:budget]:
-            search.run(schedule)
-        self._runs_left -= len(schedules[:budget])
+        is_complete, schedules = len(schedules) <= budget, schedules[:budget]
+        self._runs_left -= len(schedules)
         if self._options.exhaustive:
-            is_complete = search.explore(self._options.runs)
-        else:
-            is_complete = len(schedules) <= budget
+            failing, is_complete = backend.explore(self._options.runs)
+            schedules += failing
+        for schedule in schedules:
+            search.run(schedule)
         if not is_complete:
             self._skip("the budget ended before all schedules were tried; raise --demi-races-runs")
-        if reason := pair.checker.inconclusive_reason():
-            self._skip(reason)
-        elif budget:
+        if pair.checker.is_unsteady(pair.scenario):
+            self._skip(
+                "equal sequential runs are answered differently, so there is nothing to compare with"
+            )
+        elif schedules or self._options.exhaustive:
             self._report.pairs += 1
             self._report.pair_names.add((pair.requests[0].operation, pair.requests[1].operation))
             self._report.raced.add(self._scene.observed.request.operation)
-        violations = [violation for violation, _ in search.found.values()]
-        has_failure = any(violation.severity is not Severity.NOTE for violation in violations)
-        for violation in violations:
-            is_minor = has_failure and violation.severity is Severity.NOTE
-            if (violation.fingerprint, violation.severity) not in self._reported and not is_minor:
-                self._report_race(search, pair, violation)
-        return {table for violation in violations for table in pair.checker.tables_of(violation)}
+        suspects = search.suspects
+        serious = [
+            entry for entry in suspects if entry.finding.detail.severity is not Severity.NOTE
+        ]
+        for suspect in serious or suspects:
+            self._report_race(backend, pair, suspect)
+        return {table for suspect in suspects for table in suspect.finding.tables}
 
-    def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
-        """Record a violation on new workers, and add its trace to the report."""
-        trace: Trace | None
-        if self._scene.workers.may_reuse:
-            trace = self._record_on_new_workers(search, pair, violation)
-        else:
-            trace = search.minimal_trace(violation.fingerprint)
-        if trace is None:
-            self._skip(f"{violation.fingerprint} appeared once and did not repeat")
-            if violation.severity.fails():
-                self._report.unconfirmed.add(violation.fingerprint)
+    def _renew(self, pair: Pair) -> Pair:
+        """Return an equal pair that makes its sequential runs anew."""
+        fresh = self._pair(pair.partner, pair.config)
+        fresh.adopt_repetitions(pair)
+        return fresh
+
+    def _report_race(self, backend: SceneBackend, pair: Pair, suspect: Suspect) -> None:
+        """Unless a suspect has been reported, record it on new workers and add its trace to the report."""
+        detail = suspect.finding.detail
+        fingerprint = f"{INVARIANT}/{detail.key}"
+        race = Race(
+            fingerprint, detail.severity, pair.config.test, b"", suspect.finding.wrong_tables
+        )
+        if any(known.covers(race) for known in self._reported):
             return
-        self._reported.add((violation.fingerprint, violation.severity))
-        race = Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
-        self._report.races.append(race)
+        trace = confirm(backend, suspect)
+        if trace is None and not backend.is_fresh:
+            raise StaleWorkerError
+        if trace is None:
+            self._skip(f"{fingerprint} appeared once and did not repeat")
+            if detail.severity.fails():
+                self._report.unconfirmed.add(fingerprint)
+            return
+        self._reported.append(race)
+        commands = [command for label, command, _ in detail.rows if label == REQUEST]
+        race = msgspec.structs.replace(
+            race, trace=encode(_without_requests(trace)), commands=commands
+        )
+        self._report.add(SceneReport(races=[race]))
         spool_race(self._options.spool, race)
 
-    def _record_on_new_workers(self, search: PairSearch, pair: Pair, violation: Violation) -> Trace:
-        """Repeat a violation, and the sequential orders that it is compared with, without reuse."""
-        with self._scene.workers.reusing(False):
-            fresh = self._pair(pair.partner, pair.config)
-            fresh.adopt_repetitions(pair)
-            trace = search.minimal_trace(violation.fingerprint, fresh)
-        if not (trace and trace.violation and trace.violation.severity is violation.severity):
-            raise StaleWorkerError
-        return trace
+
+def _without_requests(trace: Trace) -> Trace:
+    """Return a trace without the commands in its report, since a test's requests may hold anything."""
+    violation = trace.violation
+    assert trace.footer is not None and violation is not None
+    rows = tuple(row for row in violation.detail.rows if row[0] != REQUEST)
+    violation = replace(violation, detail=replace(violation.detail, rows=rows))
+    return replace(trace, footer=replace(trace.footer, violation=violation))
 
 
 def _outline(record: RunRecord) -> tuple[list[int], list[str]]:

@@ -18,7 +18,8 @@ from demi.core.errors import TargetError
 from demi.core.invariant import Invariant
 from demi.core.target import Config, Target
 from demi.databases.model import SceneError
-from demi.webapp.accepted import AcceptedList
+from demi.racing.rules import COMMON_RULES
+from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
     TARGET_NAME,
@@ -27,6 +28,7 @@ from demi.webapp.scenes.messages import (
     SceneReport,
 )
 from demi.webapp.scenes.pair import (
+    SINCE,
     TARGET_DOC,
     Pair,
     PairConfig,
@@ -51,6 +53,7 @@ class PausedTest:
         self._owner = os.getpid()
         self._config = config
         self._copies = Copies()
+        self._copies.guesses_tables = config.rules < COMMON_RULES
         self._scene: Scene | None = None
         self._channel, theirs = Channel.pair()
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the process
@@ -90,7 +93,7 @@ class PausedTest:
                             start,
                             Partner(donor, config.partner_credentials),
                             config,
-                            AcceptedList.load(Path.cwd()),
+                            load_accepted(Path.cwd()),
                         )
                 return None
             donors.append(make_donor(scene))
@@ -168,7 +171,7 @@ _paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}
 
 def load_pair(settings: Config) -> Pair:
     """Return the pair that the settings of a trace name. Its test is run once for all its worlds."""
-    config = msgspec.convert({**settings, "tables": []}, PairConfig)
+    config = msgspec.convert({**settings, "tables": [], "finding": ""}, PairConfig)
     if not config.test:
         raise TargetError(
             "this target only replays what the tests of a project have found",
@@ -216,9 +219,15 @@ def _make_world(settings: Config) -> SceneWorld:
 
 def _invariants(settings: Config) -> Sequence[Invariant]:
     """Load the pair of requests that the settings name, and return its invariants."""
-    return load_pair(settings).invariants
+    return load_pair(settings).invariants(settings)
 
 
 TARGET = Target(
-    TARGET_NAME, TARGET_DOC, _make_world, _invariants, make_profile, PairConfig().as_settings()
+    TARGET_NAME,
+    TARGET_DOC,
+    _make_world,
+    _invariants,
+    make_profile,
+    PairConfig().as_settings(),
+    since=SINCE,
 )

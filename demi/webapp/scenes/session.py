@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
-from demi.webapp.accepted import AcceptedList
+from demi.webapp.accepted import load_accepted
 from demi.webapp.outside.rules import load_rules
 from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
 from demi.webapp.scenes.capture.clients import ClientHooks
@@ -49,7 +49,7 @@ class RaceSession:
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
         load_rules(Path(options.root))
-        AcceptedList.load(Path(options.root))  # A malformed entry is reported before any test runs.
+        load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
         self._scheduler: SchedulerProcess | None = None
         self._spool: ScratchFolder | None = None
         replay = os.environ.pop(REPLAY_VARIABLE, "")

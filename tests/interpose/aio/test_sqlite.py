@@ -317,7 +317,9 @@ def test_statements_are_logged_with_their_request_and_line():
     with run(work) as (world, _, _):
         delete, commit = world.loop.threads.databases.statements
     assert delete[:2] == ("first", "DELETE FROM notes") and commit.sql == "COMMIT"
-    assert delete.source == f"{os.path.relpath(__file__)}:{work.__code__.co_firstlineno + 3}"
+    assert (
+        delete.frames[0] == f"{os.path.relpath(__file__)}:{work.__code__.co_firstlineno + 3} work"
+    )
 
 
 def test_a_request_draws_the_same_values_in_any_order():

@@ -8,7 +8,7 @@ app = FastAPI()
 
 with db() as c:
     c.executescript(
-        """CREATE TABLE IF NOT EXISTS counter(id INTEGER PRIMARY KEY, n, version); INSERT OR IGNORE INTO counter VALUES (1, 0, 0); CREATE TABLE IF NOT EXISTS audit(id INTEGER PRIMARY KEY, what)"""
+        """CREATE TABLE IF NOT EXISTS counter(id INTEGER PRIMARY KEY, n, version); INSERT OR IGNORE INTO counter VALUES (1, 0, 0); CREATE TABLE IF NOT EXISTS conflicts(id INTEGER PRIMARY KEY, what)"""
     )
 
 
@@ -19,6 +19,6 @@ def add():
         if not c.execute(
             "UPDATE counter SET n = ?, version = version + 1 WHERE version = ?", (n + 1, version)
         ).rowcount:
-            c.execute("INSERT INTO audit(what) VALUES ('conflict')")
+            c.execute("INSERT INTO conflicts(what) VALUES ('conflict')")
             raise HTTPException(409, "changed meanwhile")
         return {"n": n + 1}

@@ -307,8 +307,10 @@ def test_redis(tmp_path):
 @pytest.mark.slow
 def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     project = library(tmp_path)
+    (project.folder / "library/settings_live.py").write_text('OPTIONS = {"ATOMIC_REQUESTS": True}')
     assert "5 passed" in project.race().stdout
     traces = project.traces()
+    assert "library/settings_live.py:1" in rows(traces["library_book in rename"], "caveat")[-1]
     assert {"library_site in middleware", "library_book in rename", "error"} <= traces.keys()
     config = traces["library_book in rename"].header.config
     assert config["partner_test"] != config["test"] and config["warm_tables"] == ["library_site"]

@@ -5,11 +5,14 @@ import sqlite3
 import pytest
 
 from demi.core.errors import TargetError
+from demi.core.exercise import Gap
 from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
 from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
+from demi.engine.races import exercise_of
 from demi.webapp.scenes import replay
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import is_local
+from demi.webapp.scenes.messages import SceneReport, Skip
 
 
 def test_routes_are_learned_from_path_parameters():
@@ -62,3 +65,22 @@ def test_a_copy_keeps_only_the_chosen_tables_of_a_run(tmp_path):
     assert copy.read(copy.tables) == {"a": [{"id": 1}], "b": []}
     copy.close()
     assert not list(tmp_path.iterdir())
+
+
+RACED = {"raced": {"POST /a"}, "pair_names": {("POST /a", "POST /a")}}
+
+
+@pytest.mark.parametrize(
+    ("report", "gap"),
+    [
+        ({"skips": {Skip("the copy cannot be restored", "POST /a")}}, Gap.NO_PAIR),
+        ({**RACED, "skips": {Skip("the test did not pass", "POST /b")}}, None),
+        ({**RACED, "skips": {Skip("demi failed", "POST /b", True, True)}}, Gap.UNCHECKED),
+        ({**RACED, "unconfirmed": {"Serial/wrong state"}}, Gap.UNCONFIRMED),
+    ],
+)
+def test_when_a_session_without_a_finding_is_inconclusive(report, gap):
+    record = exercise_of(
+        SceneReport(requests=2, database_requests=2, writing={"POST /a"}, **report)
+    )
+    assert (record.inconclusive and record.inconclusive.gap) == gap

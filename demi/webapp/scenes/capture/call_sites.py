@@ -11,7 +11,7 @@ from enum import IntEnum
 from functools import cache
 from types import FrameType, ModuleType
 
-MAX_FRAMES = 3
+MAX_FRAMES = 6
 _DEMI = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(__file__)))) + os.sep
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
 _INSTALLED = re.compile(r".*/(?:site|dist)-packages/")

@@ -36,6 +36,7 @@ class ClientHooks:
             "django.test.client": self._hook_django,
             "werkzeug.test": self._hook_werkzeug,
             "webtest.app": self._hook_webtest,
+            "falcon.testing.client": self._hook_falcon,
             "starlette.testclient": self._hook_starlette,
             "httpx": self._hook_httpx,
             "httpx2": self._hook_httpx,
@@ -70,6 +71,10 @@ class ClientHooks:
                 return _answer(response.status_code, response.items(), body)
 
             with self._recorder.observing(request, send) as observation:
+                databases = sys.modules["django.db"].connections.settings.values()
+                observation.atomic_requests = any(
+                    entry.get("ATOMIC_REQUESTS") for entry in databases
+                )
                 response = real(handler, environ)
                 observation.status = response.status_code
             return response
@@ -94,6 +99,19 @@ class ClientHooks:
             return real(request, self._observe_wsgi(application), *rest, **options)
 
         module.TestRequest.call_application = call_application
+
+    def _hook_falcon(self, module: Any) -> None:
+        """Patch Falcon's test client so that its requests to a WSGI application are observed."""
+        real = module.simulate_request
+
+        def simulate_request(app: object, *rest: object, **options: object) -> object:
+            """Let Falcon call the application through the observing wrapper."""
+            if module._is_asgi_app(app):
+                return real(app, *rest, **options)
+            self._routes.read_table(app)
+            return real(self._observe_wsgi(app), *rest, **options)
+
+        module.simulate_request = simulate_request
 
     def _hook_starlette(self, module: Any) -> None:
         """Patch Starlette's `TestClient` so that its requests are observed."""

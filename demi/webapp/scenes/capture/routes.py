@@ -15,6 +15,7 @@ class RouteNames:
 
     def __init__(self) -> None:
         self._learned: dict[str, re.Pattern[str]] = {}
+        self._latest_app: object = None
 
     def name(self, method: str, path: str, app: object) -> str:
         """Return the method and route of a request. Without a route, ids in the path are masked."""
@@ -38,7 +39,22 @@ class RouteNames:
             found = list(re.finditer(f"(?<=/){re.escape(str(value))}(?![\\w-])", path))
             if found:
                 path = f"{path[: found[-1].start()]}{{{name}}}{path[found[-1].end() :]}"
-        operation = f"{method} {path}"
+        return self._add(f"{method} {path}")
+
+    def read_table(self, app: object) -> None:
+        """Learn all routes of an application whose framework `route_tables.py` knows."""
+        from demi.webapp.route_tables import framework_of, list_routes
+
+        if framework_of(app) and app is not self._latest_app:
+            self._latest_app = app
+            with suppress(
+                Exception
+            ):  # The test must go on, and its paths then name the operations.
+                for route in list_routes(app):
+                    self._add(f"{route.method.upper()} {route.path}")
+
+    def _add(self, operation: str) -> str:
+        """Remember an operation whose parameters are in braces, and return it."""
         self._learned[operation] = re.compile(
             "[^/]+".join(map(re.escape, re.split(r"\{\w+\}", operation)))
         )

@@ -10,6 +10,7 @@ import select
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NoReturn
@@ -44,6 +45,7 @@ def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
         blocker.enable_socket()
     isolate_scene(scene, channel)
     logging.disable()  # A handler that logs to the database would turn each error into wrong state.
+    warnings.resetwarnings()  # Tests often turn warnings into errors, which a server does not.
     _revive_thread_pools()
     _shorten_sleeps()
     speed_up_password_hashes(scene.folder)

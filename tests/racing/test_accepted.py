@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from history.test_grading import Service, commit_and_refresh, lost_update, optimistic
 
 from demi.core.errors import UsageError
 from demi.core.invariant import Severity
-from demi.webapp.accepted import AcceptedList, format_entry
-from demi.webapp.verdict import describe_unused_entries, to_detail
+from demi.racing.accepted import format_entry
+from demi.racing.checker import RaceChecker
+from demi.racing.rules import COMMON_RULES
+from demi.webapp.accepted import load_accepted
+from racing.test_grading import Service, commit_and_refresh, lost_update, optimistic
 
 
 @pytest.fixture
@@ -17,9 +19,20 @@ def load(tmp_path, monkeypatch):
 
     def load(text):
         (tmp_path / "pyproject.toml").write_text(text)
-        return AcceptedList.load(tmp_path)
+        return load_accepted(tmp_path)
 
     return load
+
+
+def details_of(service, accepted):
+    checker = RaceChecker(
+        lambda scenario, order, variant: service.run(order, (), variant),
+        COMMON_RULES,
+        accepted,
+        seeded=True,
+    )
+    runs = (service.run((0, 1), schedule) for schedule in ((0, 0), (0, 1), (0, 1, 1), (1, 0)))
+    return [found.detail for run in runs for found in checker.findings(service.scenario, run)]
 
 
 def entry(grade="state", place="table main.n", operation="POST /lost_update"):
@@ -33,12 +46,10 @@ def entry(grade="state", place="table main.n", operation="POST /lost_update"):
 def test_the_printed_entry_settles_an_anomaly_and_the_others_are_unused(load, handler):
     service = Service(handler)
     accepted = load(format_entry(service.anomalies()[0]) + "\n" + entry(place="table other"))
-    details = [
-        to_detail(anomaly, accepted) for anomaly in service.anomalies(accepts=accepted.accepts)
-    ]
+    details = details_of(service, accepted)
     assert details
     assert Severity.FAILURE not in {detail.severity for detail in details}
-    (unused,) = describe_unused_entries(accepted, details)
+    (unused,) = accepted.describe_unused(details)
     assert "pyproject.toml:6" in unused
 
 
@@ -48,8 +59,9 @@ def test_the_printed_entry_settles_an_anomaly_and_the_others_are_unused(load, ha
 )
 def test_an_entry_hides_no_worse_grade_and_no_other_place_or_operation(load, text):
     accepted = load(text)
-    worst = Service(lost_update).anomalies(accepts=accepted.accepts)[0]
-    assert to_detail(worst, accepted).severity is Severity.FAILURE
+    assert {detail.severity for detail in details_of(Service(lost_update), accepted)} == {
+        Severity.FAILURE
+    }
 
 
 @pytest.mark.parametrize(

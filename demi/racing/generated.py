@@ -13,6 +13,8 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from demi.racing.signed_values import signed_payload
+
 Document = Mapping[str, Any]
 """The comparable parts of an outcome by name: responses, tables, variables and effects."""
 
@@ -131,13 +133,18 @@ def as_unix_time(number: float) -> float | None:
 
 
 def decode_json(value: object) -> object:
-    """Return the data in a string that holds a JSON object or array, and any other value unchanged."""
-    if isinstance(value, str) and value[:1] in ("{", "["):
+    """Return the data in a string that holds a JSON object or array, or the payload of a signed value.
+    Return any other value unchanged.
+    """
+    if not isinstance(value, str):
+        return value
+    if value[:1] in ("{", "["):
         try:
             return json.loads(value)
         except (ValueError, RecursionError):
             return value
-    return value
+    payload = signed_payload(value)
+    return value if payload is None else payload
 
 
 _KEYS = "{keys}"

@@ -10,17 +10,16 @@ from random import Random
 
 import pytest
 
-from demi.history.anomaly import Grade
-from demi.history.grading import GradedChecker
-from demi.history.racing import find_racing, name_sources, read_tables, written_tables
 from demi.history.serial import (
     CLOCK_SHIFT_SECONDS,
     RESEEDED,
     HttpResult,
     Scenario,
     ServiceRun,
-    Statement,
 )
+from demi.racing.anomaly import Grade
+from demi.racing.cause import name_sources
+from demi.racing.grading import GradedChecker
 
 
 class Context:
@@ -282,7 +281,7 @@ def test_a_duplicate_is_found_behind_many_old_rows():
     rows = [{"id": number, "name": f"old{number}"} for number in range(1, 1501)]
     worst = Service(subscribe, tables={"people": rows}).anomalies(steps=2)[0]
     assert worst.places == ["table people"]
-    assert "old" not in json.dumps(worst.rows)
+    assert "old" not in json.dumps(worst.differences[0].values)
 
 
 def test_the_recorded_runs_repeat_a_verdict_without_the_backend():
@@ -291,7 +290,7 @@ def test_the_recorded_runs_repeat_a_verdict_without_the_backend():
     found = checker.check(service.scenario, seen)
     evidence = json.loads(json.dumps(checker.evidence(service.scenario)))
     repeated = GradedChecker(None, evidence, seeded=True).check(service.scenario, seen)
-    assert (repeated.key, repeated.rows) == (found.key, found.rows)
+    assert repeated.differences == found.differences
 
 
 def test_a_run_that_matches_its_likeliest_order_costs_one_sequential_run():
@@ -312,26 +311,7 @@ def test_statuses_that_depend_on_chance_leave_a_scenario_unchecked():
     assert checker.is_unsteady(service.scenario)
 
 
-@pytest.mark.parametrize(
-    ("sql", "read", "written"),
-    [
-        ('SELECT "a"."x" FROM "public"."A" JOIN b ON 1 FOR UPDATE OF a', {"a", "b"}, set()),
-        ("INSERT OR IGNORE INTO t SELECT * FROM u", {"u"}, {"t"}),
-        ("insert into t values (1) on conflict do update set n = 1", set(), {"t"}),
-        ("DELETE FROM `t` WHERE id IN (SELECT id FROM u)", {"u"}, {"t"}),
-    ],
-)
-def test_the_tables_of_a_statement(sql, read, written):
-    assert (read_tables(sql), written_tables(sql)) == (read, written)
-
-
 def test_a_race_is_named_by_its_own_statements_wherever_they_move(tmp_path):
-    statements = [
-        Statement(request, sql)
-        for sql in ("INSERT INTO log VALUES (1)", "SELECT n FROM t", "UPDATE t SET n = 1")
-        for request in (0, 1)
-    ]
-    assert find_racing(statements) == statements[2:]
     code = "def spend():\n    if True:\n        update()\n"
     (tmp_path / "a.py").write_text(code)
     (tmp_path / "b.py").write_text("import os\n\n" + code)

@@ -15,23 +15,7 @@ from functools import cached_property
 from itertools import combinations, permutations
 from typing import Any
 
-from demi.history.anomaly import (
-    Anomaly,
-    Difference,
-    Grade,
-    describe_response,
-    describe_rows,
-    describe_value,
-)
-from demi.history.comparison import Comparison, is_web_token
-from demi.history.outcomes import (
-    ScenarioRuns,
-    UnsteadyScenario,
-    read_names,
-    response_name,
-    state_names,
-)
-from demi.history.racing import written_tables
+from demi.databases.statements import ANY_TABLE
 from demi.history.serial import (
     BACK_TO_BACK,
     FILES,
@@ -47,12 +31,30 @@ from demi.history.serial import (
     program_key,
 )
 from demi.history.serial_runs import AT_ONCE_MAX, SequentialRuns, possible_orders
+from demi.racing.anomaly import (
+    Anomaly,
+    Difference,
+    Grade,
+    describe_response,
+    describe_rows,
+    describe_value,
+)
+from demi.racing.comparison import Comparison, is_web_token
+from demi.racing.excuses import EXCUSES, Evidence, Excuse, find_excuse, lower
+from demi.racing.outcomes import (
+    ScenarioRuns,
+    UnsteadyScenario,
+    read_names,
+    response_name,
+    state_names,
+)
+from demi.racing.rules import COMMON_RULES
+from demi.racing.signed_values import signed_payload
 
 Acceptance = Callable[[Difference, Sequence[str]], bool]
 """Tells whether the user accepts a difference between concurrent requests of the given operations."""
 
 SAFE_METHODS = "GET", "HEAD", "OPTIONS"
-_DELETION = re.compile(r"^DELETE |(?<![a-z])(delete|remove|destroy)(?![a-z])", re.I)
 _IDENTIFIER = re.compile(
     r"(^|_)(id|pk|uuid|code|key|slug|number|no|num|token|location|ref|reference|ticket|serial|seq"
     r"|sequence|seat|slot|position)$|[a-z](I[dD]|Number|Code|Key|Token)$"
@@ -70,6 +72,8 @@ class GradedChecker:
         accepts: The user's accepted anomalies.
         seeded: Whether the backend gives each request the same random stream in every run.
         back_to_back: Whether the backend can make the variant `BACK_TO_BACK`.
+        rules: The version of the rules.
+        excuses: The rules that lower a difference to a note.
     """
 
     def __init__(
@@ -80,7 +84,10 @@ class GradedChecker:
         accepts: Acceptance = lambda difference, operations: False,
         seeded: bool = False,
         back_to_back: bool = True,
+        rules: int = COMMON_RULES,
+        excuses: Sequence[Excuse] = EXCUSES,
     ) -> None:
+        self._rules, self._excuses = rules, excuses
         self.runs = SequentialRuns(run, recorded)
         self.unsteady: set[str] = set()
         """The keys of the scenarios whose equal sequential runs gave different statuses."""
@@ -100,9 +107,11 @@ class GradedChecker:
             return None
         if self._latest is None or self._latest.scenario != scenario:
             self.runs.trim()
-            self._latest = ScenarioRuns(self.runs, scenario, self._seeded)
+            self._latest = ScenarioRuns(self.runs, scenario, self._seeded, self._rules)
         try:
-            grader = _RunGrader(self._latest, self.runs.share_rows(seen), self._accepts)
+            grader = _RunGrader(
+                self._latest, self.runs.share_rows(seen), self._accepts, self._excuses
+            )
             return grader.grade(self._variants)
         except UnsteadyScenario:
             self.unsteady.add(program_key(scenario))
@@ -122,12 +131,14 @@ class GradedChecker:
 class _RunGrader:
     """Finds the sequential order nearest to one concurrent run, and grades the differences by severity."""
 
-    def __init__(self, runs: ScenarioRuns, seen: ServiceRun, accepts: Acceptance) -> None:
+    def __init__(
+        self, runs: ScenarioRuns, seen: ServiceRun, accepts: Acceptance, excuses: Sequence[Excuse]
+    ) -> None:
         """Prepare to compare the concurrent run `seen` with the sequential `runs`. `accepts` says which
         differences the user has accepted.
         """
         self._runs, self._scenario, self._seen = runs, runs.scenario, seen
-        self._accepts = accepts
+        self._accepts, self._excuses = accepts, excuses
         self._results = {index: result for index, result in enumerate(seen.at_once) if result}
         self._operations = [request["operation"] for request in runs.scenario.at_once]
         self._all_orders = [*permutations(self._results)]
@@ -214,7 +225,7 @@ class _RunGrader:
     def _executed_write(self, position: int) -> bool:
         """Return whether the request at `position` ran an SQL statement that changed a table."""
         own = (entry for entry in self._seen.statements if entry.request == position)
-        return any(entry.changed and written_tables(entry.sql) for entry in own)
+        return any(entry.changed and entry.access.writes for entry in own)
 
     def _takes_effect(self, position: int, order: Order) -> bool:
         """Return whether a request changes the state at its place in a sequential order."""
@@ -231,24 +242,74 @@ class _RunGrader:
     def _find_differences(self, order: Order, expected: ServiceRun) -> list[Difference]:
         """List how the run differs from one sequential order, in its state and in its responses."""
         comparison = self._runs.compare(self._seen, expected, order)
+        state, reads, responses = self._compare_parts(order, expected, comparison)
+        evidence = self._gather_evidence(order, expected, comparison, [*state, *reads, *responses])
+
+        def excuse_of(difference: Difference) -> Excuse | None:
+            """Return the excuse that applies to a difference."""
+            return find_excuse(difference, evidence, self._excuses)
+
+        # Reads and responses only repeat a difference in the stored state, so they are not added.
+        if any(excuse_of(difference) is None for difference in state):
+            reads = []
+        shown = (excuse for excuse in map(excuse_of, state) if excuse and excuse.shows_in_reads)
+        inherited = next(shown, None)
+        found = [lower(difference, excuse_of(difference)) for difference in state]
+        found += [lower(difference, excuse_of(difference) or inherited) for difference in reads]
+        responses = [lower(difference, excuse_of(difference)) for difference in responses]
+        is_state_wrong = any(difference.grade is Grade.STATE for difference in found)
+        serious = [difference for difference in responses if difference.grade > Grade.NOTE]
+        if is_state_wrong and responses:
+            found = [replace(difference, shows_in_responses=True) for difference in found]
+        return found + (serious if serious or is_state_wrong else responses)
+
+    def _compare_parts(
+        self, order: Order, expected: ServiceRun, comparison: Comparison
+    ) -> tuple[list[Difference], list[Difference], list[Difference]]:
+        """Return the differences in the stored state, in the final reads, and in the responses."""
         stored = state_names(self._seen, expected) if self._has_state else []
         state = [
             difference
             for name in comparison.differing(stored)
             for difference in self._describe_state(name, comparison, expected)
         ]
-        # Reads and responses only repeat a difference in the stored state, so they are not added.
-        found = state or [*self._compare_reads(comparison, expected, stored)]
-        is_state_wrong = any(difference.grade is Grade.STATE for difference in found)
         names = [response_name(self._scenario, position) for position in order]
         unlike = comparison.differing(names, stored)
         responses = [*self._identifier_differences]
         for position in self._results:
             responses += self._compare_response(position, order, expected, comparison, unlike)
-        serious = [difference for difference in responses if difference.grade > Grade.NOTE]
-        if is_state_wrong and responses:
-            found = [replace(difference, shows_in_responses=True) for difference in found]
-        return found + (serious if serious or is_state_wrong else responses)
+        return state, [*self._compare_reads(comparison, expected, stored)], responses
+
+    def _gather_evidence(
+        self,
+        order: Order,
+        expected: ServiceRun,
+        comparison: Comparison,
+        found: Sequence[Difference],
+    ) -> Evidence:
+        """Return what the excuses need to know about the differences from one sequential order."""
+        read_tables = expected.read_tables
+        if self._seen.statements:
+            accesses = (statement.access for statement in self._seen.statements)
+            read_tables = frozenset().union(
+                *(entry.reads for entry in accesses if not entry.writes)
+            )
+        durations: set[str] = set()
+        own, other = comparison.durations
+        if found and (own or other):
+            lenient = self._runs.compare(self._seen, expected, order, any_duration=True)
+            rest = self._compare_parts(order, expected, lenient)
+            # A note there may be a worse difference here, because its response has no longer the same shape.
+            serious = {entry.place for part in rest for entry in part if entry.grade > Grade.NOTE}
+            durations = {entry.place for entry in found} - serious
+        return Evidence(
+            self._operations,
+            [*map(_status, self._seen.at_once)] == [*map(_status, expected.at_once)],
+            None if read_tables is None or ANY_TABLE in read_tables else read_tables,
+            {difference.table for difference in found},
+            durations,
+            {name for name, total in other.items() if own.get(name, 0) < total},
+        )
 
     def _describe_state(
         self, name: str, comparison: Comparison, expected: ServiceRun
@@ -369,12 +430,8 @@ class _RunGrader:
         return any(result is not None and result.is_error for result in results)
 
     def _is_exclusive(self, position: int) -> bool:
-        """Return whether an extra success of this request counts as harmful, which holds for writes other
-        than deletions.
-        """
+        """Return whether an extra success of this request counts as harmful, as it does for a write."""
         request = self._scenario.at_once[position]
-        if _DELETION.search(request["operation"]):
-            return False
         return request.get("method") not in SAFE_METHODS or self._takes_effect(
             position, (position,)
         )
@@ -429,8 +486,13 @@ def _identifiers(body: object, prefix: str = "") -> Iterator[tuple[str, object]]
     for name, value in body.items() if isinstance(body, Mapping) else ():
         if isinstance(value, Mapping) and not prefix:
             yield from _identifiers(value, f"{name}.")
-        elif _IDENTIFIER.search(name) and type(value) in (int, str) and not is_web_token(value):
+        elif _IDENTIFIER.search(name) and type(value) in (int, str) and not _is_signed(value):
             yield prefix + name, value
+
+
+def _is_signed(value: object) -> bool:
+    """Return whether a value is signed. Two such values are equal if they were made in the same second."""
+    return is_web_token(value) or signed_payload(str(value)) is not None
 
 
 def _outline(result: HttpResult | None) -> object:

@@ -3,6 +3,7 @@
 * Rows that the concurrent requests created may have other ids, as long as all references agree.
 * Generated tokens may have other values, as long as they recur in the same places.
 * Times may differ by a tolerance.
+* Signed values are compared by their payload.
 * Lists may be in another order, unless the caller asks about order.
 
 Both outcomes are brought into a canonical form, in which an id or token is replaced by a description of
@@ -20,7 +21,9 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import NamedTuple
 
-from demi.history.generated import (
+from demi.history.serial import TABLE
+from demi.racing.excuses import DURATION_FIELD
+from demi.racing.generated import (
     TIMESTAMP,
     WORD,
     Document,
@@ -30,12 +33,10 @@ from demi.history.generated import (
     split_words,
     walk_leaves,
 )
-from demi.history.serial import TABLE
 
-ID_FIELD = re.compile(r"(^|_)(id|pk|uuid)s?$|[a-z]I[dD]s?$")
+ID_FIELD = re.compile(r"(^|_)(id|pk|uuid)s?$|[a-z]I[dD]s?$|^sub$")
 _OWN_ID_FIELDS = "id", "pk", "rowid", "_id", "ID", "Id"
 _TIME_FIELD = re.compile(r"(_at|_on|[a-z]At|^exp|^iat|^ts)$|time|date|stamp|expir|created|updated")
-_DURATION_FIELD = re.compile(r"elapsed|latency|^took|duration_[mu]s|(response|process\w*)_time")
 _DIGEST_FIELD = re.compile(r"etag|hash|digest|signature|checksum|version|revision", re.I)
 _LINK = re.compile(r"(https?://[^/\s]+)?(/[\w.~%-]*)+(\?\S*)?")
 _INSIDE_TOKEN = re.compile(r"[/+=.$:]+")
@@ -59,6 +60,8 @@ class Allowances:
     """Seconds by which two times may differ."""
     seeded: bool = False
     """Whether each request had its own random stream, so that only the clock is uncontrolled."""
+    any_duration: bool = False
+    """Whether numbers may differ whose fields are named like durations."""
 
 
 class _Name(NamedTuple):
@@ -104,10 +107,9 @@ class Comparison:
         self._any_new_id = {number for ids in allowances.new_ids.values() for number in ids}
         self._literal_words = self._find_literal_words(expected)
         self._times = defaultdict[str, list[float]](list)
-        self._trees = [
-            {name: self._parse(value, name) for name, value in document.items()}
-            for document in self._documents
-        ]
+        self.durations: list[defaultdict[str, float]] = []
+        """For both outcomes, the sum of the numbers in each part whose fields are named like durations."""
+        self._trees = [self._parse_document(document) for document in self._documents]
         self._time_groups = self._group_times()
 
     def differing(self, names: Sequence[str], context: Sequence[str] = ()) -> list[str]:
@@ -184,6 +186,15 @@ class Comparison:
                     literal[path].update(set(split_words(leaf)) - generated.words[path])
         return literal
 
+    def _parse_document(self, document: Document) -> dict[str, _Node]:
+        """Parse each part of an outcome."""
+        self.durations.append(defaultdict(float))
+        tree = {}
+        for name, value in document.items():
+            self._part = name
+            tree[name] = self._parse(value, name)
+        return tree
+
     def _parse(self, value: object, path: str) -> _Node:
         """Parse a JSON value into a tree in which ids, tokens and times are marked for lenient comparison."""
         value, generated = decode_json(value), self._allowed.generated
@@ -217,8 +228,10 @@ class Comparison:
     def _parse_number(self, number: float, path: str) -> _Node:
         """Classify a number as a duration, a new id, a timestamp or a plain value."""
         name = _field_of(path)
-        if _DURATION_FIELD.search(name):
-            return _ANYTHING
+        if DURATION_FIELD.search(name):
+            self.durations[-1][self._part] += number
+            if self._allowed.any_duration:
+                return _ANYTHING
         if isinstance(number, int) and (new_id := self._as_new_id(number, path)):
             return new_id
         seconds = as_unix_time(number)

@@ -6,8 +6,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from demi.history.comparison import Allowances, Comparison, collect_ids
-from demi.history.generated import GeneratedValues, learn_generated
 from demi.history.serial import (
     MEMORY,
     OTHERS,
@@ -19,6 +17,10 @@ from demi.history.serial import (
     ServiceRun,
 )
 from demi.history.serial_runs import SequentialRuns
+from demi.racing.comparison import Allowances, Comparison, collect_ids
+from demi.racing.excuses import is_bookkeeping_variable
+from demi.racing.generated import GeneratedValues, learn_generated
+from demi.racing.rules import COMMON_RULES
 
 UNKNOWN_CLOCK_TOLERANCE_SECONDS = 3600.0
 UNSEEDED_TOLERANCE_SECONDS = 120.0
@@ -50,8 +52,9 @@ def state_names(*runs: ServiceRun) -> list[str]:
 class ScenarioRuns:
     """The sequential runs of one scenario, and what they show about generated values."""
 
-    def __init__(self, runs: SequentialRuns, scenario: Scenario, seeded: bool) -> None:
+    def __init__(self, runs: SequentialRuns, scenario: Scenario, seeded: bool, rules: int) -> None:
         """Prepare for a scenario; if `seeded`, a request has the same random stream in every run."""
+        self._hides_durations = rules < COMMON_RULES
         self.scenario = scenario
         self._runs = runs
         self._seeded = seeded
@@ -72,9 +75,14 @@ class ScenarioRuns:
     def compare_exactly(self, seen: ServiceRun, expected: ServiceRun) -> Comparison:
         """Compare two runs, allowing only for the clock. This needs no further runs."""
         first, second = self._documents(seen, expected)
-        return Comparison(first, second, Allowances(tolerance=self._tolerance(seen, expected)))
+        tolerance = self._tolerance(seen, expected)
+        return Comparison(
+            first, second, Allowances(tolerance=tolerance, any_duration=self._hides_durations)
+        )
 
-    def compare(self, seen: ServiceRun, expected: ServiceRun, *orders: Order) -> Comparison:
+    def compare(
+        self, seen: ServiceRun, expected: ServiceRun, *orders: Order, any_duration: bool = False
+    ) -> Comparison:
         """Compare two runs, tolerating the ids of new rows and the values that vary when the sequential
         `orders` are repeated.
         """
@@ -91,14 +99,18 @@ class ScenarioRuns:
             seen.references,
             self._tolerance(seen, expected),
             self._seeded,
+            any_duration or self._hides_durations,
         )
         return Comparison(first, second, allowances)
 
     def changes_state(self, before: Order, after: Order) -> bool:
-        """Return whether two sequential runs end in different states."""
+        """Return whether two sequential runs end in different states. Filling a cache changes nothing."""
         if (before, after) not in self._state_changes:
             first, second = self.get(before), self.get(after)
-            names = [*state_names(first, second), *read_names(self.scenario)]
+            stored = (
+                name for name in state_names(first, second) if not is_bookkeeping_variable(name)
+            )
+            names = [*stored, *read_names(self.scenario)]
             self._state_changes[before, after] = bool(
                 self.compare_exactly(first, second).differing(names)
                 and self.compare(first, second, before, after).differing(names)

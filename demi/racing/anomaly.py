@@ -3,38 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any
 
-from demi.history.racing import find_racing, name_sources, written_tables
-from demi.history.serial import (
-    MEMORY,
-    OUTGOING,
-    TABLE,
-    HttpResult,
-    Order,
-    Scenario,
-    ServiceRun,
-    Statement,
-)
-
-TEXT_MAX = 500
-"""The most characters of a request, response or table that a report contains."""
-STATEMENTS_MAX = 8
-PARTS_MAX = 4
-SETUP, CONCURRENT, SEQUENTIAL, RESULT, RACE = (
-    "setup",
-    "concurrent",
-    "sequential",
-    "  result",
-    "race",
-)
-"""The labels of the rows of a report."""
-
-Row = tuple[str, str, str]
+from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, ServiceRun
 
 
 class Grade(IntEnum):
@@ -55,6 +31,8 @@ class Grade(IntEnum):
         return self.name.lower()
 
 
+_REDIS_KEYS = "redis keys"
+"""The one table of a Redis server that runs as a process. The patterns of its keys are its columns."""
 _TITLES = {
     Grade.NOTE: "note",
     Grade.ERROR: "error",
@@ -87,6 +65,16 @@ class Difference:
         `[[tool.demi.accept]]` use these names.
         """
         return f"{self.part}.{self.field}" if self.field else self.part
+
+    @property
+    def table(self) -> str:
+        """The name by which statements know the table or kind of Redis key that differs, or ""."""
+        if not self.part.startswith(TABLE):
+            return ""
+        name = self.part.removeprefix(TABLE)
+        if name == _REDIS_KEYS:
+            return self.field
+        return re.sub(r"^redis\d*\.|^.*\.", "", name).lower()
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,30 +120,9 @@ class Anomaly:
         )
 
     @property
-    def racing(self) -> list[Statement]:
-        """The statements that conflict, in the order of execution."""
-        parts = (difference.part for difference in self.differences)
-        tables = [part.removeprefix(TABLE) for part in parts if part.startswith(TABLE)]
-        return find_racing(self.seen.statements, tables)
-
-    @property
-    def key(self) -> str:
-        """The anomaly's fingerprint: its grade and where it occurs, without any request values.
-
-        It names the racing source lines where possible, so that other operations that hit the same race
-        get the same key.
-        """
-        worst = self.differences[0]
-        title = _TITLES[worst.grade]
-        if worst.grade in (Grade.NOTE, Grade.ERROR):
-            return f"{title}: {worst.part}"
-        if worst.part.startswith(MEMORY):
-            return f"{title}: {worst.part}"
-        sources = {
-            entry.source for entry in self.racing if entry.source and written_tables(entry.sql)
-        }
-        where = name_sources(sources) if sources else " + ".join(self.operations)
-        return f"{title}: {worst.part} in {where}" if worst.request is None else f"{title}: {where}"
+    def title(self) -> str:
+        """The grade in words, with which a headline begins."""
+        return _TITLES[self.grade]
 
     @property
     def operations_key(self) -> str:
@@ -175,45 +142,6 @@ class Anomaly:
     def text(self) -> str:
         """A sentence that describes the worst difference."""
         return self.differences[0].text
-
-    @property
-    def rows(self) -> list[Row]:
-        """The report: the concurrent requests and their result, then the same for a sequential run."""
-        values = {entry.part: entry.values for entry in self.differences if entry.values}
-        shown = [*values.items()][:PARTS_MAX]
-        rows = [*_describe_responses(SETUP, self.seen.first)]
-        rows += _describe_responses(CONCURRENT, self.seen.at_once)
-        rows += [(RESULT, part, seen) for part, (seen, _) in shown]
-        rows += _describe_responses(
-            SEQUENTIAL, [self.expected.at_once[index] for index in self.order]
-        )
-        if len(self.order) < len(self.scenario.at_once):
-            rows.append((SEQUENTIAL, "(without the requests that did not succeed)", ""))
-        rows += [(RESULT, part, expected) for part, (_, expected) in shown]
-        rows += [
-            (
-                RACE,
-                f"request {entry.request + 1}  {entry.source}".rstrip(),
-                " ".join(entry.sql.split()),
-            )
-            for entry in _shorten(self.racing)
-        ]
-        return [(label, left[:TEXT_MAX], right[:TEXT_MAX]) for label, left, right in rows]
-
-
-def _shorten(statements: Sequence[Statement]) -> list[Statement]:
-    """Drop repetitions, and if that is not enough, the earliest reads."""
-    kept = [*dict.fromkeys(statements)]
-    reads = [entry for entry in kept if not written_tables(entry.sql)]
-    dropped = reads[: max(0, len(kept) - STATEMENTS_MAX)]
-    return [entry for entry in kept if entry not in dropped][:STATEMENTS_MAX]
-
-
-def _describe_responses(label: str, results: Sequence[HttpResult | None]) -> Iterator[Row]:
-    """Yield a report row with the request and the response of each result."""
-    for result in results:
-        if result is not None:
-            yield label, result.asked or result.operation, describe_response(result)
 
 
 def describe_response(result: HttpResult) -> str:

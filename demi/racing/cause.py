@@ -1,0 +1,343 @@
+"""Find the statements that race in a concurrent run, and name each cause by its source line.
+
+The typical cause is a *stale write*: a request reads a table, the other one writes it, and the first then
+writes it too. That line names the defect, whichever request happens to be the other one.
+"""
+
+from __future__ import annotations
+
+import linecache
+import re
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from zlib import crc32
+
+from demi.databases.statements import ANY_TABLE, written_tables
+from demi.history.serial import MEMORY, TABLE, Raised, Statement
+from demi.racing.anomaly import Anomaly, Difference, Grade
+
+DATABASE_LOCKED = "database is locked"
+STATEMENTS_MAX = 12
+ALL_STATEMENTS_MAX = 8
+"""If no more different statements use the racing tables, the report shows all of them."""
+_DEFINITION = re.compile(r"(\s*)(?:async\s+)?def\s+(\w+)")
+_ASSIGNED_COLUMN = re.compile(r"""(?:\bSET|,)\s+["`\[]?(\w+)["`\]]?\s*=""", re.I)
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """One defect, with the part of an anomaly that it explains."""
+
+    headline: str
+    """The grade and the place, as in `wrong state: table stock in buy:5f21`. It holds no values."""
+    anomaly: Anomaly
+    tables: Sequence[str]
+    """The tables on which the requests race."""
+    statements: Sequence[Statement]
+    """What shows the race, in the order of execution. Shared wrappers are gone from the stacks."""
+
+
+@dataclass(frozen=True, slots=True)
+class _StaleWrite:
+    """A write that rests on an outdated read, and the frames of its stack from the responsible one on."""
+
+    statement: Statement
+    frames: Sequence[str]
+
+    @property
+    def table(self) -> str:
+        """The table that it writes."""
+        return self.statement.access.table
+
+    @property
+    def wrappers(self) -> set[str]:
+        """The functions that only pass the statement on."""
+        return {*map(_function_of, self.statement.frames[: -len(self.frames)])}
+
+
+def find_causes(anomaly: Anomaly, separately: bool = True) -> list[Cause]:
+    """Return the causes of an anomaly, the worst first. There is always at least one.
+
+    Without `separately` there is just one, which is named by the innermost frame, as older traces have it.
+    """
+    statements = anomaly.seen.statements
+    if anomaly.grade is Grade.ERROR and anomaly.seen.errors:
+        return [_name_error(anomaly, separately)]
+    if anomaly.grade <= Grade.ERROR or anomaly.differences[0].part.startswith(MEMORY):
+        return [_cause(f"{anomaly.title}: {anomaly.differences[0].part}", anomaly)]
+    if separately and not anomaly.is_accepted and len(parts := _split(anomaly)) > 1:
+        causes = [_name_write(replace(anomaly, differences=own), write) for write, own in parts]
+        return sorted(causes, key=lambda cause: -cause.anomaly.grade)
+    tables = _racing_tables(statements, anomaly.differences)
+    if write := next(_stale_writes(statements, tables, separately), None):
+        return [_name_write(anomaly, write)]
+    return [_cause(_name_by_all_writes(anomaly), anomaly)]
+
+
+def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]:
+    """Divide the differences among the functions whose stale writes explain them.
+
+    A function explains all tables that it writes, so one defect stays one finding. A counter elsewhere, as
+    in a middleware, explains only its own table, and so cannot stand in for a worse defect.
+    """
+    statements, parts = anomaly.seen.statements, list[tuple[_StaleWrite, tuple[Difference, ...]]]()
+    stale = [*_stale_writes(statements, _shared_tables(statements), skips_wrappers=True)]
+    left = list(anomaly.differences)
+    while stale and (serious := [entry for entry in left if entry.grade > Grade.ERROR]):
+        wrong = {difference.table for difference in serious}
+        write = next((write for write in stale if write.table in wrong), stale[0])
+        function = _function_of(write.frames[0])
+        inside = {other.table for other in stale if _function_of(other.frames[0]) == function}
+        stale = [other for other in stale if other.table not in inside]
+        inside |= {
+            table
+            for statement in statements
+            if function in map(_function_of, statement.frames)
+            for table in statement.access.writes
+        } - {other.table for other in stale}
+        own = [entry for entry in left if entry.table in inside or write.table not in wrong]
+        parts.append((write, tuple(own)))
+        left = [entry for entry in left if entry not in own]
+    if parts and left:
+        write, first = parts[0]
+        parts[0] = write, tuple(entry for entry in anomaly.differences if entry in (*first, *left))
+    return parts
+
+
+def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
+    """Return the cause that a stale write is."""
+    place = name_sources([source_of(write.frames[0])])
+    headline = f"{anomaly.title}: {TABLE}{write.table} in {place}"
+    return _cause(headline, anomaly, [write.table], write.wrappers)
+
+
+def _name_by_all_writes(anomaly: Anomaly) -> str:
+    """Return the headline of a race without a stale write: its writing lines, or else its operations."""
+    statements, worst = anomaly.seen.statements, anomaly.differences[0]
+    shared, read = _shared_tables(statements), _read_tables(statements)
+    wrong = shared & {difference.table for difference in anomaly.differences}
+    tables = (wrong & read) or (wrong | (shared & read)) or shared
+    sources = {
+        source_of(entry.frames[0])
+        for entry in statements
+        if entry.frames and written_tables(entry.sql) and entry.access.tables & tables
+    }
+    where = name_sources(sources) if sources else " + ".join(anomaly.operations)
+    return f"{anomaly.title}: {worst.part + ' in ' if worst.request is None else ''}{where}"
+
+
+def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
+    """Name an error by its exception and line, so that it is one finding under all operations."""
+    statements, errors = anomaly.seen.statements, anomaly.seen.errors
+    position, error = next(iter(errors.items()))
+    last = {entry.request: entry for entry in statements if entry.access.table}
+    tables = _shared_tables(statements) & {
+        last[index].access.table for index in errors if index in last
+    }
+    if DATABASE_LOCKED in error.text:
+        return _cause(f"{anomaly.title}: {DATABASE_LOCKED}", anomaly, sorted(tables))
+    frames = (
+        _error_frames(error, last.get(position), statements) if skips_wrappers else error.frames
+    )
+    place = name_sources([source_of(frames[0])]) if frames else "a library"
+    wrappers = {*map(_function_of, error.frames[: -len(frames)])}
+    headline = f"{anomaly.title}: {error.text.partition(':')[0]} in {place}"
+    return _cause(headline, anomaly, sorted(tables), wrappers)
+
+
+def _error_frames(
+    error: Raised, last: Statement | None, statements: Sequence[Statement]
+) -> Sequence[str]:
+    """Return the stack of an exception, without the wrappers through which a statement has raised it."""
+    if last is None or last.frames[:1] != error.frames[:1]:
+        return error.frames
+    earlier = statements[: statements.index(last)]
+    read = next((entry for entry in reversed(earlier) if entry.request == last.request), last)
+    return _responsible_frames(last._replace(frames=error.frames), read)
+
+
+# ---- which statements race
+
+
+def _shared_tables(statements: Sequence[Statement]) -> set[str]:
+    """Return the tables that one request writes and another one uses."""
+    users: dict[str, set[int]] = {}
+    for statement in statements:
+        for table in statement.access.tables:
+            users.setdefault(table, set()).add(statement.request)
+    written = {table for statement in statements for table in statement.access.writes}
+    return {table for table in written - {ANY_TABLE} if len(users[table]) > 1}
+
+
+def _read_tables(statements: Sequence[Statement]) -> set[str]:
+    """Return the tables of the queries."""
+    return {
+        table for entry in statements if not entry.access.writes for table in entry.access.reads
+    }
+
+
+def _racing_tables(statements: Sequence[Statement], differences: Sequence[Difference]) -> set[str]:
+    """Return the likeliest tables of a race. Two blind writes rarely are one if there is a stale read."""
+    shared = _shared_tables(statements)
+    read = shared & _read_tables(statements)
+    wrong = shared & {difference.table for difference in differences}
+    return (wrong & read) or read or wrong or shared
+
+
+def _stale_writes(
+    statements: Sequence[Statement], tables: Collection[str], skips_wrappers: bool
+) -> Iterator[_StaleWrite]:
+    """Yield each request's first write of a table if it is stale, those of the preempted request first."""
+    found, written = [], set[tuple[int, str]]()
+    for index, write in enumerate(statements):
+        table, earlier = write.access.table, statements[:index]
+        if (
+            table not in tables
+            or table not in write.access.writes
+            or (write.request, table) in written
+        ):
+            continue
+        written.add((write.request, table))
+        reads = [
+            entry
+            for entry in earlier
+            if entry.request == write.request and table in entry.access.reads
+        ]
+        is_overtaken = any(request != write.request and name == table for request, name in written)
+        if reads and is_overtaken and write.frames:
+            frames = _responsible_frames(write, reads[-1]) if skips_wrappers else write.frames
+            found.append(_StaleWrite(write, frames))
+    last = found[-1].statement.request if found else None
+    yield from sorted(found, key=lambda write: write.statement.request != last)
+
+
+def _responsible_frames(write: Statement, read: Statement) -> Sequence[str]:
+    """Return the stack of a write, from the first function on that is about its data.
+
+    That function has also made the read, or it names the table or a column. One that does neither, such as a
+    common `execute` or `commit`, would give all races the same name.
+    """
+    table_words = re.split(r"[\W_]+", write.access.table)
+    names = [
+        *(word.removesuffix("s") for word in table_words),
+        *_ASSIGNED_COLUMN.findall(write.sql),
+    ]
+    words = [name.lower() for name in names if len(name) > 2]
+    for depth, frame in enumerate(write.frames):
+        callers = write.frames[depth + 1 : depth + 2]
+        has_read = any(
+            other != frame
+            and _function_of(other) == _function_of(frame)
+            and read.frames[index + 1 : index + 2] == callers
+            for index, other in enumerate(read.frames)
+        )
+        text = _function_text(source_of(frame)).lower()
+        if has_read or any(word in text for word in words):
+            return write.frames[depth:]
+    own = (depth for depth, frame in enumerate(write.frames) if frame not in read.frames)
+    return write.frames[next(own, 0) :]
+
+
+def _cause(
+    headline: str, anomaly: Anomaly, tables: Sequence[str] = (), wrappers: Collection[str] = ()
+) -> Cause:
+    """Return a cause with the statements on its tables, and always with those on the tables that differ."""
+    statements = anomaly.seen.statements
+    if not tables or anomaly.grade > Grade.ERROR:
+        likeliest = _racing_tables(statements, anomaly.differences)
+        tables = (
+            [*dict.fromkeys([*tables, *sorted(likeliest)])] if likeliest >= {*tables} else tables
+        )
+    wrong = [entry.table for entry in anomaly.differences if entry.table]
+    shown = _select_statements(statements, [*dict.fromkeys([*tables[:1], *wrong, *tables])])
+    return Cause(headline, anomaly, sorted(tables), [_without(entry, wrappers) for entry in shown])
+
+
+def _select_statements(statements: Sequence[Statement], tables: Sequence[str]) -> list[Statement]:
+    """Return the statements on some tables, the most important of which come first in `tables`.
+
+    If they are many, only each request's first write of a table is kept, with the statement before it.
+    """
+    used = [*dict.fromkeys(entry for entry in statements if entry.access.tables & {*tables})]
+    if len(used) <= ALL_STATEMENTS_MAX:
+        return used
+    chosen: set[Statement] = set()
+    for table in tables:
+        more = set(chosen)
+        for request in {entry.request for entry in used}:
+            own = [
+                entry for entry in used if entry.request == request and table in entry.access.tables
+            ]
+            first = next(
+                (n for n, entry in enumerate(own) if table in entry.access.writes), len(own)
+            )
+            more.update(own[max(0, first - 1) : first + 1])
+        if len(more) <= STATEMENTS_MAX:
+            chosen = more
+    return [entry for entry in used if entry in chosen]
+
+
+def _without(statement: Statement, wrappers: Collection[str]) -> Statement:
+    """Return a statement without the innermost frames that lie in these functions, or in other helpers."""
+    frames = statement.frames
+    while len(frames) > 1 and _function_of(frames[0]) in wrappers:
+        frames = frames[1:]
+    rest = statement._replace(frames=frames)
+    return rest._replace(frames=tuple(_responsible_frames(rest, rest)))
+
+
+# ---- source lines
+
+
+def source_of(frame: str) -> str:
+    """Return the `file:line` of a frame such as `shop/orders.py:31 buy`."""
+    return frame.rpartition(" ")[0]
+
+
+def _function_of(frame: str) -> str:
+    """Return a frame without its line number."""
+    return re.sub(r":\d+ (?=\S+$)", " ", frame)
+
+
+def name_sources(sources: Collection[str]) -> str:
+    """Name source lines by their functions and a digest of their text, as in `buy:5f21`.
+
+    Unlike line numbers, this name survives edits elsewhere in the file.
+    """
+    functions, texts = set(), set()
+    for source in sources:
+        lines = _lines_up_to(source)
+        start = _function_start(lines)
+        definition = None if start is None else _DEFINITION.match(lines[start])
+        functions.add(definition[2] if definition else source.rpartition(":")[0] or source)
+        texts.add(lines[-1].strip() if lines else source)
+    return f"{'+'.join(sorted(functions))}:{crc32(repr(sorted(texts)).encode()) & 0xFFFF:04x}"
+
+
+def _lines_up_to(source: str) -> list[str]:
+    """Return the lines of a file up to and including the one that `file:line` names."""
+    path, _, number = source.rpartition(":")
+    linecache.checkcache(path)
+    return linecache.getlines(path)[: int(number)] if number.isdecimal() else []
+
+
+def _function_start(lines: Sequence[str]) -> int | None:
+    """Return the index of the `def` of the function that contains the last of the lines."""
+    indent = len(lines[-1]) - len(lines[-1].lstrip()) if lines else 0
+    for index in reversed(range(len(lines))):
+        definition = _DEFINITION.match(lines[index])
+        if definition and len(definition[1]) < indent:
+            return index
+    return None
+
+
+def _function_text(source: str) -> str:
+    """Return the text of a function from its `def` to the end of the statement at `file:line`."""
+    lines = _lines_up_to(source)
+    start = _function_start(lines)
+    text = "".join(lines[-1 if start is None else start :])
+    for line in linecache.getlines(source.rpartition(":")[0])[len(lines) :]:
+        if text.count("(") <= text.count(")"):
+            break
+        text += line
+    return text

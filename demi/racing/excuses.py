@@ -1,0 +1,147 @@
+"""The table of all rules that excuse a difference by a name.
+
+A name is only a guess at what a table, field or operation is for. So an excuse lowers a difference to a note,
+which is still reported, and each one also demands some evidence from the runs. What repeated sequential runs
+show to be generated, such as tokens and times, needs no excuse; see `generated.py`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+
+from demi.history.serial import MEMORY
+from demi.racing.anomaly import Difference, Grade
+from demi.racing.rules import COMMON_RULES
+
+DURATION_FIELD = re.compile(r"elapsed|latency|^took|duration_[mu]s|(response|process\w*)_time")
+BOOKKEEPING_VARIABLE = re.compile(
+    r"(?<![a-z])(\w*cache[sd]?|memo|locks?|pools?|metrics?|\w*flight|waiters|logs?)(?![a-z])", re.I
+)
+_DELETION = re.compile(r"^DELETE |(?<![a-z])(delete|remove|destroy)(?![a-z])", re.I)
+_HISTORY_TABLE = re.compile(
+    r"(.*_)?(historical\w+|(audit|history|version|revision|(audit)?log(entry)?)s?)"
+)
+_SESSION_TABLE = re.compile(r"(\w*_)?sessions?(:.*)?")
+_CACHE_FIELD = re.compile(r"(is_?|was_?|from_?)?cached?(_?(hit|status))?", re.I)
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """What the runs show about one comparison of a concurrent run with a sequential order."""
+
+    operations: Sequence[str]
+    """Those of the concurrent requests, by position."""
+    statuses_agree: bool
+    read_tables: Collection[str] | None
+    """The tables that the concurrent requests have queried, or None if that is not known."""
+    differing_tables: Collection[str] = ()
+    durations: Collection[str] = ()
+    """The places that differ only in numbers whose fields are named like durations."""
+    shorter: Collection[str] = ()
+    """The parts in which those numbers add up to less than in the sequential run."""
+
+    def may_have_read(self, table: str) -> bool:
+        """Return whether the content of a table may rest on a query of that table."""
+        return self.read_tables is None or table in self.read_tables
+
+
+@dataclass(frozen=True, slots=True)
+class Excuse:
+    """One kind of difference that is usually harmless."""
+
+    name: str
+    reason: str
+    """Completes the sentence "This is only a note, because ..."."""
+    applies: Callable[[Difference, Evidence], bool]
+    shows_in_reads: bool = False
+    """Final reads that return the excused state differ as well, and are notes with it."""
+
+
+def _is_double_deletion(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether the extra success is that of a deletion."""
+    if difference.grade is not Grade.SUCCESSES or difference.request is None:
+        return False
+    return _DELETION.search(evidence.operations[difference.request]) is not None
+
+
+def _has_history_name(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether a table is named like an audit trail."""
+    if difference.table == "transaction":  # SQLAlchemy-Continuum numbers its versions there.
+        return any(table.endswith("_version") for table in evidence.differing_tables)
+    return _HISTORY_TABLE.fullmatch(difference.table) is not None
+
+
+def _is_history(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether an audit trail differs. A table from which the next revision is read is none."""
+    return _has_history_name(difference, evidence) and not evidence.may_have_read(difference.table)
+
+
+def _is_session(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether sessions differ, although no request got in that is refused sequentially."""
+    return evidence.statuses_agree and _SESSION_TABLE.fullmatch(difference.table) is not None
+
+
+def _is_cache_flag(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether a response differs in a field that says whether it came from a cache."""
+    is_response = difference.request is not None and evidence.statuses_agree
+    return is_response and _CACHE_FIELD.fullmatch(difference.field) is not None
+
+
+def _is_duration(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether a measured time differs.
+
+    Waiting for the other request makes it longer. A total that was read and is too small has lost an update.
+    """
+    is_total = difference.part.startswith(MEMORY) or evidence.may_have_read(difference.table)
+    is_lost = difference.grade is Grade.STATE and is_total and difference.part in evidence.shorter
+    return difference.place in evidence.durations and not is_lost
+
+
+def _is_bookkeeping(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether a variable is named like a cache or a lock. A stale cache shows in the final reads."""
+    return is_bookkeeping_variable(difference.part)
+
+
+def is_bookkeeping_variable(part: str) -> bool:
+    """Return whether a piece of state is a variable whose name, apart from its module, suggests a cache."""
+    name = part.partition(".")[2]
+    return part.startswith(MEMORY) and BOOKKEEPING_VARIABLE.search(name) is not None
+
+
+DELETION = Excuse("deletion", "what is deleted twice is gone all the same", _is_double_deletion)
+HISTORY = Excuse(
+    "history", "an audit trail rightly records both requests", _is_history, shows_in_reads=True
+)
+EXCUSES = (
+    DELETION,
+    HISTORY,
+    Excuse("session", "only sessions differ, and no status", _is_session, shows_in_reads=True),
+    Excuse("cache flag", "the field only tells of a cache", _is_cache_flag),
+    Excuse("duration", "the number looks like a measured time", _is_duration, shows_in_reads=True),
+    Excuse("bookkeeping", "the variable is named like a cache, lock or log", _is_bookkeeping),
+)
+
+
+def excuses_under(rules: int, in_tests: bool = False) -> Sequence[Excuse]:
+    """Return the excuses of a version of the rules. Earlier ones differed under `pytest --demi-races`."""
+    if rules >= COMMON_RULES:
+        return EXCUSES
+    return (DELETION, replace(HISTORY, applies=_has_history_name)) if in_tests else (DELETION,)
+
+
+def find_excuse(
+    difference: Difference, evidence: Evidence, excuses: Sequence[Excuse]
+) -> Excuse | None:
+    """Return the first excuse that applies to a difference above a note."""
+    applying = (excuse for excuse in excuses if excuse.applies(difference, evidence))
+    return next(applying, None) if difference.grade > Grade.NOTE else None
+
+
+def lower(difference: Difference, excuse: Excuse | None) -> Difference:
+    """Return a difference as the note that an excuse makes of it, or unchanged without one."""
+    if excuse is None:
+        return difference
+    text = f"{difference.text} This is only a note, because {excuse.reason}."
+    return replace(difference, grade=Grade.NOTE, text=text)

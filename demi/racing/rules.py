@@ -1,0 +1,11 @@
+"""The versions of the rules by which a race is run and graded. A trace records its own in `rules`."""
+
+STRICT_RULES = 1
+"""Any difference from all sequential orders is a failure. Traces without the setting have these rules."""
+GRADED_RULES = 2
+"""The rules with grades, a random stream for each request, and stubs for outside services."""
+COMMON_RULES = 3
+"""The same excuses for every way of running an application, and one finding for each cause.
+
+Under them, all web services of a Compose file are started.
+"""

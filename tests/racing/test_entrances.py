@@ -1,0 +1,156 @@
+"""The applications of `project/applications.py` get the same grade from every command that can run them."""
+
+from __future__ import annotations
+
+import json
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from scratch_servers import scratch_server
+
+from demi.trace.codec import load
+
+pytest.importorskip("flask")
+pytestmark = pytest.mark.slow
+PROJECT = Path(__file__).with_name("project")
+with mock.patch.dict(sys.modules, stores=mock.Mock()):
+    TABLE = runpy.run_path(str(PROJECT / "applications.py"))["APPLICATIONS"]
+DATABASES = "sqlite", "postgres", "mariadb", "redis"
+FAILURES = "wrong state", "extra success", "error"
+URLS = {
+    "sqlite": "sqlite:///shop.db",
+    "postgres": "postgresql+psycopg://ann@localhost/shop",
+    "mariadb": "mysql+pymysql://ann@localhost/shop",
+    "redis": "redis://localhost:6379/0",
+}
+"""Under `demi fuzz` these are servers of demi's own, inside its simulated network."""
+RUNNERS = {
+    "pytest": "-m pytest -q --demi-races -W error::UserWarning check_applications.py",
+    "django": "manage.py test --testrunner demi.django_runner.RaceRunner check_applications",
+}
+ALWAYS_AS_PROCESSES = {
+    ("lost_update", "sqlite"),
+    ("coupon_used_twice", "postgres"),
+    ("audit_trail", "postgres"),
+    ("transaction_with_lock", "mariadb"),
+    ("get_then_set", "redis"),
+    ("session_counter", "redis"),
+}
+"""A search beside servers costs up to 20 CPU seconds, so CI takes turns with the other applications."""
+
+
+def needs(database):
+    return [] if database == "sqlite" else [pytest.mark.needs(database)]
+
+
+def run(folder, url, names, *arguments):
+    # With that file, `demi fuzz` would take the project for Django's and run its migrations.
+    ignored = None if "manage.py" in arguments else shutil.ignore_patterns("manage.py")
+    shutil.copytree(PROJECT, folder, ignore=ignored, dirs_exist_ok=True)
+    source = f"from applications import build\n\nURL = {url!r}\napp = build(URL, {names!r})\n"
+    (folder / "app.py").write_text(source)
+    plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "-p demi.pytest_plugin"}
+    done = subprocess.run(
+        [sys.executable, *arguments],
+        cwd=folder,
+        env=os.environ | plugins,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    print(done.stdout, done.stderr)
+    return done
+
+
+def grade_of(group):
+    return group.removeprefix("Serial/").partition(":")[0]
+
+
+def scratch_url(database, servers):
+    if database == "sqlite":
+        return URLS[database]
+    client = servers.enter_context(scratch_server(database))
+    if database == "postgres":
+        return f"postgresql+psycopg://ann@/shop?host={client[client.index('-h') + 1]}"
+    if database == "mariadb":
+        path = next(word for word in client if word.startswith("--socket=")).partition("=")[2]
+        return f"mysql+pymysql://root@localhost/shop?unix_socket={path}"
+    return f"unix://{client[-1]}"
+
+
+def test_the_table_has_right_and_wrong_applications_for_each_database():
+    assert len(TABLE) >= 30
+    for database in DATABASES:
+        grades = {entry.grade for entry in TABLE.values() if database in entry.databases}
+        assert grades >= {"wrong state", "extra success", "note", "clean"}
+
+
+@pytest.mark.parametrize(
+    ("runner", "database"),
+    [
+        pytest.param(
+            runner,
+            database,
+            marks=needs(database)
+            + [pytest.mark.sweep] * (runner == "django" and database != "redis"),
+        )
+        for runner in RUNNERS
+        for database in DATABASES
+    ],
+)
+def test_in_a_test_suite(tmp_path, runner, database):
+    if runner == "django":
+        pytest.importorskip("django")
+    expected = {name: entry.grade for name, entry in TABLE.items() if database in entry.databases}
+    with ExitStack() as servers:
+        done = run(tmp_path, scratch_url(database, servers), [*expected], *RUNNERS[runner].split())
+    found = dict.fromkeys(expected, ())
+    for trace in map(load, tmp_path.glob("traces/*.jsonl")):
+        name = trace.header.config["test"].rpartition("test_")[2]
+        found[name] += (grade_of(trace.violation.group),)
+    assert found == {name: () if grade == "clean" else (grade,) for name, grade in expected.items()}
+    assert done.returncode == 1 and f"{len(expected)} of {len(expected)} writing" in done.stdout
+
+
+def check_search(folder, name, database, *arguments):
+    options = "--seed", "1", "-j", "1", "--no-minimize"
+    done = run(folder, URLS[database], [name], "-m", "demi", "--json", "fuzz", *arguments, *options)
+    lines = map(json.loads, done.stdout.splitlines())
+    grades = [
+        grade_of(line["group"]) for line in lines if line["type"] in ("violation", "advisory")
+    ]
+    expected = TABLE[name].grade
+    worst = min(grades, key=[*FAILURES, "note"].index, default="clean")
+    assert (worst, done.returncode) == (expected, int(expected in FAILURES))
+    return done.stdout
+
+
+@pytest.mark.parametrize("name", [name for name in TABLE if "sqlite" in TABLE[name].databases])
+def test_inside_demi(tmp_path, name):
+    assert "runs inside demi" in check_search(tmp_path, name, "sqlite", "app:app", "-n", "16")
+
+
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(
+    ("name", "database"),
+    [
+        pytest.param(
+            name,
+            database,
+            marks=needs(database)
+            + [pytest.mark.sweep] * ((name, database) not in ALWAYS_AS_PROCESSES),
+        )
+        for name, entry in TABLE.items()
+        for database in entry.databases
+    ],
+)
+def test_as_processes(tmp_path, name, database):
+    target = f"{sys.executable} -m flask --app app run" if database == "sqlite" else "app:app"
+    assert "runs as a process" in check_search(tmp_path, name, database, target, "-n", "1")
