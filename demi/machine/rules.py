@@ -42,6 +42,10 @@ class Rules:
     """Processes get no TMPDIR."""
     reads_only_sdk_output: bool = False
     """Processes get no ANTITHESIS_OUTPUT_DIR, and an assertion counts only once a line feed follows."""
+    lacks_native_aio: bool = False
+    """`io_setup` fails with ENOSYS."""
+    lists_no_sockets: bool = False
+    """`/proc/net/tcp` and `/proc/net/tcp6` are empty."""
     blames_refused_programs: bool = False
     """A program that exits because demi has refused one of its system calls counts as crashed."""
     notes_failed_writes: bool = False
@@ -145,6 +149,8 @@ NEWEST = Rules()
 _VERSION_3 = Rules(
     machine=3,
     all_threads_nap=True,
+    lacks_native_aio=True,
+    lists_no_sockets=True,
     overlooks_ends_of_stalls=True,
     monitors_blocked_readers=True,
     merges_only_slow_ticks=True,

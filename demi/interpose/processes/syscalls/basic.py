@@ -392,7 +392,7 @@ _BY_THREAD = """
 """
 
 _OPTIONAL = """
-    io_uring_setup io_uring_enter io_uring_register io_setup userfaultfd perf_event_open bpf
+    io_uring_setup io_uring_enter io_uring_register io_pgetevents userfaultfd perf_event_open bpf
     pidfd_getfd futex_waitv openat2 fanotify_init landlock_create_ruleset unshare
     name_to_handle_at sched_setattr sched_getattr kcmp quotactl add_key request_key keyctl timer_create
 """

@@ -46,6 +46,7 @@ from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.syscalls.pipes import fifo, has_fifos, keep_fifo, open_fifo
 from demi.interpose.processes.syscalls.proc import NOWHERE, list_processes, translate
 from demi.interpose.processes.syscalls.refusals import refuse
+from demi.interpose.processes.syscalls.socket_tables import TCP_TABLES, write_tcp_table
 from demi.interpose.processes.syscalls.unix import find
 
 _WRITES = 1 | 2 | 0o100  # O_WRONLY, O_RDWR and O_CREAT
@@ -147,6 +148,8 @@ def _open_machine_file(thread: Thread, path: str, flags: int, register: int) -> 
     if path == OUTPUT_PATH and node.assertions is not None:
         output = node.assertions.create_file(node.name, node.room("assertions-"))
         return _open_instead(thread, register, output)
+    if path in TCP_TABLES and not node.network.rules.lists_no_sockets:
+        return _open_instead(thread, register, write_tcp_table(node, path))
     if path in RANDOM_DEVICES and not node.network.rules.host_shows_through:
         return give(thread, OpenFileDescription(RandomDevice(node), flags & os.O_ACCMODE), flags)
     return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None
