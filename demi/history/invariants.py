@@ -316,6 +316,11 @@ class Linearizable(_HistoryInvariant):
         keys, detail = self.check_events(keys, events)
         return ((progress, keys) if detail is None else memory), detail
 
+    def why_stopped(self, memory: Any) -> str:
+        """Return why a key is no longer checked in this run, or ""; see `StopsChecking`."""
+        has_given_up = any(key.sweep.lost for key in memory[1])
+        return "too many operations overlapped or had an unknown outcome" if has_given_up else ""
+
     def check_events(
         self, keys: tuple[_Key, ...], events: Sequence[tuple[str, ClientEvent]]
     ) -> tuple[tuple[_Key, ...], Detail | None]:

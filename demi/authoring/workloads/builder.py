@@ -6,6 +6,7 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Unpack
@@ -20,7 +21,7 @@ from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.ledger import CLIENT, Ledger, LedgerReader
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External
-from demi.core.invariant import Detail, View
+from demi.core.invariant import Detail, Memory, View
 from demi.history.cycles import LEVELS
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.processes.program import Server, split_command, unknown_names
@@ -263,6 +264,25 @@ def _make_crash_all(
 _SCENARIOS = {"isolate": _make_isolate, "crash_all": _make_crash_all}
 
 
+@dataclass(frozen=True, slots=True)
+class _Consistency:
+    """The invariant that the ledger has no anomaly. Its memory is why the checker has given up, if so."""
+
+    read: Callable[[View], Ledger]
+    name: str = "consistent"
+    doc: str = "What the clients read is explained by what they have written."
+
+    def start(self) -> Memory:
+        return ""
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        ledger = self.read(view)
+        return ledger.why_stopped(), ledger.anomaly
+
+    def why_stopped(self, memory: Memory) -> str:
+        return str(memory)
+
+
 def _add_checks(
     target: TargetBuilder, reader: LedgerReader[Any], seconds: Mapping[str, float]
 ) -> None:
@@ -279,10 +299,7 @@ def _add_checks(
     def serves_every_operation(view: View) -> str | None:
         return read(view).find_unready()
 
-    @target.invariant
-    def consistent(view: View) -> Detail | None:
-        """What the clients read is explained by what they have written."""
-        return read(view).anomaly
+    target.check(_Consistency(read))
 
     @target.eventually(within=seconds["recovery"])
     def nothing_lost(view: View) -> Detail | None:

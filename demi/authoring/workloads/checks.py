@@ -208,6 +208,9 @@ class RegisterChecker(_Checker):
     def end(self, call: Call) -> Detail | None:
         return self._check(call, _EVENT_TYPES[call.status], call.result)
 
+    def why_stopped(self) -> str:
+        return self._invariant.why_stopped(((), self._keys))
+
     def _check(self, call: Call, kind: str, value: object) -> Detail | None:
         event = history.ClientEvent(call.server, kind, call.name, value, call.arguments[0])
         self._keys, anomaly = self._invariant.check_events(self._keys, [(call.server, event)])

@@ -90,6 +90,10 @@ class Ledger:
         """Note that an operation has ended, and return the anomaly that it shows, if any."""
         return None
 
+    def why_stopped(self) -> str:
+        """Return why the checker has given up on this run, or an empty string."""
+        return ""
+
     def find_loss(self) -> Detail | None:
         """Return an acknowledged write that is missing now, but may still appear."""
         return None

@@ -146,3 +146,14 @@ def test_values_may_come_back_as_text(result):
 def test_other_results_are_malformed(result):
     with pytest.raises((TypeError, ValueError)):
         to_ranges(result)
+
+
+@pytest.mark.slow
+def test_a_register_checker_that_gives_up_says_so():
+    servers = [f"n{number}" for number in range(25)]
+    checker = CHECKERS["register"](servers, Promises())
+    for value, server in enumerate(servers):
+        checker.add_line(f'{server} write("k1", {value}) begins')
+    assert not checker.why_stopped()
+    checker.add_line('n0 write("k1", 0) ok')
+    assert checker.why_stopped()
