@@ -78,9 +78,14 @@ def _is_history(difference: Difference, evidence: Evidence) -> bool:
     return _has_history_name(difference, evidence) and not evidence.may_have_read(difference.table)
 
 
+def is_session_table(table: str) -> bool:
+    """Return whether a table, or a pattern of Redis keys, is named like a store of sessions."""
+    return _SESSION_TABLE.fullmatch(table) is not None
+
+
 def _is_session(difference: Difference, evidence: Evidence) -> bool:
     """Return whether sessions differ, although no request got in that is refused sequentially."""
-    return evidence.statuses_agree and _SESSION_TABLE.fullmatch(difference.table) is not None
+    return evidence.statuses_agree and is_session_table(difference.table)
 
 
 def _is_cache_flag(difference: Difference, evidence: Evidence) -> bool:

@@ -17,10 +17,9 @@ from demi.racing.schedules import Schedule, Step
 from demi.racing.search import Suspect
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.trace.model import Trace
-from demi.webapp.scenes.messages import StaleWorkerError
 from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.preemptions import Preemptions, find_schedule
-from demi.webapp.scenes.racing_request import Access, statement_texts
+from demi.webapp.scenes.racing_request import Access, check_repetition
 from demi.webapp.scenes.world import SceneWorld
 
 
@@ -74,8 +73,7 @@ class SceneBackend:
             before_stop = preemptions[0][1] if preemptions[0][0] == first else 0
             expected = self._sequential[first].accesses_of(first)
             own = [access for access in accesses if access.request == first]
-            if statement_texts(own[:before_stop]) != statement_texts(expected[:before_stop]):
-                raise StaleWorkerError
+            check_repetition(expected, own, before_stop)
 
     def check(self, scenario: Scenario, run: ServiceRun) -> list[Finding]:
         """Return the findings of a concurrent run."""

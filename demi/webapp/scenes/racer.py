@@ -16,6 +16,7 @@ from demi.history.report_rows import REQUEST
 from demi.history.serial import OTHERS
 from demi.racing.checker import INVARIANT
 from demi.racing.confirm import confirm
+from demi.racing.excuses import is_session_table
 from demi.racing.search import RaceSearch, Suspect
 from demi.trace.codec import encode
 from demi.trace.model import Trace
@@ -39,11 +40,13 @@ from demi.webapp.scenes.partners import (
     find_partners_in_test,
     make_donor,
 )
-from demi.webapp.scenes.racing_request import Access, statement_texts
+from demi.webapp.scenes.racing_request import Access, check_repetition
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.spool import spool_race
 
 MAX_WARM_UPS = 3
+MAX_CACHES = 3
+"""How often a scene begins again because its workers turn out to cache further tables."""
 MAX_REPEATS = 12
 """The highest limit that is looked for."""
 PARTNERS_IN_TEST = 2
@@ -73,15 +76,22 @@ class Racer:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
         self._scene, self._report = scene, report
         pairs_before = report.pairs
-        try:
-            with scene.workers.reusing(True):
-                self._race_scene()
-        except DemiError:
-            if not scene.workers.has_reused:
-                raise
-            # The application may keep state in its process, so each run needs new workers.
-            report.pairs = pairs_before
-            self._race_scene()
+        workers = scene.workers
+        for _ in range(MAX_CACHES + 1):
+            try:
+                with workers.reusing(True):
+                    return self._race_scene()
+            except DemiError as error:
+                if not workers.has_reused:
+                    raise
+                report.pairs = pairs_before
+                cached = error.cached_tables if isinstance(error, StaleWorkerError) else frozenset()
+            if not cached:
+                break
+            workers.cached_tables |= cached
+        # The application may keep state in its process, so each run needs new workers.
+        workers.cached_tables = frozenset()
+        return self._race_scene()
 
     def _race_scene(self) -> None:
         """Check that the request works on the copy, and race it against itself and against other requests."""
@@ -91,10 +101,15 @@ class Racer:
         )
         twice = own.sequential((0, 1))
         self._check_copy(twice)
-        if scene.workers.may_reuse and _outline(own.sequential((0, 1), OTHERS[0])) != _outline(
-            twice
-        ):
-            raise StaleWorkerError
+        if self._donors and _only_renews_session(twice):
+            reason = "it writes only a session, and is answered the same when it is repeated"
+            report.skips.add(Skip(reason, scene.observed.request.operation))
+            return
+        if scene.workers.may_reuse:
+            again = own.sequential((0, 1), OTHERS[0])
+            if _statuses(again) != _statuses(twice):
+                raise StaleWorkerError
+            check_repetition(twice.accesses, again.accesses)
         if warmed := self._race_itself(own, twice):
             self._race_at_limit(warmed)
             self._race_partners(warmed)
@@ -105,11 +120,13 @@ class Racer:
 
     def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
         """Return the pair of the scene's request and a partner, with the start state of `like` if given."""
-        start = (
-            like.start
-            if like
-            else build_start_state(self._scene, config.warm_tables, config.repeats)
-        )
+        # New workers build the start state, as in a replay, so that it also serves to prove a finding.
+        with self._scene.workers.reusing(False):
+            start = (
+                like.start
+                if like
+                else build_start_state(self._scene, config.warm_tables, config.repeats)
+            )
         return Pair(self._scene, start, partner, config, self._accepted)
 
     def _skip(self, reason: str) -> None:
@@ -274,7 +291,7 @@ class Racer:
 
     def _renew(self, pair: Pair) -> Pair:
         """Return an equal pair that makes its sequential runs anew."""
-        fresh = self._pair(pair.partner, pair.config)
+        fresh = self._pair(pair.partner, pair.config, like=pair)
         fresh.adopt_repetitions(pair)
         return fresh
 
@@ -313,12 +330,19 @@ def _without_requests(trace: Trace) -> Trace:
     return replace(trace, footer=replace(trace.footer, violation=violation))
 
 
-def _outline(record: RunRecord) -> tuple[list[int], list[str]]:
-    """Return a run's response statuses and statement texts, which must be the same on reused and on new
-    workers.
+def _statuses(record: RunRecord) -> list[int]:
+    """Return the statuses of a run's responses."""
+    return [response.status for response in record.responses.values()]
+
+
+def _only_renews_session(twice: RunRecord) -> bool:
+    """Return whether a race of a request could show no more than a note.
+
+    A request that is refused when it is repeated, like one that uses up a code, may get in twice.
     """
-    statuses = [response.status for response in record.responses.values()]
-    return statuses, statement_texts(record.accesses)
+    written = twice.writes_of(0) | twice.writes_of(1)
+    has_effects = any(response.effects for response in twice.responses.values())
+    return all(map(is_session_table, written)) and len({*_statuses(twice)}) == 1 and not has_effects
 
 
 def _succeeds(record: RunRecord, request: int) -> bool:

@@ -44,16 +44,11 @@ class Access:
     """The tables that its transaction had written or locked before."""
 
 
-def statement_texts(accesses: Sequence[Access]) -> list[str]:
-    """Return the statements without their values, by which two runs can be compared."""
-    return [access.statement.text for access in accesses]
-
-
 def check_repetition(
     expected: Sequence[Access], seen: Sequence[Access], count: int | None = None
 ) -> None:
     """Raise StaleWorkerError unless two runs agree in their statements, or in the first `count`."""
-    texts = statement_texts(expected), statement_texts(seen)
+    texts = [[access.statement.text for access in run] for run in (expected, seen)]
     if texts[0][:count] == texts[1][:count]:
         return
     in_both = set(texts[0]) & set(texts[1])
