@@ -15,6 +15,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from demi.core.events import Kind
+from demi.machine.tcp import ACCEPTED, CONNECT
+from demi.render.timeline import STREAM_ENDS
 from demi.render.value_story import (
     NUMBERS,
     cited_values,
@@ -34,7 +36,9 @@ ENDING_SHARE = 0.9
 """A frequent line that still appears after this share of the run is shown again there."""
 MAX_VALUE_LENGTH = 24
 
-_DATE_AND_HOUR = re.compile(r"^\W?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:(\d\d:\d\d(?:[.,]\d{1,3})?)\S*")
+_DATE_AND_HOUR = re.compile(
+    r"^(?:\[\d+\] )?\W?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:(\d\d:\d\d(?:[.,]\d{1,3})?)\S*"
+)
 
 
 class Note(NamedTuple):
@@ -63,7 +67,13 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
         writer = f"{find_writer(trace)}: "
         told = {note.text for note in story}
         logged = _note_log_lines(trace.entries, first_fault, set())
-        logged = [note for note in logged if not note.text.startswith(writer)]
+        # That connections break and come back is told by the faults themselves.
+        logged = [
+            note
+            for note in logged
+            if not note.text.startswith(writer)
+            and trace.entries[note.step - 1].name.label not in (CONNECT, ACCEPTED, *STREAM_ENDS)
+        ]
         notes += [note for note in logged if note.step >= first_fault and note.text not in told]
         notes, most = story + notes, len(story) + MAX_NOTES_BESIDE_STORY
     else:

@@ -32,15 +32,14 @@ from demi.machine.disk import CRASHES
 from demi.minimizer.engine import Asking, Plans, Questioning
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
+from demi.minimizer.recovery import UntilRecovered, find_obligations
 from demi.scheduler.run_log import is_fault, is_repair
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.deviate import Chosen, Scheduled
+from demi.scheduler.strategies.deviate import Chosen
 from demi.scheduler.strategies.roles import rename_nodes
 
 PAUSE_SECONDS = 0.8
 """The least time without inputs or faults that separates two episodes."""
-CALM_SECONDS, CALM_CHECK_SECONDS = 4.5, 0.5
-"""A candidate for a hang passes once nothing has been owed for so long, which is tested so often."""
 IDLE_START_SECONDS = 4.0
 """A candidate whose first event comes more than so much later than in the best run is moved forward."""
 LONG_RUN_GROUPS = 16
@@ -57,7 +56,7 @@ Group = tuple[Chosen, ...]
 """Events that are removed together: a fault and its repair, or one event alone."""
 
 
-class ByRole(Scheduled):
+class ByRole(UntilRecovered):
     """A strategy that replays planned inputs and faults, and redirects them so that they hit the node
     that now has the recorded role. Roles are judged by which node is busiest at the start of each
     episode.
@@ -83,38 +82,22 @@ class ByRole(Scheduled):
         is_owed: Callable[[View], bool] | None = None,
     ) -> None:
         """Compute the virtual time at which the run ends, and find the event that starts each episode."""
-        super().__init__(plan, steps)
+        super().__init__(plan, steps, is_owed)
         self._deadline = max((event.moment[0] for event in plan), default=0.0) + patience
         self._peers, self._fixed, self._rotation = peers, fixed, rotation
         drawn = [event for event in plan if event.name not in fixed]
         self._starts = [episode[0][0].name for episode in episodes_of(drawn)]
-        self._is_owed = is_owed
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Reset the renaming of nodes and the numbering of inputs for a new run."""
         self._names = {name: name for name in world.names}
         self._counts = Counter(name.rpartition("#")[0] for name in self._fixed)
-        self._owed_at = self._checked_at = 0.0
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """Return the next event, or None once the plan is finished and the system has recovered, or
-        `patience` has run out.
-        """
-        now = now_of(self._world)
-        if self._at < len(self._events):
-            self._owed_at = now
-        elif now > self._deadline or self._has_recovered(now):
-            return None
-        return super().choose(enabled, last)
-
-    def _has_recovered(self, now: float) -> bool:
-        if self._is_owed is None or now < self._checked_at + CALM_CHECK_SECONDS:
-            return False
-        self._checked_at = now
-        if self._is_owed(self._world.observe()):
-            self._owed_at = now
-        return now - self._owed_at >= CALM_SECONDS
+        """Return the next event, or None once the plan is finished and `patience` has run out."""
+        is_over = self._at >= len(self._events) and now_of(self._world) > self._deadline
+        return None if is_over else super().choose(enabled, last)
 
     def _adapt(self, planned: Chosen) -> Chosen:
         """Return a planned input or fault with its nodes renamed and its id renumbered. The renaming is
@@ -245,7 +228,7 @@ class _Remover:
         items = number((*profile.prefix, *profile.postfix))
         self._fixed = frozenset(item.id for item in items if isinstance(item, External))
         self._tried: set[tuple[object, ...]] = set()
-        self._is_owed = _find_obligation(problem)
+        self._is_owed = find_obligations(problem)
 
     def _drawn(self) -> list[Chosen]:
         """Return the best run's randomly generated inputs and faults. Scheduling deviations are left out,
@@ -385,21 +368,3 @@ def _as_one_group(pair: Group) -> Group:
     return fault, *(
         replace(e, choice=replace(e.external, group=group)) for e in repairs if e.external
     )
-
-
-def _find_obligation(problem: Problem) -> Callable[[View], bool] | None:
-    """Return a test for whether any obligation is open, if the best run violates one whose being open
-    does not depend on the past.
-    """
-    for invariant in problem.subject.invariants:
-        is_violated = invariant.name == problem.first.violation.invariant
-        if (
-            is_violated
-            and hasattr(invariant, "deferred_verdict")
-            and not getattr(invariant, "premise", None)
-        ):
-            obligations = [
-                one for one in problem.subject.invariants if hasattr(one, "deferred_verdict")
-            ]
-            return lambda view: any(one.check(view, None)[0] is not None for one in obligations)
-    return None

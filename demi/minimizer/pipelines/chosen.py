@@ -53,6 +53,7 @@ from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simpl
 from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
+from demi.minimizer.recovery import UntilRecovered, find_obligations
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.lenient import Lenient
@@ -398,7 +399,7 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
-    best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
+    best, events, follow = problem.best, problem.best.moments, _scheduled(problem, is_exact=True)
     whole = problem.ended(problem.attempt(follow(events)))
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
@@ -425,11 +426,15 @@ def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
     return sorted(events, key=lambda one: one.moment)
 
 
-def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
-    """Return a function that builds the strategy for replaying a list of chosen events."""
+def _scheduled(problem: Problem, is_exact: bool = False) -> Callable[[Sequence[Chosen]], Scheduled]:
+    """Return a function that builds the strategy for replaying a list of chosen events. Unless
+    `is_exact`, a long run ends when it has recovered.
+    """
     steps = len(problem.first.plan)
     if steps > LONG_RUN_STEPS:
         steps = int(LONG_RUN_SLACK * len(problem.best.plan)) + LONG_RUN_STEPS // 2
+        if not is_exact and (is_owed := find_obligations(problem)):
+            return lambda events: UntilRecovered(events, steps, is_owed)
     return lambda events: Scheduled(events, steps)
 
 
