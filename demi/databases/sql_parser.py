@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator
+from importlib import import_module
 from typing import Any
 
 Tables = tuple[list[str], list[tuple[str, str]]]
@@ -22,9 +23,16 @@ _REWRITES = [
         (r"""\b(SELECT (?:DISTINCT )?)(?:["`]?\w+["`]?\.["`]?\w+["`]?(?: AS \S+)?, )+""", r"\1"),
     )
 ]
+_DIALECTS = ("postgres", "mysql", "sqlite")
 _BRACKETED_NAME = re.compile(r"[ .(]\[\w[^]]*]")
 _SYSTEM_SCHEMAS = ("pg_catalog", "information_schema", "performance_schema")
 _SYSTEM_TABLE = re.compile(r"pg_|sqlite_|dual$")
+
+
+def load_parser() -> None:
+    """Import sqlglot and its dialects now, before a test can replace the file system."""
+    for dialect in _DIALECTS:
+        import_module(f"sqlglot.dialects.{dialect}")
 
 
 def parse_tables(text: str) -> Tables | None:
@@ -35,7 +43,7 @@ def parse_tables(text: str) -> Tables | None:
     is_replace = text[:7].upper() == "REPLACE"
     for pattern, replacement in _REWRITES:
         text = pattern.sub(replacement, text)
-    dialects = ["postgres", "mysql", "sqlite"]
+    dialects = list(_DIALECTS)
     if "`" in text or _BRACKETED_NAME.search(text):
         dialects.insert(0, dialects.pop(1 if "`" in text else 2))
     # sqlglot warns of what it does not know, and the log belongs to the user's tests.

@@ -113,7 +113,9 @@ def _parse_text(text: str) -> Statement:
     """Describe SQL without values, of which an application has few kinds."""
     pieces = re.findall(r'(?:"[^"]*"|`[^`]*`|[^;])+', text) or [""]
     parts = [_parse_statement(piece.strip()) for piece in pieces]
-    main = max(parts, key=lambda part: (bool(part.writes), bool(part.tables)))
+    main = max(
+        parts, key=lambda part: (bool(part.writes), bool(part.tables), part.verb in _QUERIES)
+    )
     if not main.tables:
         return replace(main, calls=guess_calls(text) if main.verb in _QUERIES else frozenset())
     return Statement(

@@ -131,7 +131,12 @@ def assert_denied(copy, statements):
 
 @pytest.mark.slow
 def test_the_mysql_server_itself_confines_the_account(mariadb):
-    with closing(make_copy(mariadb, "admin")) as copy:
+    mariadb.run(  # These are the least rights that the manual asks for.
+        "create user least@localhost; grant create user, process on *.* to least@localhost;"
+        r" grant all on `demi\_scene\_%`.* to least@localhost with grant option;"
+        " grant all on original.* to least@localhost"
+    )
+    with closing(make_copy(mariadb, "least")) as copy:
         similar = copy.name.replace("_", "x")
         assert_denied(
             copy,

@@ -1,8 +1,13 @@
 """A lost update is found behind each feature of a schema, or the skip names the feature."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+
+from demi.databases import drivers, model
+from demi.databases.postgres.copy import PostgresCopy
+from demi.databases.postgres.snapshot import snapshot_postgres
 
 from .cases import CORRECT, READ, TABLE, WRITE, Case, race
 
@@ -181,3 +186,27 @@ def test_postgres_with_passwords_and_sessions_that_serve_several_runs(
     finally:
         rules.write_text(before)
         postgres.run("select pg_reload_conf();")
+
+
+@pytest.mark.parametrize("driver", drivers.DRIVERS[model.POSTGRES])
+def test_each_driver_can_copy_and_restore(postgres, monkeypatch, driver):
+    pytest.importorskip(driver)
+    monkeypatch.setitem(drivers.DRIVERS, model.POSTGRES, (driver,))
+    features = "materialized", "tenant_policy", "in_rule", "set_role"
+    extras = "".join(POSTGRES[name].schema.removeprefix(TABLE) for name in features)
+    postgres.create("drivers", f"{TABLE} create table orders (n int); {extras}", "admin")
+    address = model.Address(model.POSTGRES, "drivers", postgres.socket, 5432, "admin")
+    with closing(drivers.OwnConnection(address, "drivers")) as own:
+        snapshot = snapshot_postgres(address, own.query, False)
+    with closing(PostgresCopy(snapshot)) as copy:
+        assert copy.login and not copy.missing and not copy.can_be_kept
+        for _ in range(2):
+            copy.restore(snapshot)
+            assert copy.read(copy.tables) == {
+                "drivers_stock": [{"id": 1, "n": 7}],
+                "m": [{"id": 1, "n": 5}],
+                "orders": [],
+            }
+            copy.query("insert into orders values (1)")
+            assert copy.changed_tables() == ["orders"]
+    assert not postgres.leftovers()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
+from demi.databases.sql_parser import load_parser
 from demi.webapp.accepted import load_accepted
 from demi.webapp.outside.rules import load_rules
 from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
@@ -29,6 +30,7 @@ def _install_hooks(recorder: Recorder) -> None:
 
         hook_connections(module)
 
+    load_parser()
     sqlite_hooks.install()
     hooks = ClientHooks(recorder).by_module() | {
         "django.db.backends.utils": django_hooks.hook_cursors,
