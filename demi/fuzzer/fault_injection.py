@@ -111,7 +111,7 @@ class FaultTally:
 
     alike: int = 0
     left: int = 0
-    record: Exercise = field(default_factory=Exercise)
+    record: Exercise = field(default_factory=Exercise, compare=False)
     """What the run without faults has exercised, and whether any fault followed."""
 
 
