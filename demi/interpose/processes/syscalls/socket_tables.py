@@ -15,7 +15,10 @@ from demi.interpose.processes.syscalls.sockets import INET, INET6, Socket, pack_
 from demi.machine import tcp
 
 TCP_TABLES = {"/proc/net/tcp": INET, "/proc/net/tcp6": INET6}
-_HEADING = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
+_HEADING = (
+    "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid"
+    "  timeout inode\n"
+)
 _STATES = {tcp.ESTABLISHED: 1, tcp.SYN_SENT: 2, tcp.FIN_WAIT: 5, tcp.CLOSE_WAIT: 8, tcp.LISTEN: 10}
 
 
