@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from demi.core.events import Kind
-from demi.machine.tcp import ACCEPTED, CONNECT
+from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.render.timeline import STREAM_ENDS
 from demi.render.value_story import (
     NUMBERS,
@@ -36,6 +36,7 @@ ENDING_SHARE = 0.9
 """A frequent line that still appears after this share of the run is shown again there."""
 MAX_VALUE_LENGTH = 24
 
+_CONNECTION_LABELS = CONNECT, ACCEPTED, RESET, *STREAM_ENDS
 _DATE_AND_HOUR = re.compile(
     r"^(?:\[\d+\] )?\W?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:(\d\d:\d\d(?:[.,]\d{1,3})?)\S*"
 )
@@ -72,7 +73,7 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
             note
             for note in logged
             if not note.text.startswith(writer)
-            and trace.entries[note.step - 1].name.label not in (CONNECT, ACCEPTED, *STREAM_ENDS)
+            and trace.entries[note.step - 1].name.label not in _CONNECTION_LABELS
         ]
         notes += [note for note in logged if note.step >= first_fault and note.text not in told]
         notes, most = story + notes, len(story) + MAX_NOTES_BESIDE_STORY
