@@ -35,6 +35,8 @@ class Cause:
     """The tables on which the requests race."""
     statements: Sequence[Statement]
     """What shows the race, in the order of execution. Shared wrappers are gone from the stacks."""
+    write: str = ""
+    """If the headline names something else than the table of the stale write: the same for that table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,8 +109,17 @@ def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]
 def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
     """Return the cause that a stale write is."""
     place = name_sources([source_of(write.frames[0])])
-    headline = f"{anomaly.title}: {TABLE}{write.table} in {place}"
-    return _cause(headline, anomaly, [write.table], write.wrappers)
+    name = f"{anomaly.title}: {TABLE}{write.table} in {place}"
+    # The headline and the sentence below it must speak of the same thing.
+    ordered = sorted(
+        anomaly.differences, key=lambda entry: (-entry.grade, entry.table != write.table)
+    )
+    if not anomaly.is_accepted:
+        anomaly = replace(anomaly, differences=tuple(ordered))
+    cause = _cause(name, anomaly, [write.table], write.wrappers)
+    if ordered[0].grade is Grade.STATE and ordered[0].table != write.table:
+        return replace(cause, headline=f"{anomaly.title}: {ordered[0].part} in {place}", write=name)
+    return cause
 
 
 def _name_by_all_writes(anomaly: Anomaly) -> str:

@@ -42,7 +42,7 @@ class Finding:
 class CapturedRequests:
     """How the findings in a project's tests differ from those for generated requests.
 
-    Their fingerprint is their headline, since a test's race is the same under all operations.
+    Their fingerprint names the racing line, since a test's race is the same under all operations.
     """
 
     names: tuple[str, ...]
@@ -149,6 +149,7 @@ class RaceChecker:
             advice = re.sub(r"(?m)^operations = .*\n", "", self._accepted.advice_on(anomaly))
         severity = Severity.NOTE if anomaly.grade is Grade.NOTE else Severity.FAILURE
         by_operations = captured is None and anomaly.grade > Grade.NOTE
+        key = whole.operations_key if by_operations else cause.write or cause.headline
         wrong = {entry.table for entry in anomaly.differences if entry.grade > Grade.NOTE}
         text = anomaly.text
         if (
@@ -160,12 +161,12 @@ class RaceChecker:
         detail = Detail(
             captured.names if captured else (),
             text,
-            whole.operations_key if by_operations else cause.headline,
+            key,
             rows=tuple(rows),
             severity=Severity.ACCEPTED if anomaly.is_accepted else severity,
             rank=int(anomaly.grade),
             advice=advice,
-            group=cause.headline if by_operations else "",
+            group=cause.headline if cause.headline != key else "",
         )
         return Finding(
             whole.scenario,

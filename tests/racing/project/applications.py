@@ -25,8 +25,8 @@ def application(grade, databases, *schema):
 
 
 def table(name, columns, row=""):
-    create = f"CREATE TABLE {name} ({columns})"
-    return [create, f"INSERT INTO {name} VALUES ({row})"] if row else [create]
+    create = [f"DROP TABLE IF EXISTS {name}", f"CREATE TABLE {name} ({columns})"]
+    return [*create, f"INSERT INTO {name} VALUES ({row})"] if row else create
 
 
 def number(name, value=0):
