@@ -167,8 +167,9 @@ def audit_trail(db):
     return {}
 
 
-@application(NOTE, SQLITE, *table("user_sessions", "name varchar(20)"))
+@application(NOTE, SQLITE, *number("logins"), *table("user_sessions", "name varchar(20)"))
 def second_session(db):
+    db("UPDATE logins SET n = n + 1 WHERE id = 1")
     if not db("SELECT 1 FROM user_sessions WHERE name = 'ann'"):
         db("INSERT INTO user_sessions VALUES ('ann')")
     return {}
@@ -266,6 +267,7 @@ def bounded_list(redis):
 @application(NOTE, REDIS)
 def session_counter(redis):
     redis.set("session:7", int(redis.get("session:7") or 0) + 1)
+    redis.incr("visits")
     return {}
 
 
