@@ -334,7 +334,7 @@ def _make_runs(
     job: HuntJob, memory: HuntMemory | None, before: HuntResult | None
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make runs until enough violations are found or the budget is spent."""
-    from demi.fuzzer.record import records_in_workers
+    from demi.fuzzer.record import draft_found, records_in_workers
 
     yield SearchStarted(job)
     subject, seconds = job.subject, job.seconds
@@ -357,7 +357,7 @@ def _make_runs(
         inline=job.inline,
         cover=job.counts_coverage,
         look=job.stop_if_inconclusive,
-        records=records_in_workers(subject),
+        draft=draft_found if records_in_workers(subject) else None,
         engine=workers,
         before=before or NOTHING,
         settled=memory.save_checkpoint if memory is not None and job.saves_checkpoints else None,

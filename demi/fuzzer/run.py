@@ -51,6 +51,7 @@ from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.novelty import RepetitionLimiter
 from demi.scheduler.workers import Killed, TaskEngine, Workers
+from demi.trace.model import Trace
 
 BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
 GROWTH = 4  # a block has at most so many times the runs of the one before it
@@ -62,6 +63,8 @@ STARTING = "starting up"
 KEY = "ProcessDied"  # its violations are `crash/ProcessDied`
 Yielded = TypeVar("Yielded")
 Answer = TypeVar("Answer")
+Draft = Callable[[Subject, FuzzPlan, FoundRun], Trace]
+"""Records a violating run once more, without confirming it."""
 
 
 class RunSpan(NamedTuple):
@@ -126,7 +129,7 @@ def search(
     before: HuntResult = NOTHING,
     settled: Callable[[HuntResult], None] | None = None,
     look: bool = False,
-    records: bool = False,
+    draft: Draft | None = None,
 ) -> Generator[HuntProgress, None, HuntResult]:
     """Execute runs 0 to `runs - 1` of a random search, yielding progress and returning the result.
 
@@ -144,7 +147,7 @@ def search(
         settled: Called every few seconds, and on an early end, with a result that can serve as
             `before`.
         look: End early if the first runs show that more of them cannot find anything.
-        records: Let the local workers record what they have found, since they have the checkpoints.
+        draft: With it, the local workers record what they have found, since they have the checkpoints.
     """
     set_phase(STARTING)
     campaign = BlockTally(runs, keep, plan.each, before, look, plan.steps)
@@ -154,8 +157,8 @@ def search(
     if engine is None and workers <= 1 and inline:
         working = _run_in_process(make, plan, campaign, seconds, cover)
     else:
-        here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover))
-        working = _run_in_workers(here, plan, campaign, seconds, records and engine is None)
+        here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover, draft))
+        working = _run_in_workers(here, plan, campaign, seconds, bool(draft) and engine is None)
     try:
         with closing(working):
             for now in working:
@@ -276,7 +279,7 @@ def _next_span(
 
 
 def blocks(
-    subject: Subject, plan: FuzzPlan, keep: int, cover: bool = False
+    subject: Subject, plan: FuzzPlan, keep: int, cover: bool = False, draft: Draft | None = None
 ) -> Callable[[RunSpan], Block]:
     """Return the function with which a worker executes blocks."""
     coverage = Coverage(subject.world) if cover else None
@@ -284,14 +287,12 @@ def blocks(
     def work(span: RunSpan) -> Block:
         """Execute a range of runs, and return their block of results."""
         block = Block(span.first, span.last, span.first)
-        if span.found is None:
+        if span.found is None or draft is None:
             fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
             return block
-        from demi.fuzzer.record import draft_found
-
         try:
             with in_phase("recording the violation"):
-                block.found = [replace(span.found, draft=draft_found(subject, plan, span.found))]
+                block.found = [replace(span.found, draft=draft(subject, plan, span.found))]
         except DemiError as error:
             block.error = error
         return block
