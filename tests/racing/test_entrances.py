@@ -35,15 +35,16 @@ RUNNERS = {
     "pytest": "-m pytest -q --demi-races -W error::UserWarning check_applications.py",
     "django": "manage.py test --testrunner demi.django_runner.RaceRunner check_applications",
 }
+ALWAYS_INSIDE_DEMI = {
+    *("atomic_increment", "unhandled_conflict", "coupon_used_twice"),
+    *("column_named_elapsed", "table_named_revisions", "audit_trail"),
+}
 ALWAYS_AS_PROCESSES = {
     ("lost_update", "sqlite"),
-    ("coupon_used_twice", "postgres"),
     ("audit_trail", "postgres"),
-    ("transaction_with_lock", "mariadb"),
     ("get_then_set", "redis"),
-    ("session_counter", "redis"),
 }
-"""A search beside servers costs up to 20 CPU seconds, so CI takes turns with the other applications."""
+"""Each search costs from 3 to 20 CPU seconds, so CI takes turns with the other applications."""
 
 
 def needs(database):
@@ -132,7 +133,14 @@ def check_search(folder, name, database, *arguments):
     return done.stdout
 
 
-@pytest.mark.parametrize("name", [name for name in TABLE if "sqlite" in TABLE[name].databases])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.sweep] * (name not in ALWAYS_INSIDE_DEMI))
+        for name, entry in TABLE.items()
+        if "sqlite" in entry.databases
+    ],
+)
 def test_inside_demi(tmp_path, name):
     assert "runs inside demi" in check_search(tmp_path, name, "sqlite", "app:app", "-n", "16")
 

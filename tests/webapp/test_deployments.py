@@ -98,6 +98,7 @@ def test_a_second_service_at_the_same_port_is_raced_and_checked_again(project):
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "redis")
+@pytest.mark.sweep_after(1)
 @pytest.mark.parametrize(
     ("options", "code", "unchecked"), [((), 5, ["orders"]), (("--skip", "orders"), 0, [])]
 )
