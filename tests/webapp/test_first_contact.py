@@ -200,7 +200,7 @@ def test_a_command_gets_the_server_of_its_driver_only_if_it_connects(connects, t
     if connects:
         assert_found_and_replays(tmp_path, result, command)
     else:
-        assert result[0] == 0, result
+        assert result[0] == 5, result  # Its request does nothing.
 
 
 def test_an_import_that_never_ends_is_ended_by_the_time_limit(tmp_path):
