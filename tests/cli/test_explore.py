@@ -375,7 +375,7 @@ async def buy():
 @pytest.mark.slow
 def test_an_exploration_whose_inputs_fail_says_so(demi: Demi) -> None:
     done = demi("explore", demi.write("shop.py", FAILING), "--items", 1)
-    assert done.code == 0
+    assert done.code == 5
     assert "default schedule, an input raised ValueError: no such item" in " ".join(
         done.out.split()
     )

@@ -247,9 +247,10 @@ def endless(demi: Demi, workers: int) -> subprocess.Popen[str]:
     assert hunt.stderr is not None
     runs = 0
     while runs < ENOUGH:
-        progress = re.match(r"fuzz toy  ([\d ]+) runs", hunt.stderr.readline())
-        assert progress is not None, "the first lines are those of the progress"
-        runs = int(progress[1].replace(" ", ""))
+        line = hunt.stderr.readline()
+        assert line, "the search has ended by itself"
+        if progress := re.match(r"fuzz toy  ([\d ]+) runs", line):  # or it announces a violation
+            runs = int(progress[1].replace(" ", ""))
     return hunt
 
 
