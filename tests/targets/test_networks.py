@@ -76,7 +76,7 @@ def test_the_document_has_these_numbers() -> None:
         assert [*csv.reader(file)] == [papers.HEAD, *rows]
 
 
-@pytest.mark.sweep_after(1)
+@pytest.mark.sweep_after(0)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "bug"),
@@ -189,7 +189,7 @@ def test_one_packet_arrives_whatever_fails(bug: str, circle: int) -> None:
     assert outcomes(cases(1), bug) == Counter({"": 424 - circle, LOOP: circle})
 
 
-@pytest.mark.sweep_after(1)
+@pytest.mark.sweep_after(0)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "setting", "two", "three"),
