@@ -165,6 +165,7 @@ def test_an_installed_server_answers_and_repeats(name: str, place: Path) -> None
         {"n1": Server(words, folder="base", user=one.user), "c1": Server()},
         inputs={"ask": lambda args: one.client},
         beside=place,
+        start_date="2023-11-14T22:13:20",  # MySQL's new certificates would move it to today.
     )
     runs = []
     try:
