@@ -63,7 +63,9 @@ def test_a_violation_is_saved_shrunk_and_replays(tmp_path: Path) -> None:
 def test_every_target_here_can_be_explored(tmp_path: Path, target: str) -> None:
     words = ("explore", target, "--items", "2", "--max-executions", "2", "--no-minimize", "--json")
     done = demi(tmp_path, *words)
-    if (lacking := re.search(r"error +(no program '\S+')", done.stderr)) is not None:
+    if (
+        lacking := re.search(r"error +(no program '\S+'|\S+ is not installed)", done.stderr)
+    ) is not None:
         pytest.skip(lacking[1])
     assert done.returncode in (0, 1), done.stderr
     said = summary(done)
