@@ -47,7 +47,7 @@ def need(programs: list[str]) -> None:
         pytest.skip(why or f"not installed: {', '.join(absent)}")
 
 
-@pytest.mark.sweep_after(1)
+@pytest.mark.sweep_after(0)
 @pytest.mark.slow
 @pytest.mark.parametrize(("target", "programs", "options", "finds"), FOUND)
 def test_the_known_violation_is_found_minimized_and_repeats(

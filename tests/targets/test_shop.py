@@ -18,7 +18,7 @@ from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt
 from demi.scheduler.candidate import trace_to_candidate
-from demi.scheduler.execute import Subject, execute
+from demi.scheduler.execute import Subject, as_recorded, execute
 from demi.scheduler.lenient import FollowRecorded
 from demi.scheduler.replay import replay
 from demi.targets.shop import TARGET as BUILDER
@@ -55,9 +55,9 @@ def repaired() -> Iterator[Subject]:
 def test_a_defect_shows_in_its_run_and_the_repaired_service_does_not_fail_there(
     bug: str, repaired: Subject
 ) -> None:
-    subject = Subject(TARGET, configure(TARGET, bug))
+    trace = minimal(bug)
+    subject = Subject(as_recorded(TARGET, trace.header), configure(TARGET, bug))
     try:
-        trace = minimal(bug)
         assert replay(subject, trace).divergence is None
         assert trace.violation is not None
         assert trace.violation.invariant == TARGET.bugs[bug].finds
@@ -69,7 +69,7 @@ def test_a_defect_shows_in_its_run_and_the_repaired_service_does_not_fail_there(
     assert outcome.violation is None and outcome.steps > trace.externals
 
 
-@pytest.mark.sweep_after(2)
+@pytest.mark.sweep_after(0)
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", ["", *TARGET.bugs])
 def test_a_hunt_finds_each_defect_and_none_in_the_repaired_shop(bug: str) -> None:
