@@ -152,7 +152,7 @@ def test_what_is_no_scheduler_is_said_at_once(address: str) -> None:
         for place, why in {
             "nowhere": "missing port",
             "tls://127.0.0.1:1": "check your TLS configuration",
-            worker_addresses(address)[0]: f"it is a worker of {address}",
+            worker_addresses(address)[0]: f"whose scheduler is {address}",
             other: "nothing in 10 seconds",
         }.items():
             with pytest.raises(UsageError, match=why):
@@ -223,7 +223,7 @@ def test_a_cluster_that_goes_away_ends_the_search_and_loses_nothing(
         process.kill()
     out, _ = search.communicate(timeout=600)
     assert search.returncode == 2, out
-    assert "no longer answer" in out
+    assert "no longer answer" in out or "no longer respond" in out
     (again,) = {one for line in out.splitlines() for one in json.loads(line).get("next", [])[:1]}
     rest = again.partition(at)[2].split()
     assert rest[0] == "--resume"

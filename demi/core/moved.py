@@ -317,8 +317,8 @@ NAMES: dict[str, dict[str, str]] = {
         "Coverage": "demi.fuzzer.coverage:Coverage",
     },
     "demi.fuzzer.services": {
-        "FAR": "demi.webapp.multiprocess.search:MAX_SWITCH_DEPTH",
-        "AGE": "demi.webapp.multiprocess.search:RUNS_BEFORE_RESTART",
+        "FAR": "demi.webapp.multiprocess.racer:MAX_SWITCH_DEPTH",
+        "AGE": "demi.webapp.multiprocess.racer:RUNS_BEFORE_RESTART",
     },
     "demi.fuzzer.started": {
         "PATIENCE": "demi.webapp.multiprocess.backend:MAX_EVENTS_PER_RESPONSE",

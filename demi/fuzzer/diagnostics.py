@@ -122,6 +122,7 @@ class ActivityWatch:
             for judge in judges
             if hasattr(judge, "loops")  # an `Obligation`, whose module most targets do not import
         }
+        self._has_unread_log = False
         self._pending: dict[Event, str] = {}  # -> its label
         self._steps, self._exchanged = 0, Counter[tuple[int, int]]()  # by the pair of nodes
         self._sent: dict[str, int] = {}  # label -> how many messages, and so on
@@ -187,17 +188,21 @@ class ActivityWatch:
             if not line.startswith(THREAD_STOPPED_PREFIX):
                 self._log_lines.add(line)
             self.activity.failed_inputs += line.startswith(INPUT_RAISED_PREFIX)
+        self._has_unread_log = bool(step.log) and step.failure is None
         if step.failure is not None:
             return  # Properties are not asked about a node that has just crashed.
         if self._kinds is not None:
             self._kinds.record_state()
+        self._check_obligations()
+        if self._premises:
+            for name in [name for name, premise in self._premises.items() if premise(self._view)]:
+                del self._premises[name]
+
+    def _check_obligations(self) -> None:
         for name, (obligation, memory) in self._owed.items():
             self._owed[name] = obligation, (now := obligation.check(self._view, memory)[0])
             if memory is not None and now is None:
                 self.activity.reached.add((OUTCOME, name))
-        if self._premises:
-            for name in [name for name, premise in self._premises.items() if premise(self._view)]:
-                del self._premises[name]
 
     def ended(self) -> Exercise:
         """Return the statistics of the run, which has just ended."""
@@ -232,11 +237,10 @@ class ActivityWatch:
         if not seen.runs_with_choice:
             seen.run_digests = {crc32(self._world.digest(), self._order & _BITS): 1}
         seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)
-        # An observer sees a step before the run's log has it, so the last one is checked again.
+        if self._has_unread_log:  # An observer sees a step before the run's log has it.
+            self._check_obligations()
         seen.open_obligations = {
-            name: 1
-            for name, (obligation, memory) in self._owed.items()
-            if memory is not None and obligation.check(self._view, memory)[0] is not None
+            name: 1 for name, (_, memory) in self._owed.items() if memory is not None
         }
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)

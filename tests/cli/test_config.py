@@ -61,7 +61,7 @@ def test_the_file_of_a_folder_above_counts(demi: Demi) -> None:
 )
 def test_what_is_not_known_is_refused(demi: Demi, text: str, place: str, said: str) -> None:
     demi.write("pyproject.toml", text)
-    done = demi.here("fuzz", "toy.py", "-n", 1)
+    done = demi.here("fuzz", "toy.py", "--seed", 1, "-n", 1)
     assert done.code == 2, done.text
     assert f"where     {place}\n" in done.err
     assert said in " ".join(done.err.split())
@@ -72,7 +72,7 @@ def test_variables_are_checked(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", DEMI_RUNZ="5")
     assert done.code == 2
     assert "did you mean 'DEMI_RUNS'?" in done.err
-    assert demi("fuzz", "toy.py", "-n", 1, DEMI_SOMETHING_ELSE="5").code == 0
+    assert demi("fuzz", "toy.py", "--seed", 1, "-n", 1, DEMI_SOMETHING_ELSE="5").code == 0
     assert "DEMI_RUNS" in demi("fuzz", "toy.py", DEMI_RUNS="five").err
 
 

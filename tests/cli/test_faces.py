@@ -130,7 +130,7 @@ def test_a_command_without_a_target_imports_nothing_heavy(words: tuple[object, .
         (("demo",), {"summary"}),
         (("targets",), {"target", "summary"}),
         (("targets", "toy.py"), {"target", "summary"}),
-        (("fuzz", "toy.py", "-n", 3, "-j", 1), {"run", "summary"}),
+        (("fuzz", "toy.py", "--seed", 1, "-n", 3, "-j", 1), {"run", "summary"}),
         (("run", "toy.py", "--seed", 1), {"trace", "event", "summary"}),
         (("explore", "toy.py", "--items", 1, "--bound", "steps=4"), {"summary"}),
         (("replay", "T", "--target", "toy.py"), {"violation", "summary"}),

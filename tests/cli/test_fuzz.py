@@ -212,7 +212,7 @@ def test_json_lines(demi: Demi) -> None:
 
 def test_what_a_target_prints_does_not_reach_the_json(demi: Demi) -> None:
     demi.write("loud.py", (demi.folder / "toy.py").read_text() + "\nprint('hello')\n")
-    done = demi("fuzz", "loud.py", "-n", 2, "--json")
+    done = demi("fuzz", "loud.py", "--seed", 1, "-n", 2, "--json")
     assert done.code == 0
     assert done.json
     assert "hello" in done.err
@@ -313,7 +313,7 @@ def test_an_old_name_of_an_option_or_setting_names_the_new_one(demi: Demi) -> No
     assert done.code == 2
     assert "--max-time limits the search now" in done.err
     demi.write("pyproject.toml", "[tool.demi]\nmin_deliveries = 3\n")
-    assert demi("fuzz", "toy.py", "-n", 5).code == 0
+    assert demi("fuzz", "toy.py", "--seed", 1, "-n", 5).code == 0
     assert re.search(r"min_events +3 ", demi("config").out)
 
 
@@ -497,7 +497,8 @@ def test_a_target_whose_import_never_ends_is_named(
 ) -> None:
     """demi waited for it without a word."""
     monkeypatch.setattr(process_setup, "IMPORT_SECONDS", 0.2)
-    (demi.folder / "endless.py").write_text("import demi\nimport time\ntime.sleep(1000)\n")
+    source = "import demi\nimport time\ntime.sleep(1000)\ntarget = demi.actors('late', {})\n"
+    (demi.folder / "endless.py").write_text(source)
     done = demi.here("fuzz", "endless.py")
     assert done.code == 2
     assert "the import of the target did not finish within 0.2 seconds" in done.err

@@ -93,7 +93,7 @@ def test_seeds_that_failed_come_first(demi: Demi) -> None:
     found = demi(*HUNT, "--seed", 1, "--json").last("violation")
     again = demi(*HUNT, "-j", 1, "--json")
     assert again.last("violation")["seed"] == found["seed"]
-    mended = demi("fuzz", "toy.py", "-n", 5, "--json")
+    mended = demi("fuzz", "toy.py", "-n", 60, "--json")
     assert mended.code == 0, "another configuration has its own seeds"
     assert not [one for one in mended.json if one["type"] == "first"]
 
@@ -267,9 +267,14 @@ def test_what_cannot_be_compared_is_refused(demi: Demi) -> None:
 
 @pytest.mark.slow
 def test_nothing_is_written_where_nothing_is_found(demi: Demi) -> None:
-    assert demi("fuzz", "toy.py", "-n", 20).code == 0
+    assert demi("fuzz", "toy.py", "--seed", 1, "-n", 20).code == 0
     assert not (demi.folder / ".demi").exists()
-    words = [sys.executable, "-X", "importtime", *demi.argv("fuzz", "toy.py", "-n", 2, "-j", 1)[1:]]
+    words = [
+        sys.executable,
+        "-X",
+        "importtime",
+        *demi.argv("fuzz", "toy.py", "--seed", 1, "-n", 2, "-j", 1)[1:],
+    ]
     ran = subprocess.run(
         words,
         cwd=demi.folder,

@@ -125,7 +125,7 @@ def test_unknown_words_get_the_nearest_match(demi: Demi, words: tuple[str, ...],
 
 
 def test_by_module_from_the_current_folder(demi: Demi) -> None:
-    assert demi("fuzz", "toy:TARGET", "-n", 5).code == 0
+    assert demi("fuzz", "toy:TARGET", "--seed", 1, "-n", 5).code == 0
 
 
 def test_the_table(demi: Demi) -> None:

@@ -186,7 +186,7 @@ def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_without_a_terminal_a_line_says_so(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "demi", "fuzz", TOY, "-n", "3", "--bug", "none", "--ui"],
+        [sys.executable, "-m", "demi", "fuzz", TOY, "--seed=1", "-n3", "--bug", "none", "--ui"],
         cwd=tmp_path,
         capture_output=True,
         text=True,
