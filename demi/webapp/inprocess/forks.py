@@ -14,7 +14,7 @@ import signal
 import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import fields, replace
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -131,11 +131,8 @@ class Template:
     def started_subject(self, subject: Subject) -> Subject:
         """Return, for use in a fork, a subject whose next run continues from the template's state."""
         started = _StartedSubject.__new__(_StartedSubject)
-        started.target, started.config, started.invariants = (
-            subject.target,
-            subject.config,
-            subject.invariants,
-        )
+        for field in fields(subject):
+            setattr(started, field.name, getattr(subject, field.name))
         started.world, started.boot = self.world, self.boot
         return started
 
