@@ -325,6 +325,9 @@ class Exercise:
         if self.steps_to_end:
             why = f"no run reached its end, which takes about {plural(self.steps_to_end, 'step')}"
             yield self._needs_steps(why, Gap.CUT_OFF, "that")
+        # Heartbeats fill the long runs of a random search, but the bound of an exploration is small.
+        if self.is_systematic and self._open(CONTACT):
+            yield self._needs_steps("no message was sent", Gap.CUT_OFF, "the first one")
         waiting = sorted({*self.sent} - {*self.delivered})
         if waiting and (has_enough_runs or not self.delivered):
             why = f"no message ever arrived on the link {waiting[0]}"
