@@ -24,3 +24,5 @@ for modules, names in (
 os.__all__[:] = [name for name in os.__all__ if hasattr(os, name)]
 os.process_cpu_count = os.cpu_count
 platform.machine = lambda: "arm64"
+_real_uname = os.uname()
+os.uname = lambda: os.uname_result((*_real_uname[:4], "arm64"))  # Linux would say aarch64.
