@@ -24,6 +24,7 @@ import pytest
 from cpu_times import CpuTimes
 from hypothesis import HealthCheck, settings
 
+from demi.confinement import clients
 from demi.core.world import World
 from demi.scheduler.execute import Subject
 
@@ -41,6 +42,11 @@ settings.register_profile(
 )
 settings.register_profile("search", deadline=None)
 settings.load_profile("same")
+
+# Tests load psycopg 3 to prepare their scratch servers. demi would then move every later target of that
+# worker into a confined child, so that a test's outcome would depend on the tests before it.
+_can_connect = clients.can_connect
+clients.can_connect = lambda library: "/psycopg_binary" not in library and _can_connect(library)
 
 # Bytes until all is looked through after all; the modules of a controller take 40 MB.
 GROWTH = 100 * 2**20

@@ -8,6 +8,7 @@ from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
+from demi.core.locations import Suspension
 from demi.core.world import Capabilities, Step
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
 from demi.interpose.network.service_faults import SERVICE
@@ -125,6 +126,14 @@ class BlackBoxWorld(ProcessWorld):
         for other in range(len(self.names)):
             if other == node or not happened:
                 self.settle(other)
+
+    # The stacks of programs that are not traced cannot be read.
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        return ()
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        return ()
 
     def close(self) -> None:
         """Kill all programs, and release the world's resources."""
