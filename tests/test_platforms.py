@@ -63,8 +63,9 @@ def test_processes_fall_back_to_a_black_box_without_privileged_ports(tmp_path):
     command = [*DEMI, "fuzz", target, "--seed", "1", "-j", "1", "--no-minimize"]
     result = run(command, folder, macos_environment())
     assert result.returncode == 1, result.stdout + result.stderr
-    header = json.loads(next(folder.glob("traces/*")).read_text().splitlines()[0])
-    assert "black box" in json.dumps(header)
+    assert "T2, black box" in result.stdout + result.stderr
+    footer = json.loads(next(folder.glob("traces/*")).read_text().splitlines()[-1])
+    assert footer["violation"]["invariant"] == "every_addition_counts"
 
 
 @pytest.mark.slow

@@ -49,6 +49,8 @@ def by_processes() -> list[str]:
     world = ProcessWorld({"n1": Server(command, ends=True), "n2": Server()})
     try:
         world.reset(0)
+        while not world.finished and world.enabled():  # So many calls take virtual time.
+            world.take(world.enabled()[0])
         return list(world.speech[0].lines)
     finally:
         world.close()
