@@ -26,12 +26,16 @@ def fuzz(name, defect="", **options):
     return demi.fuzz(target, settings={"defect": defect}, seed=1, **{"minimize": False, **options})
 
 
+def test_a_stale_read_of_a_log_is_found():
+    (found,) = fuzz("as_log", "splits", runs=30).violations
+    assert found.violation.fingerprint == "consistent/stale read"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "defect", "fingerprint"),
     [
         ("as_set", "wedges", "available/hang"),
-        ("as_log", "splits", "consistent/stale read"),
         ("as_register", "splits", "consistent/register"),
         ("as_queue", "forgets", "nothing_lost/never read/hang"),
         ("as_lock", "splits", "consistent/two holders"),
