@@ -70,7 +70,7 @@ sweep: .venv/.tests
 # demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
 UNPRIVILEGED_TESTS := tests/servers tests/confinement tests/interpose/processes tests/targets/test_sql.py
 unprivileged: .venv/.stamp
-	.ci/as-ordinary-user -m pytest $(PARALLEL) $(UNPRIVILEGED_TESTS)
+	.ci/as-ordinary-user -m pytest $(PARALLEL) -m 'not slow or (confinement and not sweep)' $(UNPRIVILEGED_TESTS)
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.

@@ -66,11 +66,13 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)  # before the plugin `needs` reads the markers
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
-    """Every test of the process runtime needs to trace processes."""
+    """Every test of the process runtime needs to trace processes. Mark those of the confinement, too."""
     folder = Path(__file__).parent / "interpose" / "processes"
     for item in items:
         if item.path.is_relative_to(folder):
             item.add_marker(pytest.mark.needs("ptrace"))
+        if item.path.parent.name == "confinement":
+            item.add_marker("confinement")
     return (yield)
 
 
