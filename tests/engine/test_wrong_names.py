@@ -228,7 +228,9 @@ def test_the_application_in_a_file_is_found(tmp_path, name, files):
 def test_a_race_in_a_web_application_is_found_and_replays(tmp_path):
     write_project(tmp_path, {"main.py": RACY_APPLICATION.replace("NAME", "app")})
     assert fuzz(tmp_path, "main:app").code == ExitCode.VIOLATION
-    assert run_demi(["replay", "1"], tmp_path, os.environ).returncode == ExitCode.VIOLATION
+    (trace,) = (tmp_path / "traces").iterdir()
+    replayed = run_demi(["replay", str(trace), "--target", "main:app"], tmp_path, os.environ)
+    assert replayed.returncode == ExitCode.VIOLATION
 
 
 def test_a_wrong_attribute_leads_to_the_right_one(tmp_path):
