@@ -88,6 +88,12 @@ HIDDEN = {
         "fifo",
         (Property("ever", (0, 1), ("a", "a")), Property("local", (2,), ("c",))),
     ),
+    "one step breaks both, but one of them only after a step of another node": System(
+        (REMEMBERS, REMEMBERS),
+        INPUTS,
+        "fifo",
+        (Property("ever", (0, 1), ("a", "a")), Property("local", (0,), ("a",))),
+    ),
     "and an order that only a race shows": System(
         (REMEMBERS, REMEMBERS),
         (*INPUTS, Outside("inject", (1,), "b")),
