@@ -1,6 +1,25 @@
-"""Find the statements that the messages of a client execute, including prepared ones."""
+"""Find the statements that the messages of a client execute, including prepared ones.
+
+Cutting a stream into messages is the job of the framings in `interpose`, which lie in a higher layer. So
+whoever opens a link passes them in, in the forms that are defined here.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+SplitPostgres = Callable[[bytes | bytearray], Iterable[tuple[int, bytes, int]]]
+"""Yields the type, the body and the end offset of each complete message in a buffer."""
+POSTGRES_CANCEL, POSTGRES_TLS, POSTGRES_GSS = 80877102, 80877103, 80877104
+"""The codes of the first messages that are no login."""
+
+
+class Decoder(Protocol):
+    """Cuts one direction of a connection into messages."""
+
+    def feed(self, data: bytes, /) -> Iterable[tuple[str, bytes]]:
+        """Return the label and the bytes of each message that this data completes."""
 
 
 class PostgresStatements:

@@ -77,7 +77,8 @@ class Execution:
         if breakpoint is not None and breakpoint.request == index:
             message.break_at, message.debugger_commands = breakpoint.call, breakpoint.commands
             terminal = breakpoint.terminal
-        worker = self.workers[index] = RacingRequest(self._scene, index, message, terminal)
+        begin = self._scene.start_request or RacingRequest
+        worker = self.workers[index] = begin(self._scene, index, message, terminal)
         self._advance(worker)
 
     def can_proceed(self, index: int) -> bool:

@@ -8,10 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
+from demi.databases.links import Link, ProxyLink, wait_readable
 from demi.databases.model import SceneError
 from demi.databases.sqlite import SqliteCopy
 from demi.databases.statements import Statement
-from demi.webapp.scenes.databases.base import Link, ProxyLink, wait_readable
 from demi.webapp.scenes.databases.sqlite import SqliteLink
 from demi.webapp.scenes.messages import (
     DatabaseCall,

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
 from demi.databases.copies import DatabaseCopy, ServerCopy
@@ -89,6 +90,9 @@ class StartState:
 class Scene:
     """One request of a test, ready to be run any number of times."""
 
+    start_request: Callable[..., Any] | None = None
+    """Takes the place of `RacingRequest` where requests go to a running server, and not to forks."""
+
     def __init__(self, offer: SceneOffer, fork: Channel, copies: Copies) -> None:
         """Restore the offered snapshots into database copies, open a proxy port for each server copy, and
         tell the fork where they are.
@@ -111,6 +115,10 @@ class Scene:
         except SceneError:
             copies.end_scene()
             raise
+        self._connect_workers(offer, fork)
+
+    def _connect_workers(self, offer: SceneOffer, fork: Channel) -> None:
+        """Open a proxy port for each server copy, and tell the fork where the copies are."""
         proxies = [Proxy(copy) for copy in self.databases.values() if isinstance(copy, ServerCopy)]
         self.listeners = {proxy.listener: proxy for proxy in proxies}
         paths = {
@@ -121,7 +129,9 @@ class Scene:
         ports = {proxy.copy.address.key: proxy.listener.getsockname()[1] for proxy in proxies}
         logins = {proxy.copy.address.key: proxy.copy.login for proxy in proxies if proxy.copy.login}
         rules = load_rules(Path.cwd())
-        fork.send(PrepareScene(paths, ports, str(copies.folder), offer.imported, rules, logins))
+        fork.send(
+            PrepareScene(paths, ports, str(self._copies.folder), offer.imported, rules, logins)
+        )
 
     def restore(self, snapshots: Mapping[str, Snapshot]) -> None:
         """Put each copy into the state of its snapshot."""

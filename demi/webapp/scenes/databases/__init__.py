@@ -1,1 +1,1 @@
-"""Relay the connections of workers to the database copies, one statement at a time."""
+"""Connect the workers of a scene to the relays of `demi.databases`, and to the copies of SQLite."""

@@ -5,13 +5,27 @@ from __future__ import annotations
 import socket
 
 from demi.databases.copies import ServerCopy
+from demi.databases.links import ProxyLink
 from demi.databases.mysql.copy import MysqlCopy
+from demi.databases.mysql.link import MysqlLink
 from demi.databases.postgres.copy import PostgresCopy
+from demi.databases.postgres.link import IdleSession, PostgresLink
 from demi.databases.redis.copy import RedisCopy
-from demi.webapp.scenes.databases.base import ProxyLink
-from demi.webapp.scenes.databases.mysql import MysqlLink
-from demi.webapp.scenes.databases.postgres import IdleSession, PostgresLink
-from demi.webapp.scenes.databases.redis import RedisLink
+from demi.databases.redis.link import RedisLink
+from demi.interpose.framing.databases import Resp, postgres_messages, read
+from demi.interpose.framing.mysql import MySql
+
+
+def open_link(
+    copy: ServerCopy, client: socket.socket, idle: list[IdleSession] | None = None
+) -> ProxyLink:
+    """Return the relay between a client and a copy, with the framing of its protocol."""
+    if isinstance(copy, PostgresCopy):
+        return PostgresLink(copy, client, postgres_messages, idle)
+    if isinstance(copy, MysqlCopy):
+        return MysqlLink(copy, client, MySql().pair())
+    assert isinstance(copy, RedisCopy)
+    return RedisLink(copy, client, Resp().pair(), read)
 
 
 class Proxy:
@@ -24,13 +38,9 @@ class Proxy:
 
     def accept(self, may_reuse: bool) -> ProxyLink:
         """Accept a worker's connection. If `may_reuse`, it may continue an earlier session on the server."""
-        client = self.listener.accept()[0]
-        if isinstance(self.copy, PostgresCopy):
-            return PostgresLink(self.copy, client, self._sessions if may_reuse else None)
-        if isinstance(self.copy, MysqlCopy):
-            return MysqlLink(self.copy, client)
-        assert isinstance(self.copy, RedisCopy)
-        return RedisLink(self.copy, client)
+        return open_link(
+            self.copy, self.listener.accept()[0], self._sessions if may_reuse else None
+        )
 
     def close(self) -> None:
         """Close the port and the idle sessions."""

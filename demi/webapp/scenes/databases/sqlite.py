@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from demi.databases.links import Link
 from demi.databases.sqlite import SqliteCopy
 from demi.databases.statements import Statement
-from demi.webapp.scenes.databases.base import Link
 from demi.webapp.scenes.messages import Channel, Proceed, SqliteOutcome
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import socket
 from collections import deque
+from collections.abc import Callable, Iterable
 
+from demi.databases.links import ProxyLink, connect_socket
 from demi.databases.redis.copy import RedisCopy
 from demi.databases.statements import parse_redis
-from demi.interpose.framing.databases import Resp, read
-from demi.webapp.scenes.databases.base import ProxyLink, connect_socket
+from demi.databases.wire import Decoder
 
 
 class RedisLink(ProxyLink):
@@ -19,11 +20,18 @@ class RedisLink(ProxyLink):
 
     database: RedisCopy
 
-    def __init__(self, database: RedisCopy, client: socket.socket) -> None:
+    def __init__(
+        self,
+        database: RedisCopy,
+        client: socket.socket,
+        decoders: tuple[Decoder, Decoder],
+        read: Callable[[bytes], Iterable[object]],
+    ) -> None:
+        """Connect to the copy's server. `read` returns the words of a command."""
         path = database.socket_path
         super().__init__(database, client, connect_socket(path, 0, path))
         self.in_transaction = False
-        self._commands, self._replies = Resp().pair()
+        (self._commands, self._replies), self._read = decoders, read
         self._block: list[bytes] = []
         self._replies_due: deque[int] = deque()
 
@@ -37,7 +45,7 @@ class RedisLink(ProxyLink):
 
     def _hold_block(self) -> None:
         """Queue the collected commands as one statement."""
-        words = [[str(word) for word in read(command)] for command in self._block]
+        words = [[str(word) for word in self._read(command)] for command in self._block]
         for command in words:
             self.database.check_command(command)
         self.queue.append((parse_redis(words), b"".join(self._block)))

@@ -6,10 +6,10 @@ import re
 import socket
 from contextlib import suppress
 
+from demi.databases.links import ProxyLink, connect_socket
 from demi.databases.model import SceneError
 from demi.databases.mysql.copy import MysqlCopy
-from demi.interpose.framing.mysql import MySql
-from demi.webapp.scenes.databases.base import ProxyLink, connect_socket
+from demi.databases.wire import Decoder
 
 _INIT_DB, _QUERY, _PREPARE, _EXECUTE = 2, 3, 22, 23
 _LOCAL_COMMANDS = (1, _QUERY, 4, 9, 14, _PREPARE, _EXECUTE, 24, 25, 26, 27, 28, 31, 250)
@@ -30,10 +30,12 @@ class MysqlLink(ProxyLink):
 
     database: MysqlCopy
 
-    def __init__(self, database: MysqlCopy, client: socket.socket) -> None:
+    def __init__(
+        self, database: MysqlCopy, client: socket.socket, decoders: tuple[Decoder, Decoder]
+    ) -> None:
         host, port = database.address.host, database.address.port
         super().__init__(database, client, connect_socket(host, port, host))
-        self._commands, self._answers = MySql().pair()
+        self._commands, self._answers = decoders
         self._thread_id = 0
         self._has_named_user = self._is_logged_in = False
         self._preparing = ""

@@ -7,10 +7,15 @@ import socket
 from contextlib import suppress
 from dataclasses import dataclass
 
+from demi.databases.links import ProxyLink, connect_socket
 from demi.databases.postgres.copy import PostgresCopy
-from demi.databases.wire import PostgresStatements
-from demi.interpose.framing.databases import CANCEL, GSS, TLS, postgres_messages
-from demi.webapp.scenes.databases.base import ProxyLink, connect_socket
+from demi.databases.wire import (
+    POSTGRES_CANCEL,
+    POSTGRES_GSS,
+    POSTGRES_TLS,
+    PostgresStatements,
+    SplitPostgres,
+)
 
 _DENIAL = b"42501"
 _UNKNOWN_OBJECTS = (b"42P01", b"42704", b"42846", b"42883", b"3F000")
@@ -56,12 +61,16 @@ class PostgresLink(ProxyLink):
     database: PostgresCopy
 
     def __init__(
-        self, database: PostgresCopy, client: socket.socket, idle: list[IdleSession] | None
+        self,
+        database: PostgresCopy,
+        client: socket.socket,
+        split: SplitPostgres,
+        idle: list[IdleSession] | None,
     ) -> None:
         """Relay to a session of `idle` or to a new one, and leave it there. None asks for a session that
         is not shared.
         """
-        self._idle = idle
+        self._idle, self._split = idle, split
         self._session = idle.pop() if idle else None
         super().__init__(
             database, client, self._session.server if self._session else _connect(database)
@@ -81,7 +90,7 @@ class PostgresLink(ProxyLink):
         if not self._has_started:
             self._start()
         end = 0
-        for kind, body, end in postgres_messages(self._from_client if self._has_started else b""):  # noqa: B007
+        for kind, body, end in self._split(self._from_client if self._has_started else b""):  # noqa: B007
             self._add_to_batch(bytes([kind]), body)
         del self._from_client[:end]
 
@@ -92,9 +101,9 @@ class PostgresLink(ProxyLink):
             return
         code, words = bytes(buffer[4:8]), bytes(buffer[8 : size - 2]).split(b"\0")
         del buffer[:size]
-        if int.from_bytes(code) in (TLS, GSS):
+        if int.from_bytes(code) in (POSTGRES_TLS, POSTGRES_GSS):
             self.client.sendall(b"N")
-        elif int.from_bytes(code) == CANCEL:
+        elif int.from_bytes(code) == POSTGRES_CANCEL:
             self.client.shutdown(socket.SHUT_RDWR)
         else:
             options = dict(zip(words[::2], words[1::2], strict=False))
@@ -161,7 +170,7 @@ class PostgresLink(ProxyLink):
         """Forward the server's messages, turning the error of an aborted statement into a deadlock."""
         self._from_server += data
         forwarded, end = [], 0
-        for kind, body, end in postgres_messages(self._from_server):  # noqa: B007
+        for kind, body, end in self._split(self._from_server):  # noqa: B007
             message = _message(bytes([kind]), body)
             if not self._is_logged_in:
                 self._note_login(message)
@@ -229,7 +238,7 @@ class PostgresLink(ProxyLink):
             self.server.sendall(_message(b"Q", b"ROLLBACK\0") * self.in_transaction + _DISCARD)
             while data := self.server.recv(1 << 16):
                 answer += data
-                kinds = [kind for kind, _, _ in postgres_messages(answer)]
+                kinds = [kind for kind, _, _ in self._split(answer)]
                 if kinds.count(ord("Z")) > self.in_transaction:
                     return ord("E") not in kinds
         return False
