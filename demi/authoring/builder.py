@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from math import inf
 from typing import Any, Protocol, TypeVar, overload
@@ -150,13 +151,15 @@ class TargetBuilder:
 
         Args:
             nodes: The nodes that it may go to; by default, all. One is drawn each time.
-            weight: How often it is drawn, relative to the other inputs and faults.
+            weight: How often it is drawn, relative to the other inputs and faults. 0 makes it a
+                set-up step, which happens only where a `prefix` or `postfix` names it.
             arguments: What each argument is drawn from: a range, a list of values, or a function of a
                 `Draw`.
         """
         if len(nodes) == 1 and callable(nodes[0]):
             return self.input()(nodes[0])
-        to, share = self._resolve_node_names(nodes), weight_of(weight)
+        is_set_up = weight == 0 and not isinstance(weight, bool)
+        to, share = self._resolve_node_names(nodes), 0 if is_set_up else weight_of(weight)
         domains = {name: domain_of(name, given) for name, given in arguments.items()}
 
         def declare(function: F) -> F:
@@ -165,8 +168,9 @@ class TargetBuilder:
             # The fault `stall` happens under another label, so an input may have its name.
             taken = {*self._inputs, *self._adapter.faults.keys() - {STALL}}
             made = declare_input(function, to, domains, offered, taken)
-            self._inputs[made.label] = made
-            self._add_choice(made.label, share, lambda draw: [made.external(draw)])
+            self._inputs[made.label] = replace(made, is_set_up=is_set_up)
+            if not is_set_up:
+                self._add_choice(made.label, share, lambda draw: [made.external(draw)])
             return function
 
         return declare

@@ -216,6 +216,7 @@ class Input:
         domains: What each argument is drawn from.
         nodes: The nodes that it may go to.
         settings: The target's settings, once they are known.
+        is_set_up: It only prepares the system, so it is never drawn and belongs to no history.
     """
 
     label: str
@@ -223,6 +224,7 @@ class Input:
     domains: Mapping[str, Domain]
     nodes: tuple[str, ...]
     settings: Config = field(default_factory=lambda: NOTHING)
+    is_set_up: bool = False
 
     def with_config(self, config: Config) -> Input:
         """Return a copy of this input that is bound to a configuration."""

@@ -514,6 +514,7 @@ class _Processes:
             one_machine=self._one_machine,
             start_date=str(config.get(START_DATE, "")),
         )
+        world.set_up_inputs = {label for label, declared in inputs.items() if declared.is_set_up}
         files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
         world.declared_assertions = [*declared_assertions(files)]
         if sdk_files and make is not ProcessWorld:

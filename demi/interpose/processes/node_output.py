@@ -25,6 +25,13 @@ def _parse_result(text: str) -> object:
         return text
 
 
+def without_via(args: object) -> object:
+    """Return an input's arguments without `via`, which chooses the server and is not part of the value."""
+    if not isinstance(args, Mapping):
+        return args
+    return {name: value for name, value in args.items() if name != "via"}
+
+
 class NodeOutput:
     """The output of a node's programs since the node started.
 
@@ -59,7 +66,8 @@ class NodeOutput:
         self.fatal = False
         self._patterns = {name: re.compile(pattern) for name, pattern in server.shows.items()}
         self._fatal = [re.compile(pattern) for pattern in server.fatal_patterns]
-        self._open: deque[str] = deque()  # the main program's pending operations, oldest first
+        # The main program's pending operations, oldest first, with None for a set-up step.
+        self._open: deque[str | None] = deque()
         # The operation and the output of each running command.
         self._commands: dict[int, tuple[str, list[str]]] = {}
 
@@ -79,8 +87,15 @@ class NodeOutput:
         if self._fatal and any(pattern.search(line) for pattern in self._fatal):
             self.fatal = True
 
-    def begins(self, label: str, args: Any, process: int | None) -> None:
-        """Record the start of an operation, in its own `process` or, for None, in the main program."""
+    def begins(self, label: str | None, args: Any, process: int | None) -> None:
+        """Record the start of an operation, in its own `process` or, for None, in the main program.
+
+        Without a label it is a set-up step, whose response is passed over.
+        """
+        if label is None:
+            if process is None:
+                self._open.append(None)
+            return
         args = args if isinstance(args, Mapping) else {}
         rest = {name: value for name, value in args.items() if name != "key"}
         value = [*rest.values()] if len(rest) > 1 else next(iter(rest.values()), None)
@@ -111,6 +126,8 @@ class NodeOutput:
         if len(kinds) != 1:
             return
         name = self._open.popleft()
+        if name is None:
+            return
         if kinds[0] == OK:
             self.journal.ok(answer[OK], process=name)
         else:

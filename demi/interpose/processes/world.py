@@ -151,6 +151,7 @@ class ProcessWorld(ProcessInspection):
         self._certificates = find_certificates(self._servers, beside)
         self._observe = observe
         self._inputs = dict(inputs or {})
+        self.set_up_inputs = set()
         self.kernel = self._make_kernel()
         self._decoder, self._one_machine = decoder, one_machine
         self._log = []
