@@ -9,6 +9,9 @@ copy, which inputs receive as `program`. A process is a command line.
 
 from __future__ import annotations
 
+import os
+import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
@@ -30,6 +33,7 @@ from demi.authoring.faults import ALL_WORLDS, PROCESSES, PROGRAMS, Make
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions
+from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
@@ -53,7 +57,7 @@ from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.node_output import NodeOutput
-from demi.interpose.processes.program import Server, split_command, unknown_names
+from demi.interpose.processes.program import INSTALLS, Server, split_command, unknown_names
 from demi.interpose.processes.start_date import START_DATE
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program, split_main
@@ -317,8 +321,9 @@ def processes(
 
     nodes: name -> a command, in which `{NODE}` is the address of a node; files that it names and that lie
     beside the target are copied into the folder of the node.  A `Server` says more: files, environment, what
-    its log shows.  A function of settings returns one of these.  None: a client, which runs the commands of
-    inputs.
+    its log shows.  `demi.server("redis")` is a ready-made server, and `demi.script(COMMAND)` a program that
+    has to end with status 0.  A function of settings returns one of these.  None: a client, which runs
+    the commands of inputs.
     framing: port -> how its bytes are cut into messages, as in {700: demi.Lines()}; HTTP/1.1 is recognized.
     timers: `ordered`: messages first, then the earliest timeout; `bounded(SECONDS)`: timeouts may be early.
     If none is given, a search lets timeouts race in some runs, and reports what needs that as possible.
@@ -356,6 +361,7 @@ def processes_in(
     return _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
 
 
+_CRASHES = ("crash", "crash_stop", "power_loss", "torn_write")
 CLUSTER_SIZE = 3
 EPISODE_STEPS = 3000
 
@@ -367,17 +373,32 @@ class _ProcessBuilder(TargetBuilder):
 
     _adapter: _Processes
 
+    def fault(self, word: str, *nodes: str, weight: float = 1.0) -> None:
+        """Like `TargetBuilder.fault`, but a script crashes only if it is named: few can run twice."""
+        if not nodes and word in _CRASHES:
+            scripts = Roles(self._adapter.known_servers(self._settings)).scripts
+            nodes = tuple(name for name in self._adapter.names if name not in scripts)
+        super().fault(word, *nodes, weight=weight)
+
     def _profile(self, config: Config) -> Profile:
         """Build the fuzzing profile, with the default strategy for these programs.
 
         If a program announces when it is set up, each run waits for that first.
         """
         profile, options = super()._profile(config), self._options
+        servers = self._adapter.known_servers({**self._settings, **config})
+        roles = Roles(servers)
+        profile = replace(
+            profile,
+            prefix=(*roles.prefix(), *profile.prefix),
+            scripts=tuple(roles.scripts),
+            installed_servers=tuple(name for name in servers if _is_installed(servers[name])),
+        )
         if "strategy" not in options:
             profile = replace(profile, strategy="deviate")
             # Episodes ignore `items`, with which a target may rule out more faults than its system bears.
             has_faults = any(choice.name in self._adapter.faults for choice in profile.choices)
-            if has_faults and "items" not in options and self._adapter.is_cluster():
+            if has_faults and "items" not in options and self._adapter.is_cluster(servers):
                 profile = replace(
                     profile, strategy=EPISODES, steps=options.get("steps", EPISODE_STEPS)
                 )
@@ -390,17 +411,37 @@ class _ProcessBuilder(TargetBuilder):
     def target(self) -> Target:
         """The finished target, as the engines use it."""
         plain = super().target
+        conditions = {**plain.conditions, SETUP_COMPLETE: is_set_up}
 
         def invariants(config: Config) -> Sequence[Invariant]:
-            """Return the target's invariants, plus the SDK's assertions if a program uses the SDK."""
+            """Return the target's invariants, with those of its scripts and of the Antithesis SDK."""
+            roles = Roles(self._adapter.known_servers({**self._settings, **config}))
+            conditions.update(roles.conditions())  # No run is made before its invariants.
             return [
+                *roles.readiness(),
                 *plain.invariants(config),
+                *roles.obligations(),
                 *[Assertions()] * bool(self._adapter.sdk_files({**self._settings, **config})),
             ]
 
-        return replace(
-            plain, invariants=invariants, conditions={**plain.conditions, SETUP_COMPLETE: is_set_up}
-        )
+        return replace(plain, invariants=invariants, conditions=conditions)
+
+
+_INTERPRETER = re.compile(r"(python|pypy)[\d.]*|node|java|ruby|perl|(ba|da)?sh|env")
+_SERVER_PROGRAMS = INSTALLS.keys() - {"java", "node"}
+
+
+def _is_installed(server: Server) -> bool:
+    """Return whether a node runs a server that the user has installed rather than written."""
+    is_known = any(os.path.basename(word) in _SERVER_PROGRAMS for word in server.words[:1])
+    return isinstance(server, ReadyMadeServer) or (is_known and not server.ends)
+
+
+def _program_of(server: Server, nodes: Iterable[str]) -> str:
+    """Return the program that a command runs, in a form that is the same for all its replicas."""
+    words = (word for word in server.words if not word.startswith("-"))
+    word = next((word for word in words if not _INTERPRETER.fullmatch(os.path.basename(word))), "")
+    return re.sub("|".join([*(rf"\b{re.escape(node)}\b" for node in nodes), r"\d+"]), "", word)
 
 
 _BRACES = "to pass literal braces to the program, double them"
@@ -449,23 +490,24 @@ class _Processes:
         call = bind(function, ["log", "fields", "history"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
 
-    def is_cluster(self) -> bool:
-        """Return whether at least `CLUSTER_SIZE` nodes run a program and demi can intercept processes
-        here, rather than run them as black boxes.
+    def is_cluster(self, servers: Mapping[str, Server]) -> bool:
+        """Return whether at least `CLUSTER_SIZE` nodes are replicas of one server, no script decides
+        when the work is done, and demi can intercept processes here.
         """
-        programs = [
-            main
-            for main in self._nodes.values()
-            if (main.words if isinstance(main, Server) else main)
-        ]
-        return len(programs) >= CLUSTER_SIZE and not (self._black_box or missing()[0])
+        if (
+            self._black_box
+            or missing()[0]
+            or any(isinstance(one, ClientScript) for one in servers.values())
+        ):
+            return False
+        replicas = Counter(
+            _program_of(one, servers) for one in servers.values() if one.words and not one.ends
+        )
+        return max(replicas.values(), default=0) >= CLUSTER_SIZE
 
     def sdk_files(self, config: Config) -> dict[str, list[Path]]:
         """Return the known files of each node whose program has the Antithesis SDK."""
-        try:
-            servers = self._servers(config)
-        except TargetError:
-            return {}  # Making the world reports this; describing the target should work without it.
+        servers = self.known_servers(config)
         files = {name: files_of(server, self._folder) for name, server in servers.items()}
         return {
             name: files[name] for name, server in servers.items() if uses_sdk(server, files[name])
@@ -474,6 +516,13 @@ class _Processes:
     def announces_setup(self, config: Config) -> bool:
         """Return whether a program says when the system is ready."""
         return any(map(announces_setup, self.sdk_files(config).values()))
+
+    def known_servers(self, config: Config) -> dict[str, Server]:
+        """Return what each node runs, or nothing if that cannot be worked out."""
+        try:
+            return self._servers(config)
+        except TargetError:
+            return {}  # Making the world reports this; describing the target should work without it.
 
     def _servers(self, config: Config) -> dict[str, Server]:
         """Return what each node runs under a configuration."""
@@ -489,7 +538,8 @@ class _Processes:
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ProcessWorld:
         """Build the world, falling back to black-box mode if processes cannot be intercepted here."""
-        servers, sdk_files = self._servers(config), self.sdk_files(config)
+        roles, sdk_files = Roles(self._servers(config)), self.sdk_files(config)
+        servers = roles.with_addresses()
         for name in sdk_files:
             environment = {OUTPUT_VARIABLE: OUTPUT_FILE, **servers[name].environment}
             servers[name] = replace(servers[name], environment=environment)
@@ -511,10 +561,11 @@ class _Processes:
             decoder=self._framing.get,
             timers=config.get("timers", self._timers),
             beside=self._folder,
-            one_machine=self._one_machine,
+            one_machine=self._one_machine or bool(roles.servers),
             start_date=str(config.get(START_DATE, "")),
         )
         world.set_up_inputs = {label for label, declared in inputs.items() if declared.is_set_up}
+        world.starts_later = roles.late
         files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
         world.declared_assertions = [*declared_assertions(files)]
         if sdk_files and make is not ProcessWorld:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from demi.authoring.properties import PropertyInvariant
 from demi.core.errors import TargetError
@@ -21,6 +22,7 @@ class Readiness(PropertyInvariant):
     """
 
     seconds: float = START_SECONDS
+    can_be_violated: ClassVar[bool] = False
 
     @property
     def wait(self) -> Wait:

@@ -22,6 +22,8 @@ from demi.core.events import FIRST_EXTERNAL, Event
 
 CRASH = "crash"
 """The name of the built-in invariant that no handler raises."""
+SCRIPTS_END = "scripts_end"
+"""The name of the built-in obligation that each `demi.script` ends."""
 HANG = "hang"
 """Ends the fingerprint of an obligation that has made no progress within its limit."""
 

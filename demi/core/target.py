@@ -180,6 +180,10 @@ class Profile:
     race_timers: bool = False
     has_default_steps: bool = False
     """Nobody has chosen `steps`, so runs may be longer if programs need that to end."""
+    scripts: tuple[str, ...] = ()
+    """The nodes whose program has to end well in a run without faults, or the target is wrong."""
+    installed_servers: tuple[str, ...] = ()
+    """The nodes that run a well-known server, whose code is suspected less than the user's."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

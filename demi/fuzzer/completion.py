@@ -22,7 +22,8 @@ MIN_PROBE_STEPS = 300
 
 def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
     """Return whether the target checks nothing, although the search does not look only for crashes."""
-    return not (subject.invariants or plan.wanted or subject.world.capabilities.fatal_lines)
+    checks = [one for one in subject.invariants if getattr(one, "can_be_violated", True)]
+    return not (checks or plan.wanted or subject.world.capabilities.fatal_lines)
 
 
 def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:

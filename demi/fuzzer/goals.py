@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.core.events import INTERRUPT, External, Item, Program, Wait, number
+from demi.core.events import INTERRUPT, External, Item, Kind, Program, Wait, number
 from demi.core.exercise import ANY_FAULT, ANY_INPUT, FINAL_READS, What
 from demi.core.target import Profile, offer
 from demi.core.world import FUNCTION, World, calls_of
@@ -32,6 +32,8 @@ def goal_of(external: External) -> What | None:
     """Return the goal that an external event reaches: `ANY_INPUT`, `ANY_FAULT` or none."""
     if is_request(external):
         return ANY_INPUT
+    if external.kind == Kind.START:
+        return None
     if external.label == INTERRUPT:  # A search interrupts by itself, but only a target has stalls.
         is_stall = isinstance(external.args, dict) and FUNCTION in external.args
         return ANY_FAULT if is_stall else None

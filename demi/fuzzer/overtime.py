@@ -10,8 +10,9 @@ from collections.abc import Sequence
 
 from demi.core.events import FIRST_EXTERNAL, Event, Kind, Program
 from demi.core.target import Profile
-from demi.core.world import Step, World, diagnostics_of
+from demi.core.world import Step, SupportsSharedClock, World, diagnostics_of, supports
 from demi.fuzzer.goals import awaits_response, final_reads_of
+from demi.fuzzer.plan import FuzzPlan
 
 MAX_LENGTH_FACTOR = 10
 """A run takes at most so many times its limit in steps that do something."""
@@ -61,3 +62,11 @@ class Overtime:
             or diagnostics_of(self._world).unfinished_programs
         )
         return GRANT_STEPS if is_unfinished else 0
+
+
+def overtime_for(world: World, plan: FuzzPlan, program: Program) -> Overtime | None:
+    """Return the overtime of a run of processes whose step limit nobody has chosen, or else None."""
+    has_processes = supports(world, SupportsSharedClock)
+    if plan.profile.has_default_steps and has_processes:
+        return Overtime(world, plan.profile, program, plan.steps)
+    return None

@@ -24,14 +24,14 @@ from demi.core.events import Event, Program
 from demi.core.exercise import END, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.phase import current_phase, in_phase, set_phase
-from demi.core.world import CALLS, Step, SupportsSharedClock, diagnostics_of, supports
+from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
 from demi.fuzzer.instrumentation import drawn, record_failed_variants
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.message_tactics import draw_patience, ends_repetitive_runs
-from demi.fuzzer.overtime import Overtime
+from demi.fuzzer.overtime import overtime_for
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches, program_of, runs_in_episodes
 from demi.fuzzer.results import (
     NOTHING,
@@ -42,6 +42,7 @@ from demi.fuzzer.results import (
     HuntProgress,
     HuntResult,
 )
+from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
 from demi.fuzzer.survey import shape_for_run
 from demi.fuzzer.tactics import strategy_for_run
 from demi.fuzzer.warm_up import execute_from_start, start_of
@@ -481,11 +482,11 @@ def one_run(
         strategy = RepetitionLimiter(
             strategy, draw_patience(seed), lambda: has_open_obligation(session)
         )
-    overtime, watching = None, observer
-    has_processes = supports(subject.world, SupportsSharedClock)
-    if plan.profile.has_default_steps and has_processes:
-        overtime = Overtime(subject.world, plan.profile, program, plan.steps)
-        watching = _combine_observers(observer, overtime)
+    awaits_scripts = ends_with_scripts(subject, plan.profile)
+    if awaits_scripts:
+        strategy = ScriptAwaiter(strategy, plan.profile.scripts)
+    overtime = overtime_for(subject.world, plan, program)
+    watching = _combine_observers(observer, overtime)
     outcome = execute_from_start(
         subject,
         start,
@@ -498,6 +499,8 @@ def one_run(
     )
     if isinstance(strategy, RepetitionLimiter) and strategy.has_ended_run:
         outcome = replace(outcome, reason=ExitReason.REPETITION)
+    elif awaits_scripts and outcome.reason is ExitReason.STRATEGY:
+        outcome = replace(outcome, reason=ExitReason.QUIESCENCE)
     outcome = look_for_hang(subject, session, outcome, observer)
     if has_loop_tactics(subject.world, plan):
         outcome = look_for_lost_errors(subject, session, outcome, observer)

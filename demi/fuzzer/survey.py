@@ -15,11 +15,14 @@ from demi.core.target import Profile
 from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
 from demi.fuzzer.aiming import is_drawn_fault
 from demi.fuzzer.message_tactics import MIN_PATIENCE_STEPS, aims_by_shape
+from demi.fuzzer.overtime import overtime_for
 from demi.fuzzer.plan import FuzzPlan, generate, has_loop_tactics, without_spacing
+from demi.fuzzer.scripts import ScriptAwaiter, check_undisturbed_run, ends_with_scripts, is_built_in
 from demi.fuzzer.tactics import needs_shape, strategy_for_run
+from demi.fuzzer.traffic import Contacts
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.execute import Subject
-from demi.scheduler.outcome import ExitReason, Observer
+from demi.scheduler.outcome import ExitReason, Observer, Observers
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
@@ -68,7 +71,7 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
     return plan.shapes[key]
 
 
-def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
+def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:  # noqa: PLR0912
     """Make fault-free runs until they show nothing new, and return their steps and preemption points."""
     world, shape = subject.world, RunShape()
     in_processes, in_loops = world.capabilities.turns == CALLS, world.capabilities.turns == LOOP
@@ -94,19 +97,28 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
             )
         known = len(shape.kinds) + len(shape.places) + len(shape.meetings)
         recorder = (MeetingRecorder if in_loops else ShapeRecorder)(world, shape)
+        checks_scripts = bool(plan.profile.scripts) and not seed and not plan.wanted
+        session = Session(world, [*filter(is_built_in, subject.invariants)] * checks_scripts, seed)
+        contacts, overtime = Contacts(world), overtime_for(world, plan, program)
+        watching = filter(None, (observer, overtime, contacts if checks_scripts else None))
+        if ends_with_scripts(subject, plan.profile):
+            strategy = ScriptAwaiter(strategy, plan.profile.scripts)
         try:
             outcome = execute_from_start(
                 subject,
                 start_of(subject, observer),
                 strategy,
-                Session(world, (), seed),
+                session,
                 program=program,
                 steps=plan.steps,
-                observer=observer,
+                observer=Observers(*watching),
                 late_observer=recorder,
+                overtime=overtime.grant if overtime else int,
             )
         except DemiError:
             break  # The search will meet the same error, and report it with its seed.
+        if checks_scripts:
+            check_undisturbed_run(session, plan.profile, outcome.violation, contacts.links)
         recorder.finish()
         shape.events += outcome.steps
         is_cut_short |= not seed and outcome.reason is ExitReason.STEPS

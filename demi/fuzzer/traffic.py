@@ -15,7 +15,8 @@ from typing import TypeGuard
 
 from demi.core.errors import DemiError
 from demi.core.events import STALE_DNS, Event, External, Item, Kind, Program
-from demi.core.world import Step
+from demi.core.world import Step, World
+from demi.fuzzer.goals import NO_CONTACT
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.session import Session
@@ -65,6 +66,19 @@ class Traffic:
         for _, receiver, sender, _ in step.sent:
             if sender >= 0 and receiver != sender:
                 self.links.add((self._names[sender], self._names[receiver]))
+
+
+class Contacts(Traffic):
+    """An observer that collects the links on which more is sent than attempts to connect."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world.names)
+        self._world = world
+
+    def after(self, step: Step) -> None:
+        for event in step.sent:
+            if event not in step.lost and self._world.label(event) not in NO_CONTACT:
+                self.links.add((self._names[event[2]], self._names[event[1]]))
 
 
 def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> frozenset[Link]:

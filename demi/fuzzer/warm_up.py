@@ -124,8 +124,11 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
     if profile.program is not None or profile.beginning is not None:
         start, calls = Start(), 0  # Such a target draws even its first inputs.
     elif stated:
-        is_ready = trial.follow(stated, profile.steps)
-        start, calls = Start(shared, stated, len(stated)), is_ready * meter.count_system_calls()
+        # A step limit that nobody has chosen is meant for the work, not for the start of a server.
+        is_free = profile.has_default_steps and bool(profile.scripts)
+        is_ready = trial.follow(stated, MAX_WARM_UP_STEPS if is_free else profile.steps)
+        start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
+        calls = is_ready * meter.count_system_calls()
     else:
         while watch.may_be_starting(profile.steps) and trial.take_next() and not work.has_begun():
             pass

@@ -37,6 +37,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import with_parameters
 from demi.authoring.options import faults_of, places_of
 from demi.authoring.programs import DEFAULT_TIMERS, processes_in
+from demi.authoring.scripts import SCRIPT_FIELDS, script
 from demi.authoring.workloads.builder import DEFAULT_SECONDS, OPERATIONS, replicated_in
 from demi.authoring.workloads.checks import Promises
 from demi.core.errors import DemiError, TargetError, nearest
@@ -46,10 +47,16 @@ from demi.history.invariants import Linearizable
 from demi.history.models import find_model
 from demi.interpose.framing.base import Lines, MakeDecoder
 from demi.interpose.processes.program import Server, unknown_names
+from demi.servers import ready_made
 
 Table = dict[str, Any]
 _OPTIONS = ("doc", "settings", "items", "spacing", "steps", "strategy")
 _SERVER = tuple(field.name for field in fields(Server))
+_FIELDS = {
+    "server": ("server", "arguments", "schema", "user", "database"),
+    "script": ("script", "ready", "within", *SCRIPT_FIELDS),
+}
+"""The fields of a node that has `server` or `script` in place of `command`."""
 _TOP = (
     "name",
     "timers",
@@ -66,6 +73,23 @@ _FUNCTIONS: Table = {
     builtin.__name__: builtin
     for builtin in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
 }
+
+
+def _kind_of(given: Table) -> str:
+    return next((kind for kind in _FIELDS if kind in given), "command")
+
+
+def _to_server(given: Table) -> Server:
+    """Convert the table of a node. Raises ValidationError for a field of a wrong type."""
+    rest = dict(given)
+    if "server" in given:
+        arguments = convert(rest.pop("arguments", []), list[str])
+        return ready_made.server(rest.pop("server"), *arguments, **rest)
+    if "script" in given:
+        own = {name: rest.pop(name) for name in ("ready", "within") if name in rest}
+        checked = convert({"command": rest.pop("script"), **rest}, Server)
+        return script(checked.command, **own, **rest)
+    return convert(given, Server)
 
 
 def read_target(path: Path) -> TargetBuilder:
@@ -146,7 +170,7 @@ class TargetFile:
     def _server(self, name: str) -> Server | Callable[..., Server]:
         """Return a node's `Server`, or a function of the settings if its fields mention any."""
         given = self._table("servers", name)
-        self.know(given, _SERVER, "servers", name)
+        self.know(given, _FIELDS.get(_kind_of(given), _SERVER), "servers", name)
         server = self._made(given, name)
         settings = self._all.get("settings", {})
         self._check_names(
@@ -160,7 +184,7 @@ class TargetFile:
     def _made(self, given: Table, name: str) -> Server:
         """Convert a server's table to a `Server`, checking the types of its fields."""
         try:
-            made: Server = self._at(("servers", name), lambda: convert(given, Server))
+            made: Server = self._at(("servers", name), lambda: _to_server(given))
         except ValidationError as error:
             what, _, field = str(error).partition(" - at `$.")
             path = "servers", name, *re.findall(r"^\w+", field)

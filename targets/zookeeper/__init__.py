@@ -9,31 +9,16 @@ Needs Java and `/usr/share/java/zookeeper.jar` (Debian: libzookeeper-java, defau
 from __future__ import annotations
 
 import sys
-from pathlib import Path
+from dataclasses import replace
 
 from demi.authoring.faults import input as put
 from demi.authoring.programs import processes
-from demi.core.errors import TargetError
 from demi.core.events import Wait
 from demi.core.target import Bug
 from demi.interpose.processes.program import Server
+from demi.servers.ready_made import zookeeper_server
 from demi.targets.redis import nothing_lost
 from demi.targets.zookeeper.messages import Clients
-
-_JARS = "/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar"
-_JAVA = (
-    "java -Xint -XX:+UseSerialGC -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions"
-    " -XX:GuaranteedSafepointInterval=0 -XX:AsyncDeflationInterval=0"
-    " -XX:GuaranteedAsyncDeflationInterval=0"
-)  # no work of the machine's own by the clock, and no files in /tmp
-_MAIN = "org.apache.zookeeper.server.ZooKeeperServerMain"
-_CONF = """tickTime=2000
-dataDir=data
-clientPort=2181
-admin.enableServer=false
-preAllocSize=64
-snapshot.trust.empty=true
-"""
 
 
 def server(sync: bool) -> Server:
@@ -41,17 +26,8 @@ def server(sync: bool) -> Server:
 
     Raises TargetError if ZooKeeper is not installed.
     """
-    missing = [jar for jar in _JARS if not Path(jar).is_file()]
-    if missing:
-        raise TargetError(
-            f"ZooKeeper is not installed: {missing[0]} is missing",
-            remedy="apt-get install libzookeeper-java",
-        )
-    return Server(
-        f"{_JAVA} -cp {':'.join(_JARS)} {_MAIN} zoo.cfg",
-        files={"zoo.cfg": f"{_CONF}forceSync={'yes' if sync else 'no'}\n"},
-        shows={"loaded": r"highest zxid is 0x(\w+)"},
-    )
+    plain = zookeeper_server([f"forceSync={'yes' if sync else 'no'}"])
+    return replace(plain, shows={"loaded": r"highest zxid is 0x(\w+)"})
 
 
 target = processes(

@@ -264,8 +264,10 @@ class Faults(ExternalEvents):
 
         Raise TargetError for a kind that this world refuses, or for a link from a node to itself.
         """
+        later = getattr(self._system, "starts_later", ())
         for external in externals:
-            if external.kind in self.refused:
+            is_awaited = external.kind == Kind.START and external.nodes[0] in later
+            if external.kind in self.refused and not is_awaited:
                 raise TargetError(
                     f"{self._what} does not support the fault {external.kind.name.lower()}",
                     where=external.id,

@@ -10,7 +10,7 @@ state follows from its inputs, so the state digest covers each node's input hist
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from math import inf
 from typing import Any
@@ -66,6 +66,8 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     """The virtual time until which timers may overtake other events despite the policy."""
     _condition = ""
     """How this run has departed from the timer policy, or "" if it has not."""
+    starts_later: Collection[str] = ()
+    """The nodes that stay down until a `start` event."""
     seed = 0
     _log: list[str]
     _show: Callable[[bytes], Any] = staticmethod(decode_for_display)
@@ -121,11 +123,12 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         raise NotImplementedError
 
     def _boot_all(self) -> list[list[str]]:
-        """Start all nodes, and return the lines that each has logged."""
+        """Start all nodes but those of `starts_later`, and return the lines that each has logged."""
         logs = []
         for node in range(len(self.names)):
             known = len(self._log)
-            self.boot(node)
+            if self.names[node] not in self.starts_later:
+                self.boot(node)
             logs.append(self._log[known:])
         return logs
 
