@@ -17,6 +17,10 @@ Sound: results replayed strictly 20 times, audited for FIFO from the trace alone
 code: begin another after a change.
 --long: one original of so many deliveries, with the time and the memory it takes.
 --prove: search the recorded minimized runs exhaustively, within so many steps, and print the bounds.
+
+The minimizer was tuned on other seeds than 0 to 19, except for six seeds of raft-58a. With all four nodes
+kept, --prove shows that the shortest runs have 22 events for raft-45, 23 for raft-46, 15 for raft-58b and 28
+for raft-66. `passes.py` shows what each pass contributes, and `ticking.py` covers those for periodic timers.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@
 Each target in `reported/` states the symptom of one report. Its pinned packages are installed from
 PyPI into a folder of their own. `--strict` ends a search at a possible finding, too. A search is
 interrupted when it has used its CPU seconds, and its CPU time includes that of the programs.
+
+A POSSIBLE finding counts as found. There is no fixed release of grpclib or psycopg here. For Celery only the
+reported symptom is searched, because a worker of the fixed release can still exit when Redis crashes. DBOS
+counts as fixed from 2.30.0; the race is still found in 2.11.0.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ QUESTIONS: dict[str, tuple[tuple[str, ...], str]] = {
         "--to html",
     ),
     "How do I run it in GitHub Actions?": (("pytest and CI",), "(?i)github"),
-    "Does it work with TLS?": (("What a result means",), "TLS"),
+    "Does it work with TLS?": (("Protocols and TLS",), "Certificates are really verified"),
     "Which Python function replays a trace in a test?": (("pytest and CI",), "demi\\.replay"),
 }
 """For each question, the links to follow from the index and a pattern that the page must contain."""
