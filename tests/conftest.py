@@ -13,6 +13,7 @@ and library holds, a second each time.
 """
 
 import gc
+import os
 import signal
 from collections.abc import Generator
 from pathlib import Path
@@ -24,7 +25,7 @@ import pytest
 from cpu_times import CpuTimes
 from hypothesis import HealthCheck, settings
 
-from demi.confinement import clients
+from demi.confinement import clients, scope
 from demi.core.world import World
 from demi.scheduler.execute import Subject
 
@@ -114,3 +115,17 @@ def pytest_runtest_setup() -> Generator[None, Any, Any]:
     gc.collect()
     gc.freeze()
     return (yield)
+
+
+@pytest.fixture(autouse=True)
+def worker_stays_free() -> Generator[None, None, None]:
+    """Fail the test that declares its worker to be a command's own process.
+
+    The next target would confine that worker for good, and the tests after it would fail or hang.
+    """
+    worker = os.getpid()
+    yield
+    was_owned, scope._process.is_owned = scope._process.is_owned, False
+    if os.getpid() != worker:
+        os._exit(1)  # Only a new worker is free again; xdist starts one, and names this test.
+    assert not was_owned, "this test has called own_process() in pytest's own process"

@@ -243,7 +243,6 @@ class Remote:
         """Import the target from `folder`, and return a function that builds its world."""
         from demi.scheduler.sources import differences
 
-        own_process()
         target = replace(
             load_code(self.code, folder, self.name, self.name).target, judged=self.judged
         )
@@ -271,6 +270,7 @@ class RemoteHunt:
         """Load the target on a worker, and return a factory of functions that each execute a span of runs."""
         from demi.fuzzer.run import blocks
 
+        own_process()  # Only then is an application confined when it is loaded.
         make = self.subject.load(folder)
 
         def work() -> Callable[[RunSpan], Block]:
@@ -291,6 +291,7 @@ class RemoteExploration:
 
     def begin(self, folder: Path) -> Callable[[], Callable[[SubtreeTask], Part]]:
         """Load the target on a worker, and return a factory of functions that each explore a subtree."""
+        own_process()  # Only then is an application confined when it is loaded.
         make = self.subject.load(folder)
         return lambda: self.partition.begin(make())
 
