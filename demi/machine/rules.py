@@ -47,7 +47,7 @@ class Rules:
     lacks_native_aio: bool = False
     """`io_setup` fails with ENOSYS."""
     lists_no_sockets: bool = False
-    """`/proc/net/tcp` and `/proc/net/tcp6` are empty."""
+    """`/proc/net/tcp` and `/proc/net/tcp6` are empty, and `/proc/PID/fd` shows no sockets."""
     blames_refused_programs: bool = False
     """A program that exits because demi has refused one of its system calls counts as crashed."""
     notes_failed_writes: bool = False

@@ -26,6 +26,7 @@ from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import NAMES, NR, R8, R10, RDI, RDX, RSI
 from demi.interpose.processes.syscalls.basic import PASS, node_of, number
 from demi.interpose.processes.syscalls.proc import translate
+from demi.interpose.processes.syscalls.socket_tables import socket_link
 from demi.interpose.processes.syscalls.unix import opened_path
 
 BLOCK_BYTES = 4096
@@ -162,11 +163,13 @@ def read_link(thread: Thread, *arguments: int) -> int:
     path_address, address, capacity = arguments[has_folder : has_folder + 3]
     try:
         path = process.text(path_address)
-        if path not in ("/proc/self", "/proc/thread-self") or number(capacity) <= 0:
+        target = socket_link(node_of(thread), process, path)
+        if path in ("/proc/self", "/proc/thread-self"):
+            target = f"{process.number}" + f"/task/{thread.number}" * (path != "/proc/self")
+        if not target or number(capacity) <= 0:
             real_path = _with_real_ids(thread, path)
             register = RSI if has_folder else RDI
             return PASS if real_path == path else _call_with_path(thread, register, real_path)
-        target = f"{process.number}" + f"/task/{thread.number}" * (path != "/proc/self")
         process.write(address, target.encode()[: number(capacity)])
     except OSError:
         return -errno.EFAULT

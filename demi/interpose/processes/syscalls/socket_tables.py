@@ -6,15 +6,18 @@ Start-up scripts poll these until a server's port appears. Source: proc_net(5).
 from __future__ import annotations
 
 import os
+import re
 import struct
 from contextlib import suppress
 from pathlib import Path
 
 from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process
 from demi.interpose.processes.syscalls.sockets import INET, INET6, Socket, pack_address
 from demi.machine import tcp
 
 TCP_TABLES = {"/proc/net/tcp": INET, "/proc/net/tcp6": INET6}
+_DESCRIPTOR = re.compile(r"/proc/(self|\d+)/fd/(\d+)")
 _HEADING = (
     "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid"
     "  timeout inode\n"
@@ -39,6 +42,23 @@ def write_tcp_table(node: ProcessNode, path: str) -> str:
         os.unlink(file)  # A program that still has it open keeps the earlier content.
     Path(file).write_text(_HEADING + "".join(rows), "ascii")
     return file
+
+
+def socket_link(node: ProcessNode, own: Process, path: str) -> str:
+    """Return the target of `/proc/PID/fd/N` if that is a socket, and otherwise "".
+
+    `ss -p` and `lsof` find a socket's process by the inode in this link. The real descriptor only
+    reserves the number, and would show as something else.
+    """
+    found = _DESCRIPTOR.fullmatch(path)
+    if found is None or node.network.rules.lists_no_sockets:
+        return ""
+    wanted = own.number if found[1] == "self" else int(found[1])
+    for process in node.processes:
+        opened = process.files.get(int(found[2])) if process.number == wanted else None
+        if isinstance(opened, Socket):
+            return f"socket:[{node.inode(opened.pollable)}]"
+    return ""
 
 
 def _describe(node: ProcessNode, opened: Socket) -> str:
