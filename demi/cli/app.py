@@ -42,6 +42,7 @@ ENTRY_POINT = ""
 
 GROUPS = {
     "Find a failure": {
+        "races": ("races:races", "Race the requests of your own tests, in any language."),
         "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
         "explore": ("explore:explore", "Run every order of events within a bound."),
     },

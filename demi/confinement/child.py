@@ -164,7 +164,12 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
                 remedy="to run it unprotected, pass --allow-escape socket --allow-escape file",
             )
         private = writable if policy.restrict_files else []
-        supervisor = Supervisor(pid, Referee(pid, private, policy.endpoints), requests, log)
+        supervisor = Supervisor(
+            pid,
+            Referee(pid, private, policy.endpoints, policy.route, policy.only_routes),
+            requests,
+            log,
+        )
         return supervisor.run(received[0] if received else -1, ours.fileno(), forwarded, unblock)
 
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from demi.confinement.blocked import BlockedConnection
-from demi.confinement.policy import Endpoint, is_inside
+from demi.confinement.policy import Endpoint, Router, is_inside
 from demi.confinement.seccomp import METADATA_CALLS, SERVER_CALLS, SIGNAL_CALLS
 
 _AF_NETLINK = 16
@@ -61,6 +61,18 @@ class Call:
         finally:
             os.close(descriptor)
 
+    def redirect(self, port: int) -> None:
+        """Replace the address of a `connect` by a port of 127.0.0.1. Raises OSError."""
+        address = self.arguments[1]
+        (family,) = struct.unpack("H", self.read(address, 2))
+        host = bytes(4) + ipaddress.ip_address("::ffff:127.0.0.1").packed  # After the flow label
+        descriptor = os.open(f"/proc/{self.thread}/mem", os.O_WRONLY)
+        try:
+            fields = port.to_bytes(2) + (host if family == socket.AF_INET6 else host[-4:])
+            os.pwrite(descriptor, fields, address + 2)
+        finally:
+            os.close(descriptor)
+
     def resolve(self, path: str, folder: int = _AT_FDCWD, *, follow: bool = True) -> str:
         """Return the real path that the caller means, relative to one of its descriptors."""
         own = f"/proc/{self.thread}"
@@ -90,8 +102,18 @@ ALLOW = Decision()
 class Referee:
     """Applies a policy to the calls of the process `root` and its descendants."""
 
-    def __init__(self, root: int, writable: Sequence[str], endpoints: Sequence[Endpoint]) -> None:
-        """Allow the process with the pid `root` to write to `writable` and to connect to `endpoints`."""
+    def __init__(
+        self,
+        root: int,
+        writable: Sequence[str],
+        endpoints: Sequence[Endpoint],
+        route: Router | None = None,
+        only_routes: bool = False,
+    ) -> None:
+        """Allow the process with the pid `root` to write to `writable` and to connect to `endpoints`. The
+        other arguments are those of `Policy`.
+        """
+        self._route, self._only_routes = route, only_routes
         self._root = root
         self._writable = writable
         self._endpoints: set[Endpoint] = set()
@@ -177,7 +199,11 @@ class Referee:
             if family == _AF_NETLINK or (family == socket.AF_UNSPEC and call.name == "connect"):
                 continue
             endpoint = _parse_address(call, family, raw)
-            if endpoint in self._endpoints or self._listens_inside(endpoint, descriptor):
+            if endpoint in self._endpoints:
+                continue
+            if (routed := self._decide_route(call, endpoint, descriptor)) is not None:
+                return routed
+            if self._only_routes or self._listens_inside(endpoint, descriptor):
                 continue
             if isinstance(endpoint, str):
                 is_routine = _SYSTEM_SOCKETS.match(endpoint)
@@ -193,6 +219,23 @@ class Referee:
                 return Decision(0)
             return Decision(errno.EACCES, BlockedConnection(*endpoint))
         return ALLOW
+
+    def _decide_route(self, call: Call, endpoint: Endpoint, descriptor: str) -> Decision | None:
+        """Send a TCP connection where the policy's router wants it. Return None if it has no say."""
+        if self._route is None or isinstance(endpoint, str):
+            return None
+        if call.name != "connect" or _is_udp(descriptor):
+            return None
+        host, port = endpoint
+        if ipaddress.ip_address(host).is_unspecified:
+            host = "127.0.0.1"
+        if other := self._route(host, port, self._listens_inside((host, port), descriptor)):
+            call.redirect(other)
+            return ALLOW
+        # Programs that wait for a server expect this error, and give up on others.
+        is_local = ipaddress.ip_address(host).is_loopback
+        is_closed = is_local and not any(_bound_sockets(endpoint, False))
+        return Decision(errno.ECONNREFUSED) if is_closed else None
 
     def _listens_inside(self, endpoint: Endpoint, descriptor: str) -> bool:
         """Return whether the socket at an address belongs to one of the confined processes."""

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from dataclasses import dataclass
 
 Endpoint = tuple[str, int] | str
 """A numeric IP address with a port, or the path of a Unix socket."""
+Router = Callable[[str, int, bool], int]
+"""Gets the host and port of a TCP connection, and whether a confined process listens there. Returns the
+loopback port to which the connection goes instead, or 0. It is called in the supervisor.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +31,9 @@ class Policy:
     """Whether changes to files, and signals to other processes, are restricted."""
     restrict_connections: bool = True
     """Whether connections and datagrams are restricted."""
+    route: Router | None = None
+    only_routes: bool = False
+    """Whether the connections that `route` leaves alone are allowed, wherever they go."""
 
 
 @dataclass(frozen=True, slots=True)

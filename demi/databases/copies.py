@@ -6,7 +6,7 @@ import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import NoReturn, TypeVar
+from typing import NoReturn, Self, TypeVar
 
 from demi.databases.catalog import Catalog
 from demi.databases.drivers import QueryError
@@ -118,6 +118,36 @@ class ServerCopy(DatabaseCopy):
     no_account_reason = ""
     can_be_kept = True
     """The tests can go on beside this copy as they would without it."""
+    observer: Callable[[ServerCopy, str], bool] | None = None
+    """Is shown each SQL statement, and returns whether it is worth reading."""
+
+    def describe(self, sql: str) -> Statement:
+        """Return what a statement touches, or a statement without tables if nobody needs to know."""
+        if self.observer is not None and not self.observer(self, sql):
+            return Statement("", "")
+        return super().describe(sql)
+
+    def for_login(self, user: str, database: str) -> Self:
+        """Return the database that a client gets which logs in with these names."""
+        return self
+
+    def switch_to(self, database: str) -> Self:
+        """Return the database that a client gets which asks for another one."""
+        self.refuse("changes the database or the account, or acts on the server")
+
+    def snapshot(self) -> Snapshot:
+        """Return the present content. Only the tables that changed since the last one are read."""
+        present = self._signatures()
+        changed = [t for t in self.tables if present[t] != self._restored_signatures.get(t)]
+        self._restored, self._restored_signatures = self.capture(self._restored, changed), present
+        return self._restored
+
+    def reload(self) -> bool:
+        """Read the schema again after a client may have changed it, and return whether it differs."""
+        return False
+
+    def disconnect(self) -> None:
+        """Close demi's own connection until it is needed, since a client may want to drop the database."""
 
     def refuse(self, what: str) -> NoReturn:
         """Raise the SceneError for a request that does something which could leave the copy."""

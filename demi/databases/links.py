@@ -61,6 +61,10 @@ class ProxyLink(Link):
         self.client, self.server = client, server
         self.queue: deque[tuple[Statement | None, bytes]] = deque()
         """What the client has sent and the server has not seen. Only statements are held."""
+        self.has_open_transaction = False
+        """The server's last answer said so. `in_transaction` errs on the side of True instead."""
+        self.error = ""
+        """The kind and the text of the server's last error."""
         _tune(client)
 
     @abstractmethod

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from demi.core.target import Target
-from demi.engine.loader import RACES_TARGET
+from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
 
 
@@ -17,6 +17,10 @@ def driver_for(target: Target) -> SearchDriver:
         from demi.webapp.scenes.driver import SceneDriver
 
         return SceneDriver()
+    if target.name == COMMAND_RACES_TARGET:
+        from demi.webapp.wire.replay import CommandDriver
+
+        return CommandDriver()
     if target.started is None and target.scope is None:
         return DefaultDriver()
     from demi.webapp.drivers import InProcessDriver, MultiprocessDriver

@@ -38,6 +38,8 @@ from demi.engine.target_module import ATTRIBUTE, TargetModule
 
 RACES_TARGET = "pytest-races"
 """The target of the traces that `pytest --demi-races` records. It is never searched by name."""
+COMMAND_RACES_TARGET = "command-races"
+"""The same for the commands that `demi races` runs behind its proxies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +140,10 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
         from demi.webapp.scenes.replay import TARGET
 
         return LoadedTarget(TARGET, name, name)
+    if name == COMMAND_RACES_TARGET:
+        from demi.webapp.wire.replay import make_target
+
+        return LoadedTarget(make_target(Path(configuration.folder)), name, name)
     known = known_targets(configuration)
     if name in known:
         # The trace was recorded with the known target, whatever else has that name here.

@@ -26,7 +26,13 @@ from demi.core.errors import (
 from demi.core.secrets import MASK, is_masked
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
 from demi.engine.applications import loading_recorded
-from demi.engine.loader import RACES_TARGET, LoadedTarget, load_recorded, load_target
+from demi.engine.loader import (
+    COMMAND_RACES_TARGET,
+    RACES_TARGET,
+    LoadedTarget,
+    load_recorded,
+    load_target,
+)
 from demi.engine.settings import Configuration, Settings, read_configuration
 from demi.interpose.python.process_setup import require
 
@@ -247,7 +253,8 @@ def changed_settings(target: Target, config: Mapping[str, Any]) -> tuple[str, li
         The differing settings as text, and the `--set` options that select today's defaults.
         Both are empty if nothing differs.
     """
-    if target.name == RACES_TARGET:  # Its settings name the requests; they have no default.
+    # Their settings name the requests, and have no default.
+    if target.name in (RACES_TARGET, COMMAND_RACES_TARGET):
         return "", []
     defaults = {
         name: value

@@ -103,6 +103,9 @@ def exercise_of(report: SceneReport) -> Exercise:
 def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
     """Explain why a test session would have raced no request, and what to do about it."""
     requests = plural(report.requests, "request")
+    known: tuple[str, str] = getattr(report, "no_pair", ("", ""))  # as for a command behind proxies
+    if known[0]:
+        return known
     if not report.requests:
         return (
             f"no test sent a request with {CLIENTS}, and none used the fixture demi_race",

@@ -63,7 +63,10 @@ def find_causes(anomaly: Anomaly, separately: bool = True) -> list[Cause]:
     Without `separately` there is just one, which is named by the innermost frame, as older traces have it.
     """
     statements = anomaly.seen.statements
-    if anomaly.grade is Grade.ERROR and anomaly.seen.errors:
+    has_sources = any(entry.frames for entry in statements) or any(
+        error.frames for error in anomaly.seen.errors.values()
+    )
+    if anomaly.grade is Grade.ERROR and anomaly.seen.errors and (has_sources or not separately):
         return [_name_error(anomaly, separately)]
     if anomaly.grade <= Grade.ERROR or anomaly.differences[0].part.startswith(MEMORY):
         return [_cause(f"{anomaly.title}: {anomaly.differences[0].part}", anomaly)]
@@ -108,7 +111,7 @@ def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]
 
 def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
     """Return the cause that a stale write is."""
-    place = name_sources([source_of(write.frames[0])])
+    place = name_frames(write.frames[:1])
     name = f"{anomaly.title}: {TABLE}{write.table} in {place}"
     # The headline and the sentence below it must speak of the same thing.
     ordered = sorted(
@@ -129,11 +132,11 @@ def _name_by_all_writes(anomaly: Anomaly) -> str:
     wrong = shared & {difference.table for difference in anomaly.differences}
     tables = (wrong & read) or (wrong | (shared & read)) or shared
     sources = {
-        source_of(entry.frames[0])
+        entry.frames[0]
         for entry in statements
         if entry.frames and written_tables(entry.sql) and entry.access.tables & tables
     }
-    where = name_sources(sources) if sources else " + ".join(anomaly.operations)
+    where = name_frames(sources) if sources else " + ".join(anomaly.operations)
     return f"{anomaly.title}: {worst.part + ' in ' if worst.request is None else ''}{where}"
 
 
@@ -150,7 +153,7 @@ def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
     frames = (
         _error_frames(error, last.get(position), statements) if skips_wrappers else error.frames
     )
-    place = name_sources([source_of(frames[0])]) if frames else "a library"
+    place = name_frames(frames[:1]) if frames else "a library"
     wrappers = {*map(_function_of, error.frames[: -len(frames)])}
     headline = f"{anomaly.title}: {error.text.partition(':')[0]} in {place}"
     return _cause(headline, anomaly, sorted(tables), wrappers)
@@ -311,16 +314,25 @@ def _function_of(frame: str) -> str:
 
 
 def name_sources(sources: Collection[str]) -> str:
+    """Name lines of Python that are given as `file:line`; see `name_frames`."""
+    return name_frames([f"{source} <unknown>" for source in sources])
+
+
+def name_frames(frames: Collection[str]) -> str:
     """Name source lines by their functions and a digest of their text, as in `buy:5f21`.
 
     Unlike line numbers, this name survives edits elsewhere in the file.
     """
     functions, texts = set(), set()
-    for source in sources:
+    for frame in frames:
+        source, _, function = frame.rpartition(" ")
         lines = _lines_up_to(source)
         start = _function_start(lines)
         definition = None if start is None else _DEFINITION.match(lines[start])
-        functions.add(definition[2] if definition else source.rpartition(":")[0] or source)
+        file = source.rpartition(":")[0] or source
+        # Only Python is parsed here. The runtime of another language has named the function itself.
+        is_named = not file.endswith(".py") and not function.startswith("<")
+        functions.add(definition[2] if definition else function if is_named else file)
         texts.add(lines[-1].strip() if lines else source)
     return f"{'+'.join(sorted(functions))}:{crc32(repr(sorted(texts)).encode()) & 0xFFFF:04x}"
 

@@ -20,7 +20,7 @@ from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.quoting import visible_lines
-from demi.engine.loader import RACES_TARGET
+from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 
 if TYPE_CHECKING:
     from demi.debugger.visiting import VisitEnd
@@ -101,6 +101,11 @@ def debug(
 
     session: CommandSession = context.obj
     run = session.read(trace)
+    if run.header.target == COMMAND_RACES_TARGET:
+        raise UsageError(
+            "demi cannot open a debugger in an application that a test command starts",
+            remedy="run demi view, which shows the statements in their order",
+        )
     visit = visit_of(run, at or racing_write(run), node)
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())

@@ -28,6 +28,7 @@ from demi.databases.mysql.snapshot import (
     quote,
     read_columns,
     row_literal,
+    snapshot_mysql,
 )
 
 _FOREIGN_KEYS = """
@@ -37,7 +38,7 @@ where table_schema = database() and referenced_table_name is not null
 _COUNTERS = """
 select table_name, auto_increment from information_schema.tables where table_schema = database()
 """
-_RESTORE_MODE = "set sql_mode = 'NO_AUTO_VALUE_ON_ZERO'"
+RESTORE_MODE = "set sql_mode = 'NO_AUTO_VALUE_ON_ZERO'"
 _OWNER_END_SECONDS = 20
 
 
@@ -122,7 +123,7 @@ class MysqlCopy(ServerCopy):
             query("set foreign_key_checks = 0, lock_wait_timeout = 20")
         with suppress(QueryError):  # Only MySQL caches the counters.
             self._in_copy("set information_schema_stats_expiry = 0")
-        for statement in (_RESTORE_MODE, *snapshot.schema):
+        for statement in (RESTORE_MODE, *snapshot.schema):
             self._in_copy(statement)
         # Not every server checks the rights on a foreign key or on a sequence in a default.
         every_database = self._other_databases(self.query)
@@ -152,8 +153,25 @@ class MysqlCopy(ServerCopy):
             definition = entry.definition.replace("CREATE ", f"CREATE DEFINER={self._account} ", 1)
             _run_in_mode(self.query, entry.sql_mode, definition)
 
+    def reload(self) -> bool:
+        """Read the catalog again if the schema has changed, and return whether it has."""
+        present = snapshot_mysql(replace(self.address, database=self.name), self._in_copy)
+        if present.objects == self._objects:
+            return False
+        self._read_catalog(present)
+        self._restored, self._restored_signatures = Snapshot(self.address), {}
+        return True
+
+    def snapshot(self) -> Snapshot:
+        """Return the present content, with the next number of each auto-increment column."""
+        counters = {table: number for table, number in self._in_copy(_COUNTERS) if number}
+        taken = super().snapshot()
+        self._restored = replace(taken, counters=taken.counters | counters)
+        return self._restored
+
     def _read_catalog(self, snapshot: Snapshot) -> None:
         """Load the copy's tables, columns, foreign keys and isolation level."""
+        self.references = {}
         query, lacking = self.query, {(entry.kind, entry.name) for entry in self.missing}
         self._objects = [e for e in snapshot.objects if (e.kind, e.name) not in lacking]
         self._sequences = [entry.name for entry in self._objects if entry.kind == "sequence"]
@@ -247,7 +265,7 @@ def _run_in_mode(query: Query, sql_mode: str, definition: str) -> None:
     try:
         query(definition)
     finally:
-        query(_RESTORE_MODE)
+        query(RESTORE_MODE)
 
 
 def _account_name(query: Query, name: str) -> str:

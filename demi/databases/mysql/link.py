@@ -20,6 +20,20 @@ _DENIALS = (1044, 1142, 1143, 1227, 1370)
 _UNKNOWN_OBJECTS = (1146, 1305, 1356)
 _TLS_AND_COMPRESSION = 0x800 | 0x20
 _ISOLATION = re.compile(r"^\s*SET .*ISOLATION LEVEL (SERIALIZABLE|\w+ \w+)", re.IGNORECASE)
+_USE = re.compile(r"\s*USE\s+`?([^`;\s]+)", re.IGNORECASE)
+_ERROR_NAMES = {1062: "DuplicateEntry", 1213: "Deadlock", 1452: "ForeignKeyViolation"}
+_INTEGER_SIZES = {0xFC: 3, 0xFD: 4, 0xFE: 9}
+"""The bytes that an integer takes, by its first one. Any other is the integer itself."""
+
+
+def _is_in_transaction(packet: bytes) -> bool:
+    """Read the status of an OK or EOF packet, which follows two integers or two bytes."""
+    offset = 1
+    for _ in range(2):
+        offset += (
+            _INTEGER_SIZES.get(packet[offset], 1) if offset < len(packet) and not packet[0] else 1
+        )
+    return bool(int.from_bytes(packet[offset : offset + 1]) & 1)
 
 
 class MysqlLink(ProxyLink):
@@ -49,10 +63,16 @@ class MysqlLink(ProxyLink):
                 continue
             command, sql = packet[4], ""
             if packet[3] or command not in _LOCAL_COMMANDS:
-                self.database.refuse("changes the database or the account, or acts on the server")
+                is_switch = command == _INIT_DB and not packet[3]
+                name = packet[5:].decode("utf-8", "replace") if is_switch else self.database.name
+                self.database = self.database.switch_to(name)
+                self.queue.append((None, bytes(packet)))
+                continue
             if command in (_QUERY, _PREPARE):
                 sql = packet[5:].removeprefix(b"\0\1").decode("utf-8", "replace")
                 self.database.check_statement(sql)
+                if used := _USE.match(sql):
+                    self.database = self.database.switch_to(used[1])
                 self.database.describe(sql)  # Preparing already fails on what was not copied.
             if command == _PREPARE:
                 self._preparing, sql = sql, ""
@@ -76,6 +96,8 @@ class MysqlLink(ProxyLink):
             # A scrambled password is shorter than 251 bytes, so its length takes one byte.
             start = len(packet) - len(rest) + 1 + rest[0]
             end = packet.index(b"\0", start)
+            named = packet[start:end].decode("utf-8", "replace")
+            self.database = self.database.for_login(user.decode("utf-8", "replace"), named)
             packet = packet[:start] + self.database.name.encode() + packet[end:]
         return (len(packet) - 4).to_bytes(3, "little") + packet[3:]
 
@@ -94,16 +116,21 @@ class MysqlLink(ProxyLink):
             self.client.sendall(answer)
 
     def _check_error(self, answer: bytes) -> None:
-        """Raise SceneError if an answer ends with an error that the copy or its account has caused."""
+        """Note how an answer ends. Raise SceneError for an error that the copy or its account has caused."""
         start = 0
         while (end := start + 4 + int.from_bytes(answer[start : start + 3], "little")) < len(
             answer
         ):
             start = end
         code = int.from_bytes(answer[start + 5 : start + 7], "little")
-        if answer[start + 4 : start + 5] == b"\xff" and code in (*_DENIALS, *_UNKNOWN_OBJECTS):
+        kind = answer[start + 4 : start + 5]
+        if kind == b"\xff":
             message = answer[start + 13 :].decode("utf-8", "replace")
-            self.database.explain_error(message, code in _DENIALS)
+            self.error = f"{_ERROR_NAMES.get(code, 'DatabaseError')}: {message}"
+            if code in (*_DENIALS, *_UNKNOWN_OBJECTS):
+                self.database.explain_error(message, code in _DENIALS)
+        elif kind in (b"\0", b"\xfe") and self.is_running:
+            self.has_open_transaction = _is_in_transaction(answer[start + 4 :])
 
     def _read_greeting(self, packet: bytes) -> bytes:
         """Note the connection's id, and withdraw the features that would hide statements."""

@@ -29,7 +29,7 @@ from demi.databases.model import (
     statement_name,
 )
 from demi.databases.postgres.guard import find_outside_effect
-from demi.databases.postgres.schema import RESTORING, SAVED, TABLES, read_objects
+from demi.databases.postgres.schema import RESTORING, SAVED, SCHEMA_VERSION, TABLES, read_objects
 from demi.databases.postgres.snapshot import COUNTERS, aggregate_rows, dump_tables
 
 _ABANDONED_COPIES = f"""
@@ -75,6 +75,9 @@ _OWN_NAME = re.compile(r"\b(CURRENT_USER|SESSION_USER|CURRENT_ROLE)\b", re.IGNOR
 
 class PostgresCopy(ServerCopy):
     """A database of demi's own on the PostgreSQL server of the tests."""
+
+    _version = ""
+    """What `reload` has last seen of the schema."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         """Create a randomly named database with the snapshot's schema, and its role. Both are dropped
@@ -203,8 +206,19 @@ class PostgresCopy(ServerCopy):
                     SchemaObject("definition of", altered[1], name, problem=problem)
                 )
 
+    def reload(self) -> bool:
+        """Read the catalog again if the schema has changed, and return whether it has."""
+        if self.query(SCHEMA_VERSION)[0][0] == self._version:
+            return False
+        self.catalog = Catalog(read_objects(self.query))
+        self._read_catalog()
+        self._restored, self._restored_signatures = Snapshot(self.address), {}
+        self._version = self.query(SCHEMA_VERSION)[0][0]
+        return True
+
     def _read_catalog(self) -> None:
         """Load the copy's tables, columns, foreign keys and isolation level."""
+        self.references = {}
         self._quoted: dict[str, str] = {}
         self._views: dict[str, str] = {}
         """For each materialized view, the table from which it is refreshed during a restore."""
@@ -238,7 +252,7 @@ class PostgresCopy(ServerCopy):
         # A function keeps its plan like a prepared statement, and no driver deallocates it.
         body = f"begin return query select 0, 0::bigint, 0.0 where false{''.join(parts)}; end"
         self.query(
-            "create function pg_temp.signatures() returns table (demi_table int, demi_rows bigint,"
+            "create or replace function pg_temp.signatures() returns table (demi_table int, demi_rows bigint,"
             f" demi_sum numeric) language plpgsql as {_literal(body)}"
         )
         self.product = f"PostgreSQL {self.query('show server_version')[0][0].split()[0]}"
@@ -265,7 +279,7 @@ class PostgresCopy(ServerCopy):
 
     def restore(self, snapshot: Snapshot) -> None:
         """Bring the tables and sequences to the state of a snapshot, without triggers and rules."""
-        tables = self.with_dependents(self._outdated_tables(snapshot))
+        tables = self._tables_to_restore(snapshot)
         self._restored_signatures = {}  # If this fails halfway, the next restore does everything.
         filled = [table for table in tables if snapshot.tables.get(table, b"[]") != b"[]"]
         with self._seeing_all_rows(), ExitStack() as lifted:
@@ -287,6 +301,10 @@ class PostgresCopy(ServerCopy):
             f"select setval(to_regclass(key), value::bigint, false) from json_each_text({counters})"
         )
         self._restored, self._restored_signatures = snapshot, self._signatures()
+
+    def _tables_to_restore(self, snapshot: Snapshot) -> list[str]:
+        """Return the tables that differ from a snapshot, and those into which their deletion cascades."""
+        return self.with_dependents(self._outdated_tables(snapshot))
 
     def _storage(self, table: str) -> str:
         """Return the table into which the rows of a table or materialized view are restored."""

@@ -37,7 +37,7 @@ _READ_VALUE = {
 }
 
 
-def _client(address: Address) -> Any:
+def connect_redis(address: Address) -> Any:
     """Connect with redis-py, which the application itself uses."""
     place: dict[str, object] = {"host": address.host, "port": address.port}
     if address.host.startswith("/"):
@@ -52,7 +52,7 @@ def _client(address: Address) -> Any:
 
 def snapshot_redis(address: Address) -> Snapshot:
     """Read all keys of a Redis database."""
-    with closing(_client(address)) as client:
+    with closing(connect_redis(address)) as client:
         return _dump(address, client)
 
 
@@ -70,6 +70,8 @@ def _dump(address: Address, client: Any) -> Snapshot:
 
 class RedisCopy(ServerCopy):
     """A private copy of a Redis database, in a server process of its own."""
+
+    min_lifetime_ms = MIN_LIFETIME_MS
 
     def __init__(self, snapshot: Snapshot, path: Path, program: str) -> None:
         """Start the Redis or Valkey server `program`, empty, on the Unix socket `path`."""
@@ -92,20 +94,30 @@ class RedisCopy(ServerCopy):
             if path.exists() or self._server.poll() is not None:
                 break
             time.sleep(START_POLL_SECONDS)
-        self.client = _client(own)
+        self.client = connect_redis(own)
         self.product = f"Redis {self.client.info('server')['redis_version']}"
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace all keys by those of a snapshot."""
         commands = self.client.pipeline(transaction=False)
-        commands.flushall()
+        self._queue_flush(commands)
         for key, value in snapshot.tables.items():
             lifetime = snapshot.counters[key]
             commands.restore(
-                key.encode("latin-1"), max(lifetime, MIN_LIFETIME_MS) if lifetime > 0 else 0, value
+                key.encode("latin-1"),
+                max(lifetime, self.min_lifetime_ms) if lifetime > 0 else 0,
+                value,
             )
         commands.execute()
         self.tables = self._present_tables()
+
+    def _queue_flush(self, commands: Any) -> None:
+        """Add to a pipeline the command that empties the server, to which a script may have written."""
+        commands.flushall()
+
+    def snapshot(self) -> Snapshot:
+        """Return all present keys."""
+        return _dump(self.address, self.client)
 
     def _present_tables(self) -> list[str]:
         """Return the key patterns, which count as tables, that exist in the copy now."""

@@ -48,6 +48,10 @@ class RedisLink(ProxyLink):
         words = [[str(word) for word in self._read(command)] for command in self._block]
         for command in words:
             self.database.check_command(command)
+            if command[0].upper() == "SELECT" and [*command[1:]] != [
+                self.database.address.database
+            ]:
+                self.database = self.database.switch_to("".join(command[1:]))
         self.queue.append((parse_redis(words), b"".join(self._block)))
         self._replies_due.append(len(self._block))
         self._block = []
