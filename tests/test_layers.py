@@ -24,7 +24,7 @@ LAYERS = (
     ("runtimes", "interpose"),
     ("single runs and targets", "scheduler authoring importers render"),
     ("searches and servers", "fuzzer dpor minimizer servers"),
-    ("races between requests", "racing"),
+    ("races between requests, and flaky tests", "racing flaky"),
     ("web applications, exports and debuggers", "webapp export debugger"),
     ("whole operations", "engine"),
     ("terminal output", "console viewer"),

@@ -44,6 +44,7 @@ GROUPS = {
     "Find a failure": {
         "races": ("races:races", "Race the requests of your own tests, in any language."),
         "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
+        "test": ("test:test", "Run your own tests under many schedules."),
         "explore": ("explore:explore", "Run every order of events within a bound."),
     },
     "Understand it": {

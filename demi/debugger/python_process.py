@@ -23,6 +23,7 @@ from demi.debugger.program import require_code, split_breakpoint, split_line
 from demi.debugger.program_visit import VisitOver
 from demi.debugger.visiting import VisitEnd
 from demi.debugger.visits import Visit, title
+from demi.interpose.processes.holds.model import HOLD, parse_hold
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NUMBERS
@@ -126,8 +127,13 @@ def goal_at_step(
 
 
 def default_goal(world: ProcessWorld, trace: Trace, visit: Visit) -> Goal | None:
-    """Return where to stop if the user has not said: at a crash, or at the last racing statement."""
+    """Return where to stop if the user has not said: at a hold, a crash, or the last racing statement."""
     violation = trace.violation
+    for step, entry in enumerate(trace.entries, 1):
+        is_hold = entry.is_external and entry.name.label == HOLD and isinstance(entry.msg, dict)
+        if is_hold and str(entry.msg.get("file")).endswith(".py"):
+            hold = parse_hold(entry.external())
+            return Goal((entry.name.node,), step, hold.file, hold.line, hold.visit or 1)
     sites = [site for site in find_cause(trace).sites if site.statement and site.frames]
     if sites and sites[-1].step:
         step = sites[-1].step

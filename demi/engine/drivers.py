@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from demi.core.target import Target
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
+from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET, TESTS_PREFIX
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
 
 
@@ -21,6 +21,10 @@ def driver_for(target: Target) -> SearchDriver:
         from demi.webapp.wire.replay import CommandDriver
 
         return CommandDriver()
+    if target.name.startswith(TESTS_PREFIX):
+        from demi.flaky.driver import SuiteDriver
+
+        return SuiteDriver()
     if target.started is None and target.scope is None:
         return DefaultDriver()
     from demi.webapp.drivers import InProcessDriver, MultiprocessDriver

@@ -40,6 +40,8 @@ RACES_TARGET = "pytest-races"
 """The target of the traces that `pytest --demi-races` records. It is never searched by name."""
 COMMAND_RACES_TARGET = "command-races"
 """The same for the commands that `demi races` runs behind its proxies."""
+TESTS_PREFIX = "tests: "
+"""Begins the name of a target of `demi test`, of which the rest is the command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,10 @@ def is_code(spec: str) -> bool:
 
 def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
     """Load the target that the user has named. Raise TargetError."""
+    if spec.startswith(TESTS_PREFIX):
+        from demi.flaky.target import load_tests
+
+        return LoadedTarget(load_tests(spec, Path(configuration.folder or Path.cwd())), spec, spec)
     if spec in configuration.paths:
         return load_code(configuration.paths[spec], Path(configuration.folder), spec, spec)
     if is_server_command(spec):

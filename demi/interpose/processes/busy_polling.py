@@ -33,6 +33,8 @@ def end_turn(node: ProcessNode, thread: Thread, extra_calls: int) -> bool:
     """Queue or suspend a thread that has used up its turn. Return False to let it make one more call."""
     rules, turns = node.network.rules, thread.full_turns - SUSPICIOUS_TURNS
     cost = _TURN_NS << min(max(turns, 0) // _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS)
+    if node.holds and thread.full_turns:  # It may be polling for what a held thread is to do.
+        node.holds.ring(node.time.now)
     if turns < 0 or rules.endless_polling:
         node.ready(thread)
     elif _reads_nothing(thread, only_connections=rules.free_system_calls):

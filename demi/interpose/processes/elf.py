@@ -13,7 +13,7 @@ from zlib import crc32
 from demi.interpose.processes.process import Mapping, mapped_file
 
 FILES_CACHED = 16
-_LOAD, _SYMBOLS, _DYNAMIC_SYMBOLS, _FUNCTION = 1, 2, 11, 2
+_LOAD, _SYMBOLS, _DYNAMIC_SYMBOLS, _FUNCTION, _VARIABLE = 1, 2, 11, 2, 1
 _MAGIC = b"\x7fELF\2"
 
 
@@ -124,6 +124,12 @@ class ElfFile:
             for table, name, kind, address in symbols
             if kind == _FUNCTION
         }
+
+    def variables(self, prefix: str) -> dict[str, int]:
+        """Return the link-time address of each variable whose name has a prefix."""
+        symbols = (symbol for symbol in self._symbols(_SYMBOLS) if symbol[2] == _VARIABLE)
+        named = ((self._string(table, name), address) for table, name, _, address in symbols)
+        return {name: address for name, address in named if name.startswith(prefix)}
 
     @cached_property
     def checksum(self) -> tuple[int, int]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import lru_cache
 
@@ -87,6 +87,45 @@ class _LineTable:
             )
         return spans
 
+    def functions_in(
+        self, is_wanted: Callable[[str], bool]
+    ) -> Iterator[tuple[int, str, list[tuple[int, int, str, int, bool]]]]:
+        """Yield the entry and name of each function in the wanted files, with the ranges of its lines.
+
+        A range has its addresses, file and line, and says whether its start is a safe point for preemption.
+        """
+        paths: dict[int, str] = {}
+
+        def path_of(index: int) -> str:
+            if index not in paths:
+                (at,) = struct.unpack_from("<I", self._data, self._units + 4 * index)
+                paths[index] = self._string(self._files + at)
+            return paths[index]
+
+        for record in self._records:
+            position = self._functions + record
+            start, name, _, _, _, files, lines, tables, unit = struct.unpack_from(
+                "<9I", self._data, position
+            )
+            if not files or not is_wanted(path_of(unit + self._value(files, 0))):
+                continue
+            position += _RECORD_BYTES[self._data[:4]]  # The first table marks the unsafe points.
+            unsafe = [*self._ranges(tables and struct.unpack_from("<I", self._data, position)[0])]
+            file_ranges, entry, begin, ranges = (
+                [*self._ranges(files)],
+                self._text_start + start,
+                0,
+                [],
+            )
+            for end, line in self._ranges(lines):
+                file = next(
+                    (value for last, value in file_ranges if begin < last), file_ranges[0][1]
+                )
+                is_safe = next((value for last, value in unsafe if begin < last), -1) == -1
+                ranges.append((entry + begin, entry + end, path_of(unit + file), line, is_safe))
+                begin = end
+            yield entry, self._string(self._names + name), ranges
+
     def _string(self, start: int) -> str:
         """Return the null-terminated string at offset `start`."""
         return self._data[start : self._data.index(b"\0", start)].decode("utf-8", "replace")
@@ -115,7 +154,7 @@ class _LineTable:
 
 
 @lru_cache(4)
-def _line_table(elf: ElfFile) -> _LineTable | None:
+def line_table(elf: ElfFile) -> _LineTable | None:
     """Return the Go line table of an ELF file, or None if it has none in a known format."""
     # A position-independent program has the table among its relocated data.
     data = elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab")
@@ -127,7 +166,7 @@ def _line_table(elf: ElfFile) -> _LineTable | None:
 
 def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:
     """Return where each function of a Go program begins and ends; nothing for any other program."""
-    table = _line_table(elf)
+    table = line_table(elf)
     return table.spans() if table else {}
 
 
@@ -145,7 +184,7 @@ class GoRuntime:
             (mapping for mapping in mappings if mapping.inode and not mapping.offset), None
         )
         elf = elf_of(process.pid, program) if program else None
-        table = _line_table(elf) if elf else None
+        table = line_table(elf) if elf else None
         return cls(table, elf.load_bias(program)) if table and elf and program else None
 
     def stack(self, thread: Thread) -> list[CodePoint]:

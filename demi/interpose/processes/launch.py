@@ -79,6 +79,8 @@ class Command:
     """A descriptor of the user namespace in which it makes or joins its mounts, or -1."""
     folders: Mapping[str, str] = field(default_factory=dict)
     """Folders beside its working directory, by the environment variable that gets each one's path."""
+    working_folder: str = ""
+    """Where it runs, if that is not `folder`."""
 
 
 def ids_of(user: str) -> tuple[list[int], int, int] | None:
@@ -236,7 +238,7 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         (_SETPGID, 0, 0),
         *([(_IOCTL, kept.terminal, _TIOCNOTTY)] if kept.terminal is not None else []),
         *mounts,
-        (_CHDIR, put(os.fsencode(folder))),
+        (_CHDIR, put(os.fsencode(command.working_folder or folder))),
         *[(_CLOSE, descriptor) for descriptor in _inheritable_descriptors()],
         *([(_DUP2, page, PAGE_FD)] if page >= 0 else []),
         (_DUP2, kept.ends[0], 0),  # without a position, so that shells do not read ahead

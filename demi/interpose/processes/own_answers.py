@@ -132,8 +132,9 @@ _LEFT, _READABLE, _WRITABLE, _USED, _FILES, _THREAD_ID, _WAITER = (
     14,
     16,
 )  # its words
+# The next word is `RUNNABLE_WORD` of the holds.
 # Unread data lies between these offsets of the page, and written data after them.
-_UNREAD, _WRITTEN = 136, 2048
+_UNREAD, _WRITTEN = 144, 2048
 _WRITE = struct.Struct("<QII")  # the header of a buffered write: time, descriptor and size
 _OPTION = struct.Struct("<4sHH")  # replaces the time for a socket option: value, level and name
 _WAKE = 0xFFFFFFFF  # replaces the descriptor for the wake-up of a futex, and its address the time

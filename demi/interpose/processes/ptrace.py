@@ -211,7 +211,7 @@ OPTIONS = 0x01 | 0x02 | 0x04 | 0x08 | 0x10 | 0x20 | 0x80 | 0x100000
 FORK, VFORK, CLONE, EXEC, VFORK_DONE, SECCOMP = 1, 2, 3, 4, 5, 7
 WALL = 0x40000000
 # The positions of registers in `struct user_regs_struct`. NR is `orig_rax`, the number of the call.
-RBP = 4
+R14, RBP, RBX = 1, 4, 5
 R10, R9, R8, RAX, RCX, RDX, RSI, RDI, NR, RIP, FLAGS, RSP = (
     7,
     8,

@@ -88,14 +88,14 @@ def _native_frames(thread: Thread) -> list[str]:
         if len(names) == FRAMES_SHOWN:
             break
         is_code = any(mapping.first + 7 <= word < mapping.last for mapping in code)
-        if is_code and _ends_with_call(process.read(word - 7, 7)):
+        if is_code and ends_with_call(process.read(word - 7, 7)):
             name = _describe_address(process.pid, code, word - 1)
             if name != names[-1]:
                 names.append(name)
     return names
 
 
-def _ends_with_call(code: bytes) -> bool:
+def ends_with_call(code: bytes) -> bool:
     """Return whether seven bytes of machine code end with a direct or an indirect call."""
     return code[2] == 0xE8 or any(
         code[-size] == 0xFF and code[1 - size] >> 3 & 7 == 2 for size in (2, 3, 6, 7)

@@ -29,7 +29,7 @@ for x in 1 2 3; do rm -rf -- "$0" 2>/dev/null && exit; chmod -R u+rwX "$0"; slee
 """Waits for the end of its input, which comes even if demi is killed, and then removes the folder `$0`."""
 
 
-def _own_folder(parent: str) -> Path:
+def own_folder(parent: str) -> Path:
     """Create and return this user's folder for runs. Raise TargetError if another user has taken it."""
     folder = Path(parent) / f"demi-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -66,10 +66,10 @@ class Workspace:
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}
         self._unchecked_steps = 0
-        base = shown = _own_folder(tempfile.gettempdir())
+        base = shown = own_folder(tempfile.gettempdir())
         if not follows_tmpdir:
             with suppress(OSError, TargetError):
-                shown = _own_folder("/tmp")  # It only gets an empty folder to mount on.
+                shown = own_folder("/tmp")  # It only gets an empty folder to mount on.
         self.seen_as = shown / "run"
         self.seen_as.mkdir(exist_ok=True)
         for place in range(PLACES):

@@ -13,6 +13,7 @@ from demi.interpose.processes.checkpoints.frozen import FrozenProcess, RestoredP
 from demi.interpose.processes.checkpoints.memory import SharedMemory
 from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
 from demi.interpose.processes.file_identity import FileKey, inode_numbers
+from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.mounts import LAYERS
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.program import Server
@@ -65,9 +66,10 @@ class ClusterCheckpoint:
             kernel.loop,
             kernel.own_answers,
             kernel.watch,
+            *(node.on_kill for node in kernel.hosts),
             *(node.debug_setup for node in kernel.hosts),
         ]
-        self._objects = ObjectSnapshot([world, *inodes], lasting, (Registers, Server))
+        self._objects = ObjectSnapshot([world, *inodes], lasting, (Registers, Server, ProgramLines))
 
     def freeze(self, earlier: ClusterCheckpoint | None) -> None:
         """Take the checkpoint. Whether this succeeds or raises, the world's run cannot go on directly.

@@ -278,6 +278,8 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
     """Start a TCP connection or check its outcome; return None if the thread must wait."""
     if end.state != SYN_SENT:
         node_of(thread).work.sends(thread, end)
+    if node_of(thread).network.named(node_of(thread), address[0]) is None:
+        node_of(thread).unreachable[f"{address[0]}:{address[1]}"] = None
     code: int = end.connect(address)
     asks = thread.may_wait(opened) or end.ports.lax
     if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:

@@ -1,0 +1,226 @@
+"""Format what `demi test` has found."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from statistics import median
+
+from demi.console.messages import command, summary
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode
+from demi.core.formatting import plural
+from demi.core.invariant import Severity
+from demi.core.locations import CodePoint
+from demi.engine.test_command import Group, SuiteSearch
+from demi.flaky.outcomes import source_line
+from demi.flaky.search import Finding, Result, Status
+from demi.interpose.processes.holds.breakpoints import Stack
+from demi.interpose.processes.holds.model import portable_name
+
+MAX_HOLDS, MAX_STACKS, MAX_FRAMES, MAX_TESTS = 6, 12, 4, 10
+_COUNTED = {
+    Status.FLAKY: "flaky",
+    Status.FAILS: "failing on the default schedule",
+    Status.UNTESTED: "not tested",
+    Status.SKIPPED: "skipped",
+    Status.PASSED: "passed",
+}
+
+
+def started_message(search: SuiteSearch, tests: Sequence[str]) -> Message:
+    """Announce the search, with the seed that repeats it."""
+    title = search.suite.programs[0].title
+    text = f"{title}: {plural(len(tests), 'test')}, seed {search.seed}"
+    data = {"command": search.suite.words, "tests": len(tests), "seed": search.seed}
+    return Message("start", data, (Line("test", text),))
+
+
+def result_message(result: Result) -> Message:
+    """Describe the search of one test, which people see with --verbose."""
+    data = {
+        "test": result.test,
+        "status": result.status.value,
+        "reason": result.reason,
+        "runs": result.runs,
+        "unfinished": result.unfinished,
+        "concurrent": result.is_concurrent,
+        "cpu_seconds": round(result.cpu_seconds, 3),
+        "severity": next((finding.severity.value for finding in result.findings), None),
+    }
+    text = f"{result.test}: {result.reason or plural(result.runs, 'run')}"
+    return Message("test", data, (Line(result.status.value, text),))
+
+
+def _place(point: CodePoint, project: str) -> str:
+    function = f" in {point.function}" if point.function else ""
+    return f"{portable_name(point.path, project)}:{point.line}{function}"
+
+
+def _source_lines(path: str, line: int) -> list[Line]:
+    text = source_line(path, line)
+    return [Line("", f"    {text}", wrap=False)] if text else []
+
+
+def _stack_lines(stacks: Sequence[Stack], project: str) -> list[Line]:
+    """List where the threads stand. Those with equal stacks share their lines."""
+    names: dict[tuple[CodePoint, ...], list[str]] = {}
+    for name, stack in stacks:
+        names.setdefault(stack, []).append(name)
+    lines = []
+    for stack, (name, *others) in [*names.items()][:MAX_STACKS]:
+        who = f"{name} and {len(others)} more" if others else name
+        lines.append(Line("stack", f"{who}, at {_place(stack[0], project)}" if stack else who))
+        lines += _source_lines(*stack[0][:2]) if stack else []
+        lines += [Line("", f"from {_place(point, project)}") for point in stack[1:MAX_FRAMES]]
+    if len(names) > MAX_STACKS:
+        lines.append(Line("", f"and {len(names) - MAX_STACKS} more stacks, which --json has"))
+    return lines
+
+
+def _schedule_lines(finding: Finding) -> list[Line]:
+    """List what the failure needs, and the sleeps that stand for it."""
+    run, lines = finding.run, []
+    for taken in run.taken[:MAX_HOLDS]:
+        lines += [Line("hold", taken.describe()), *_source_lines(taken.visit.path, taken.hold.line)]
+    if len(run.taken) > MAX_HOLDS:
+        lines.append(Line("", f"and {len(run.taken) - MAX_HOLDS} more holds"))
+    if not finding.is_minimal:
+        lines.append(Line("", "the reduction was cut short, so fewer holds may do"))
+    if run.schedule.fault is not None:
+        lines.append(Line("fault", run.schedule.fault.describe()))
+    if run.schedule.seed:
+        what = "order of messages" if run.messages else "choice among the ready cases of a select"
+        lines.append(Line("needs", f"another {what}"))
+    if finding.condition:
+        lines.append(Line("only if", finding.condition))
+    for sleep in finding.sleeps:
+        lines.append(Line("check", f"without demi, insert before {sleep.file}:{sleep.line}"))
+        lines.append(Line("", f"    {sleep.code}", wrap=False))
+    if any(taken.visit.place.is_line for taken in run.taken) and not finding.sleeps:
+        lines.append(Line("check", "demi found no sleep that has the same effect"))
+    return lines
+
+
+def _arguments(search: SuiteSearch, group: Group) -> list[str]:
+    if group.number is not None:
+        return [str(group.number)]
+    return [str(group.path), "--target", search.target.name]
+
+
+def finding_message(search: SuiteSearch, group: Group) -> Message:
+    """Report a finding with everything that a maintainer needs to check it."""
+    finding, project = group.finding, str(search.suite.folder)
+    run, outcome = finding.run, finding.run.outcome
+    assert run.violation is not None
+    is_default = finding.found_in == 1
+    head = finding.severity.label
+    if finding.severity is Severity.FAILURE:
+        head = "FAILS" if is_default else "FLAKY"
+    when = "on the default schedule" if is_default else f"in run {finding.found_in}"
+    style = "bad" if finding.severity is Severity.FAILURE else "warn"
+    lines = [Line(head, f"{group.test} fails {when}", style), Line("", outcome.summary)]
+    if finding.severity is Severity.NOTE:
+        held = [f" before {taken.visit.describe()}" for taken in run.taken if taken.seconds]
+        text = f"{group.test} fails only if {finding.condition}{held[0] if len(held) == 1 else ''}"
+        lines = [Line(head, f"{text} ({command('view', *_arguments(search, group)[:1])})", style)]
+    else:
+        if outcome.point is not None and not outcome.stacks:
+            lines.append(Line("at", _place(outcome.point, project)))
+            lines += _source_lines(*outcome.point[:2])
+        lines += [*_stack_lines(outcome.stacks, project), *_schedule_lines(finding)]
+        number = "" if group.number is None else f"finding {group.number}, "
+        lines.append(Line("saved", f"{number}{group.path}", wrap=False))
+    data = {
+        "test": group.test,
+        "severity": finding.severity.value,
+        "default_schedule": is_default,
+        "run": finding.found_in,
+        "fingerprint": run.violation.fingerprint,
+        "group": run.violation.group,
+        "oracle": outcome.ending.value,
+        "error": outcome.error,
+        "message": outcome.message,
+        "at": _place(outcome.point, project) if outcome.point else None,
+        "holds": [
+            {
+                **taken.visit.place._asdict(),
+                "thread": taken.visit.who,
+                "visit": taken.visit.nth,
+                "seconds": taken.seconds,
+                "text": source_line(taken.visit.path, taken.hold.line),
+            }
+            for taken in run.taken
+        ],
+        "minimal": finding.is_minimal,
+        "fault": run.schedule.fault.describe() if run.schedule.fault else None,
+        "condition": finding.condition,
+        "sleeps": [sleep._asdict() for sleep in finding.sleeps],
+        "stacks": [
+            {"thread": name, "frames": [_place(point, project) for point in stack]}
+            for name, stack in outcome.stacks
+        ],
+        "saved": str(group.path),
+        "id": group.number,
+    }
+    return Message("flaky", data, (Line("", ""), *lines))
+
+
+def _listed(head: str, texts: Sequence[str]) -> list[Line]:
+    more = [f"and {len(texts) - MAX_TESTS} more (-v)"] * (len(texts) > MAX_TESTS)
+    return [Line(head, text, "warn") for text in [*texts[:MAX_TESTS], *more]]
+
+
+def summarize(
+    search: SuiteSearch, results: Sequence[Result], total: int
+) -> tuple[Message, ExitCode]:
+    """Return the last message and the exit code. If there are fewer results than tests, it was Ctrl-C."""
+    counts = Counter(result.status for result in results)
+    groups = [*search.groups.values()]
+    failing = [group for group in groups if group.finding.severity.fails(search.settings.strict)]
+    searched = [one for one in results if one.status in (Status.PASSED, Status.FLAKY)]
+    verdict, code = "not found", ExitCode.OK
+    if len(results) < total:
+        verdict, code = "interrupted", ExitCode.INTERRUPTED
+    elif failing:
+        verdict, code = "violated", ExitCode.VIOLATION
+    elif counts[Status.UNTESTED] or not searched:
+        verdict, code = "nothing tested" if not searched else "incomplete", ExitCode.NOTHING
+    lines = [Line("", "")]
+    for group in groups:
+        if group.others:
+            cause = f"{group.test} ({plural(len(group.others), 'more test')})"
+            lines.append(Line("same", f"cause as {cause}: {', '.join(group.others[:MAX_TESTS])}"))
+    lines += _listed("fails", [one.test for one in results if one.status is Status.FAILS])
+    untested = (one for one in results if one.status is Status.UNTESTED)
+    lines += _listed("untested", [f"{one.test}: {one.reason}" for one in untested])
+    runs = sum(result.runs for result in results)
+    text = ", ".join(
+        f"{counts[status]} {word}" for status, word in _COUNTED.items() if counts[status]
+    )
+    text = f"{text or 'no test has finished'}, in {plural(runs, 'run')}."
+    if timing := sum(bool(one.findings) for one in searched if one.status is Status.PASSED):
+        text += f" Of those that passed, {timing} can fail under a condition."
+    if plain := sum(not result.is_concurrent for result in searched):
+        text += f" In {plural(plain, 'test')} nothing runs concurrently."
+    if unfinished := sum(result.unfinished for result in results):
+        text += f" demi gave up {plural(unfinished, 'run')} that stayed busy."
+    text += " This is not a proof." * (code is ExitCode.OK)
+    lines.append(
+        Line("result", text, "good" if code is ExitCode.OK else "bad" if failing else "warn")
+    )
+    commands = []
+    for group in (failing or groups)[:1]:
+        arguments = _arguments(search, group)
+        commands = [command("view", arguments[0]), command("replay", *arguments)]
+    message = summary(
+        verdict,
+        code,
+        lines,
+        commands,
+        tests=total,
+        runs=runs,
+        median_cpu_seconds=round(median([one.cpu_seconds for one in searched] or [0]), 3),
+        **{status.value: counts[status] for status in Status},
+    )
+    return message, code

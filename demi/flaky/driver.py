@@ -1,0 +1,50 @@
+"""Check whether a finding of `demi test` is fixed."""
+
+from __future__ import annotations
+
+from demi.flaky.runs import Runner
+from demi.flaky.search import Budget, Leaks, Search, Status
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
+from demi.scheduler.execute import Subject
+from demi.trace.model import Trace
+
+
+class _Enough(Exception):
+    """The time of a recheck is over."""
+
+
+class SuiteDriver(DefaultDriver):
+    """Checks a finding of `demi test` by searching its test anew, since a fix moves the held lines."""
+
+    minimizes_findings = True
+
+    def recheck(
+        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+    ) -> RecheckResult:
+        """Search the trace's test, with delays only if the trace needed one."""
+        inputs = [entry for entry in trace.entries if entry.is_external]
+        arguments = [entry.msg for entry in inputs if isinstance(entry.msg, dict)]
+        run = next((one for one in arguments if "test" in one), None)
+        if run is None:
+            return RecheckResult(None, 0, "the trace runs no test")
+        is_fault = len(arguments) < len(inputs)
+        delay = max(float(one.get("seconds", 0)) for one in [{}, *arguments] if one is not run)
+        leaks = Leaks.NONE if "leaks" not in run else Leaks.NEW if run["leaks"] else Leaks.ALL
+        budget = Budget(attempts, 1, 0.0, 0.0, max(delay, 0.1) if delay else 0.0, leaks, is_fault)
+        runs = 0
+
+        def on_run(count: int) -> None:
+            nonlocal runs
+            is_new, runs = count > runs, count
+            if is_new and count > 1 and not keep_going(count - 1):
+                raise _Enough
+
+        with Runner(subject) as runner:
+            try:
+                result = Search(runner, str(run["test"]), budget, on_run).run()
+            except _Enough:
+                return RecheckResult(None, runs - 1)
+        if result.status in (Status.SKIPPED, Status.UNTESTED):
+            return RecheckResult(None, result.runs, f"the test does not run: {result.reason}")
+        found = [one.run.violation for one in result.findings if one.severity.fails() or delay]
+        return RecheckResult(next(iter(found), None), result.runs)

@@ -1,0 +1,231 @@
+"""Run one test under one schedule, within a limit of processor time."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
+
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind, number
+from demi.core.invariant import Violation
+from demi.core.world import Step, World
+from demi.flaky.outcomes import Ending, Outcome, innermost_own
+from demi.flaky.world import NODE, WORLD_SEED, RunInput, SuiteWorld
+from demi.interpose.processes.holds.model import Hold, TakenHold
+from demi.interpose.processes.holds.node import Survey
+from demi.interpose.processes.node import StepCancelled
+from demi.interpose.processes.process import Process
+from demi.interpose.processes.world import DELIVER
+from demi.interpose.random_stream import Stream
+from demi.scheduler.execute import Recording, Subject, execute
+from demi.trace.model import Trace
+
+STRATEGY = "holds"
+CUT, RESTART = "cut", "restart"
+_WATCH_SECONDS = 0.1
+
+
+class Fault(NamedTuple):
+    """A server loses its connections, or restarts, after so many messages have arrived."""
+
+    kind: str
+    server: str
+    after: int
+
+    def externals(self) -> list[External]:
+        """Return the fault and its repair."""
+        if self.kind == CUT:
+            return [External(kind, (NODE, self.server)) for kind in (Kind.CUT, Kind.HEAL)]
+        return [External(kind, (self.server,)) for kind in (Kind.CRASH, Kind.RESTART)]
+
+    def describe(self) -> str:
+        """Say in a sentence what happens."""
+        what = "loses its connections" if self.kind == CUT else "restarts"
+        return f"{self.server} {what} after message {self.after}"
+
+
+class Schedule(NamedTuple):
+    """How a run departs from the default one.
+
+    Attributes:
+        seed: If it is not 0, it decides the order of messages and the choices of Go's `select`.
+    """
+
+    holds: tuple[Hold, ...] = ()
+    seed: int = 0
+    fault: Fault | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A finished run. `seconds` is its virtual time, and `messages` counts those between nodes."""
+
+    schedule: Schedule
+    outcome: Outcome
+    taken: tuple[TakenHold, ...]
+    seconds: float
+    calls: int
+    messages: int
+    violation: Violation | None = None
+    trace: Trace | None = None
+
+
+class _FollowSchedule:
+    """A strategy that arms the holds, starts the test, and then lets messages arrive and time pass."""
+
+    name = STRATEGY
+    offers = True
+
+    def __init__(self, schedule: Schedule, run: RunInput, survey: Survey | None) -> None:
+        holds = number(hold.external(NODE) for hold in schedule.holds)
+        self._pending = [*holds, run.external()]
+        self._fault, self._survey = schedule.fault, survey
+        self._random = Stream(schedule.seed) if schedule.seed else None
+        self.messages = 0
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        assert isinstance(world, SuiteWorld)
+        self._world, world.holds.survey = world, self._survey
+        return True
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if self._world.outcome is not None:
+            return None
+        if self._fault is not None and self._fault.after == self.messages:
+            self._pending, self._fault = self._fault.externals(), None
+        if self._pending:
+            return self._world.offer([self._pending.pop(0)])[0]
+        deliveries = [event for event in enabled if event[0] == DELIVER]
+        self.messages += bool(deliveries)
+        if self._random is not None and deliveries:
+            return self._random.choice(deliveries)
+        return enabled[0] if enabled else None
+
+    def draw(self, kind: str, bound: int) -> int:
+        return 0
+
+
+def _cpu_seconds_of(process: Process) -> float:
+    """Return the processor time of another process, by the id that `clock_getcpuclockid` would give."""
+    try:
+        return time.clock_gettime(~process.pid << 3 | 2)
+    except OSError:
+        return 0.0
+
+
+class Runner:
+    """Makes the runs of one world, which share its start. Use it as a context manager.
+
+    A thread watches their processor time, since a loop without system calls never returns to demi.
+    """
+
+    def __init__(self, subject: Subject) -> None:
+        assert isinstance(subject.world, SuiteWorld)
+        self.subject, self.world = subject, subject.world
+        self.world.shared.is_wanted = True
+        self._ended_cpu_seconds = 0.0
+        self._cpu_limit: float | None = None
+        self._lock, self._is_closed = threading.Lock(), threading.Event()
+        self._watcher = threading.Thread(target=self._watch, name="demi-budget", daemon=True)
+        count = self._count_ended
+        for host in self.world.kernel.hosts:
+            host.on_kill = count
+
+    def __enter__(self) -> Runner:
+        self._watcher.start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._is_closed.set()
+        self._watcher.join()
+        self.subject.__exit__()
+
+    def _count_ended(self, process: Process) -> None:
+        self._ended_cpu_seconds += _cpu_seconds_of(process)
+
+    def _processes(self) -> list[Process]:
+        hosts = self.world.kernel.hosts
+        return [one for host in hosts for one in [*host.processes] if one.memory >= 0]
+
+    def cpu_seconds(self) -> float:
+        """Return the processor time that demi and the programs have used so far."""
+        running = sum(map(_cpu_seconds_of, self._processes()))
+        return time.process_time() + self._ended_cpu_seconds + running
+
+    def _watch(self) -> None:
+        while not self._is_closed.wait(_WATCH_SECONDS):
+            with self._lock:
+                if self._cpu_limit is not None and self.cpu_seconds() > self._cpu_limit:
+                    for host in self.world.kernel.hosts:
+                        host.is_cancelled = True
+                    for process in self._processes():
+                        with suppress(ProcessLookupError):
+                            os.kill(process.pid, signal.SIGSTOP)
+
+    def _limit(self, cpu_seconds: float | None) -> bool:
+        """Set or lift the limit, and return whether the last one was exceeded."""
+        with self._lock:
+            self._cpu_limit = None if cpu_seconds is None else self.cpu_seconds() + cpu_seconds
+            was_cancelled = self.world.kernel.hosts[0].is_cancelled
+            for host in self.world.kernel.hosts:
+                host.is_cancelled = False
+        return was_cancelled
+
+    def run(
+        self,
+        limits: RunInput,
+        schedule: Schedule,
+        cpu_seconds: float,
+        *,
+        survey: Survey | None = None,
+        records: bool = False,
+    ) -> Run:
+        """Run a test. Raises TargetError if its program does not start."""
+        world, trace, violation = self.world, None, None
+        run = msgspec.structs.replace(limits, seed=schedule.seed)
+        strategy, session = _FollowSchedule(schedule, run, survey), self.subject.session(WORLD_SEED)
+        recording = Recording(self.subject) if records else None
+        with world.batch():
+            boot = session.start()
+            strategy.begin(world, WORLD_SEED, boot)
+            if recording is not None:
+                recording.began(boot)
+            self._limit(cpu_seconds)
+            problem = ""
+            try:
+                ended = execute(
+                    self.subject, strategy, WORLD_SEED, observer=recording, session=session
+                )
+                violation = ended.violation
+                trace = recording.trace(ended, WORLD_SEED, STRATEGY) if recording else None
+            except StepCancelled:
+                pass
+            except TargetError as error:
+                problem = error.what
+            finally:
+                if self._limit(None):
+                    problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
+            outcome = world.outcome
+            if problem or outcome is None:
+                outcome = self._describe_unfinished(problem, violation)
+                violation = trace = None
+            taken = tuple(world.holds.taken)
+            figures = world.elapsed, world.calls_made, strategy.messages
+        return Run(schedule, outcome, taken, *figures, violation, trace)
+
+    def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:
+        """Return the outcome of a run that demi has given up, or in which a server has crashed."""
+        stacks = []
+        with suppress(OSError):  # A process may be in the middle of its end.
+            stacks = self.world.stacks()
+        point = innermost_own([one for _, stack in stacks for one in stack], self.world.project)
+        message = problem or (violation.detail.text if violation else "it has no event left")
+        return Outcome(Ending.UNFINISHED, message=message, point=point, stacks=(*stacks,))

@@ -1,0 +1,186 @@
+"""Propose the schedules of a search from the visits of the default run.
+
+Those that only change the order come first, so that a cheap finding about timing cannot hide a better one.
+The tuning numbers are guesses that `benchmarks/flaky.py` has not contradicted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice, zip_longest
+
+from demi.flaky.runs import CUT, RESTART, Fault, Schedule
+from demi.interpose.processes.holds.agent.demi_holds import kind_of
+from demi.interpose.processes.holds.model import (
+    EVERY_VISIT,
+    LOOPBACK,
+    Hold,
+    Place,
+    Visit,
+    is_in_project,
+)
+from demi.interpose.random_stream import Stream
+
+DELAYS = 0.1, 0.01, 1.0
+"""The delays that are tried, in seconds. A long one can hide a failure that a short one shows."""
+_MAX_YIELDING_KINDS, _MAX_YIELDING_THREADS = 6, 4
+_DRAWS_PER_PLACE = 40
+_SYNCHRONIZING_WEIGHT = 4
+_RANKS = 4
+_SEED_BITS = 31
+
+
+class Schedules:
+    """The schedules for one test.
+
+    Args:
+        visits: Those of the default run.
+        is_compiled: The places are in machine code, where runs are cheap and a survey counts every visit.
+        has_choices: A seed changes the run, through messages or through Go's `select`.
+    """
+
+    def __init__(
+        self,
+        visits: Sequence[Visit],
+        project: str,
+        seed: int,
+        *,
+        is_compiled: bool,
+        has_choices: bool,
+    ) -> None:
+        self._visits, self._project, self._random = visits, project, Stream(seed)
+        self._is_compiled, self._has_choices = is_compiled, has_choices
+        self._latest: dict[tuple[Place, str], Visit] = {}
+        self.learn(visits)
+
+    def learn(self, visits: Sequence[Visit]) -> None:
+        """Let later draws use the places that a run has reached."""
+        for visit in visits:
+            self._latest[visit.place, visit.thread] = visit
+
+    @property
+    def places(self) -> frozenset[Place]:
+        """The places that runs have reached."""
+        return frozenset(place for place, _ in self._latest)
+
+    @property
+    def is_concurrent(self) -> bool:
+        """Whether anything in the test can happen in another order."""
+        threads = {visit.who for visit in self._visits}
+        is_contended = any(visit.is_contended for visit in self._visits)
+        return len(threads) > 1 or is_contended or self._has_choices
+
+    def _is_own(self, visit: Visit) -> bool:
+        return is_in_project(visit.path, self._project)
+
+    def _seed(self) -> int:
+        return self._random.getrandbits(_SEED_BITS) + 1 if self._has_choices else 0
+
+    def by_order(self) -> Iterator[Schedule]:
+        """Yield schedules in which no time is lost."""
+        if not self.is_concurrent:
+            return
+        sweeps, draws = self._sweeps(), self._draws()
+        yielding = [*self._yielding()]
+        yield from yielding[:_MAX_YIELDING_KINDS]
+        rest = iter(yielding[_MAX_YIELDING_KINDS:])
+        turns = (sweeps, draws, draws) if self._is_compiled else (sweeps, sweeps, rest, draws)
+        for schedules in zip_longest(*turns):
+            yield from filter(None, schedules)
+
+    def _yielding(self) -> Iterator[Schedule]:
+        """Let each kind of thread always give way, and then single threads of one kind."""
+        threads = [*dict.fromkeys(one.thread for one in self._visits if one.is_contended)]
+        threads = [name for name in threads if name]
+        kinds: dict[str, list[str]] = {}
+        for name in threads:
+            kinds.setdefault(kind_of(name), []).append(name)
+        groups = [names[0] if len(names) == 1 else kind for kind, names in kinds.items()]
+        singles = [names[:_MAX_YIELDING_THREADS] for names in kinds.values() if len(names) > 1]
+        for name in [*groups, *(name for names in singles for name in names)]:
+            yield Schedule((Hold(thread=name),))
+
+    def _sweeps(self) -> Iterator[Schedule]:
+        """Hold at each contended visit once, at the project's own lines first.
+
+        A window is what one thread executes between two switches. Only one hold of a window can show
+        what it does, so a run takes one from each of several windows.
+        """
+        random = self._random
+        windows: list[list[Visit]] = [[]]
+        for visit in self._visits:
+            if visit.follows_switch or visit.place.file == LOOPBACK:
+                windows.append([])
+            if visit.is_contended:
+                windows[-1].append(visit)
+        for window in windows:
+            window.sort(
+                key=lambda one: (self._is_own(one), -one.nth, one.synchronizes, random.random())
+            )
+        while windows := [window for window in windows if window]:
+            count = random.choice((1, 1, 2, 4)) + len(windows) // 20
+            chosen = random.sample(windows, min(len(windows), count))
+            yield Schedule(tuple(window.pop().hold() for window in chosen))
+
+    def _draws(self) -> Iterator[Schedule]:
+        """Combine holds at random, also at visits that only another hold makes contended."""
+        random, made = self._random, 0
+        per_place = _DRAWS_PER_PLACE if self._is_compiled else _DRAWS_PER_PLACE // 10
+        while made < per_place * max(len(self._latest), 1):
+            made += 1
+            known = [*self._latest.values()]
+            weights = [
+                (_SYNCHRONIZING_WEIGHT if one.synchronizes else 1) * (1 + 2 * self._is_own(one))
+                for one in known
+            ]
+            count = int((max(4, len(known) // 12) + 1) ** random.random()) + (not self._is_compiled)
+            holds = []
+            for visit in random.choices(known, weights, k=count) if known else ():
+                nth = random.randint(1, visit.nth + (visit.nth > 1))
+                nth = EVERY_VISIT if visit.nth > 1 and random.random() < 0.3 else nth
+                holds.append(visit._replace(nth=nth).hold(rank=random.randrange(_RANKS)))
+            if self._is_compiled and self._visits and random.random() < 0.5:
+                # The other threads get to finish before the program's last line ends them.
+                holds.append(self._visits[-1].hold(rank=_RANKS))
+            yield Schedule(tuple(holds), self._seed())
+
+    def with_faults(self, servers: Sequence[str], messages: int) -> Iterator[Schedule]:
+        """Yield a schedule for each fault after each message of the default run, in a random order."""
+        faults = [
+            Fault(kind, server, after)
+            for kind in (CUT, RESTART)
+            for server in servers
+            for after in range(1, messages + 1)
+        ]
+        self._random.shuffle(faults)
+        for fault in faults:
+            yield Schedule(fault=fault)
+
+    def by_delay(self, longest: float) -> Iterator[Schedule]:
+        """Yield schedules in which threads lose time: after a wake-up or a look at the clock, and in the
+        project's own lines.
+        """
+        early = [visit for visit in self._visits if visit.nth < 3]
+        timed = [
+            one for one in early if one.follows_switch or one.follows_clock or one.synchronizes
+        ]
+        chosen = [*dict.fromkeys([*timed, *filter(self._is_own, early)])]
+        if not (self.is_concurrent or any(one.follows_clock for one in early[1:])):
+            return
+        passes = [self._delaying(chosen, delay) for delay in DELAYS if delay <= longest]
+        for schedules in zip_longest(*passes):
+            yield from filter(None, schedules)
+
+    def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[Schedule]:
+        """Delay at each visit once. Delays of several threads can cancel each other, so a run has one's."""
+        random = self._random
+        threads: dict[str, list[Visit]] = {}
+        for visit in random.sample(visits, len(visits)):
+            threads.setdefault(visit.who, []).append(visit)
+        left = [iter(own) for own in threads.values()]
+        size = 1 + len(visits) // 12
+        while left:
+            own = left.pop(random.randrange(len(left)))
+            if chosen := [*islice(own, random.randint(1, 2 * size))]:
+                left.append(own)
+                yield Schedule(tuple(visit.hold(delay) for visit in chosen), self._seed())

@@ -1,0 +1,304 @@
+"""Search the schedules of one test within a budget, and reduce what fails."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from itertools import zip_longest
+from zlib import crc32
+
+import msgspec
+
+from demi.core.invariant import Severity
+from demi.flaky.outcomes import Ending, Outcome
+from demi.flaky.reduction import Reduction
+from demi.flaky.runs import Run, Runner, Schedule
+from demi.flaky.schedules import DELAYS, Schedules
+from demi.flaky.sleeps import Sleep, find_sleeps
+from demi.flaky.target import grade
+from demi.flaky.world import AFTER_THE_END, RunInput
+from demi.interpose.processes.holds.goroutines import GoroutineTraps
+from demi.interpose.processes.holds.model import Visit
+from demi.interpose.processes.holds.node import Survey
+
+FIRST_RUN_CPU_SECONDS = 10.0
+_ORDER_SHARE = 0.75
+"""Changes of order get this share of a budget, and delays the rest."""
+_MIN_RUNS = 8
+_RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
+"""Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
+_MAX_FINDINGS = 3
+_MAX_UNFINISHED_RUNS = 3
+_SURVEY_EVERY = 8
+_NO_NETWORK = re.compile(
+    r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
+    r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
+)
+
+
+class Leaks(StrEnum):
+    """Which goroutines may not be left behind."""
+
+    NEW = "new"
+    """Those that the default schedule does not leave."""
+    ALL = "all"
+    NONE = "none"
+
+
+class Status(StrEnum):
+    """What a search has to say about a test."""
+
+    PASSED = "passed"
+    """It has passed under every schedule that changes only the order."""
+    FLAKY = "flaky"
+    FAILS = "fails"
+    """It fails on the default schedule."""
+    SKIPPED = "skipped"
+    UNTESTED = "untested"
+
+
+@dataclass(frozen=True, slots=True)
+class Budget:
+    """How to search one test.
+
+    Attributes:
+        cost: The estimated seconds of processor time after which the search ends, or 0 for no limit.
+        seconds: The same in real time.
+    """
+
+    runs: int
+    seed: int
+    cost: float = 0.0
+    seconds: float = 0.0
+    longest_delay: float = max(DELAYS)
+    leaks: Leaks = Leaks.NEW
+    has_faults: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A reduced and recorded failure.
+
+    Attributes:
+        found_in: The number of the run that first showed it.
+        is_minimal: Whether the test passes without any one of its holds.
+    """
+
+    run: Run
+    severity: Severity
+    condition: str
+    found_in: int
+    sleeps: list[Sleep] = field(default_factory=list)
+    is_minimal: bool = True
+
+
+@dataclass(slots=True)
+class Result:
+    """What the search of one test has shown.
+
+    Attributes:
+        reason: Why it was skipped or not tested.
+        unfinished: The runs that demi has given up, which show nothing.
+        is_concurrent: Whether anything in it can happen in another order.
+    """
+
+    test: str
+    status: Status = Status.PASSED
+    reason: str = ""
+    runs: int = 0
+    unfinished: int = 0
+    cpu_seconds: float = 0.0
+    is_concurrent: bool = True
+    findings: list[Finding] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+class Search:
+    """The search of one test. `on_run` is called before each run with the number of finished ones."""
+
+    def __init__(
+        self, runner: Runner, test: str, budget: Budget, on_run: Callable[[int], object] = int
+    ) -> None:
+        self._runner, self._world, self._budget, self._on_run = runner, runner.world, budget, on_run
+        self._limits = RunInput(test, leaks=None if budget.leaks is Leaks.NONE else ())
+        self._cpu_limit = budget.seconds or FIRST_RUN_CPU_SECONDS
+        self._result, self._cost = Result(test), 0.0
+        self._seen: set[tuple[str, bool]] = set()
+        self._tried: set[object] = set()
+        self._visits: list[Visit] = []
+
+    def run(self) -> Result:
+        """Run the default schedule and then others. Raises TargetError if the program does not start."""
+        result = self._result
+        self._began, cpu_seconds = time.monotonic(), self._runner.cpu_seconds()
+        survey = Survey()
+        first = self._run_default(survey)
+        self._visits, outcome = survey.visits, first.outcome
+        if outcome.ending is Ending.PASSED:
+            self._search(first, self._runner.cpu_seconds() - cpu_seconds)
+        elif outcome.ending is Ending.SKIPPED:
+            result.status, result.reason = Status.SKIPPED, outcome.summary
+        elif reason := self._find_obstacle(outcome):
+            result.status, result.reason = Status.UNTESTED, reason
+        else:
+            result.status = Status.FAILS
+            result.findings.append(Finding(first, *grade(outcome, ()), 1))
+        if self._world.shared.obstacle:
+            result.notes.append(
+                f"every run starts anew, since no checkpoint can keep {self._world.shared.obstacle}"
+            )
+        result.cpu_seconds = self._runner.cpu_seconds() - cpu_seconds
+        return result
+
+    def _run(self, schedule: Schedule, survey: Survey | None = None, records: bool = False) -> Run:
+        self._on_run(self._result.runs)
+        return self._runner.run(
+            self._limits, schedule, self._cpu_limit, survey=survey, records=records
+        )
+
+    def _run_default(self, survey: Survey) -> Run:
+        """Run the test without holds, and learn which goroutines it always leaves behind."""
+        self._result.runs = 1
+        run = self._run(Schedule(), survey)
+        if run.outcome.doubt == AFTER_THE_END:
+            self._limits = msgspec.structs.replace(self._limits, leaks=None)
+            self._result.notes.append(
+                f"{self._result.test} is not checked for leaks, since it fails if {AFTER_THE_END}:"
+                f" {run.outcome.summary}"
+            )
+        elif run.outcome.ending is Ending.LEAK and (
+            self._budget.leaks is Leaks.NEW or run.outcome.doubt
+        ):
+            if self._budget.leaks is Leaks.ALL:
+                self._keep(self._run(Schedule(), records=True), 1)
+            self._limits = msgspec.structs.replace(self._limits, leaks=run.outcome.leaks)
+            return replace(run, outcome=Outcome(Ending.PASSED))
+        # The survey changes what a Python program allocates, so a failure must repeat without it.
+        return self._run(Schedule(), records=True) if run.outcome.is_failure else run
+
+    def _find_obstacle(self, outcome: Outcome) -> str:
+        """Return why a test that has not passed is not to blame, or ""."""
+        if outcome.ending is Ending.UNFINISHED:
+            point = outcome.point
+            place = f", in {point.function} at line {point.line}" if point else ""
+            return f"{outcome.message}{place}; if it only needs longer, raise --max-time"
+        if outcome.ending is Ending.LEAK:
+            return ""
+        if _NO_NETWORK.search(outcome.message):
+            return f"it looks up a host, but tests have no internet ({outcome.summary})"
+        obstacles = "; ".join(self._world.obstacles[:2])
+        return obstacles and f"{obstacles} ({outcome.summary})"
+
+    def _search(self, first: Run, cpu_seconds: float) -> None:
+        """Try other orders, and then delays."""
+        budget, result, world = self._budget, self._result, self._world
+        self._cpu_limit = 1.0 + 5 * min(cpu_seconds, FIRST_RUN_CPU_SECONDS)
+        self._limits = msgspec.structs.replace(
+            self._limits,
+            seconds=round(120 + 3 * first.seconds),
+            busy_seconds=round(10 + 3 * first.seconds),
+            calls=(5 + first.calls // 200) * 1000,
+        )
+        traps = world.main_traps
+        self._is_compiled = traps is not None
+        schedules = self._schedules = Schedules(
+            self._visits,
+            world.project,
+            budget.seed ^ crc32(result.test.encode(errors="replace")) << 16,
+            is_compiled=self._is_compiled,
+            has_choices=first.messages > 0 or isinstance(traps, GoroutineTraps),
+        )
+        result.is_concurrent = schedules.is_concurrent
+        by_order = schedules.by_order()
+        if budget.has_faults:
+            pairs = zip_longest(by_order, schedules.with_faults(world.names[1:], first.messages))
+            by_order = (schedule for pair in pairs for schedule in pair if schedule)
+        self._try(by_order, _ORDER_SHARE if budget.longest_delay else 1.0)
+        self._try(schedules.by_delay(budget.longest_delay), 1.0, until=Severity.POSSIBLE)
+        self._try(by_order, 1.0)
+        if self._has(Severity.FAILURE):
+            result.status = Status.FLAKY
+        # Of the findings that need a delay, the one with the shortest says the most.
+        result.findings.sort(
+            key=lambda one: (
+                list(Severity).index(one.severity),
+                sum(taken.seconds for taken in one.run.taken),
+            )
+        )
+        del result.findings[1:]
+
+    def _has(self, severity: Severity) -> bool:
+        return any(finding.severity is severity for finding in self._result.findings)
+
+    def _is_spent(self, share: float) -> bool:
+        """Return whether a share of the budget is used up."""
+        budget, runs = self._budget, self._result.runs
+        return (
+            runs >= share * budget.runs
+            or (0 < share * budget.cost < self._cost and runs >= share * _MIN_RUNS)
+            or 0 < share * budget.seconds < time.monotonic() - self._began
+        )
+
+    def _try(
+        self, schedules: Iterator[Schedule], share: float, until: Severity = Severity.FAILURE
+    ) -> None:
+        """Run schedules until one fails with a severity, or a share of the budget is spent."""
+        result = self._result
+        while not (self._is_spent(share) or self._has(until) or self._has(Severity.FAILURE)):
+            schedule = next(schedules, None)
+            if schedule is None or (
+                len(self._seen) >= _MAX_FINDINGS and until is not Severity.FAILURE
+            ):
+                return
+            if (unordered := (frozenset(schedule.holds), *schedule[1:])) in self._tried:
+                continue
+            self._tried.add(unordered)
+            result.runs += 1
+            is_surveyed = self._is_compiled and not result.runs % _SURVEY_EVERY
+            survey = Survey(known=self._schedules.places) if is_surveyed else None
+            run = self._run(schedule, survey)
+            self._schedules.learn(survey.visits if survey else ())
+            self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
+            self._cost += run.calls * _CALL_COST + len(run.taken) * _HOLD_COST
+            if run.outcome.ending is Ending.UNFINISHED:
+                result.unfinished += 1
+                self._cost += self._budget.cost / (2 * _MAX_UNFINISHED_RUNS)
+            identity = run.outcome.key, any(hold.seconds for hold in schedule.holds)
+            if run.outcome.is_failure and identity not in self._seen:
+                self._seen.add(identity)
+                self._reduce(run)
+
+    def _reduce(self, failure: Run) -> None:
+        """Reduce a failure, record it, and keep it if it repeats."""
+        began, seconds = time.monotonic(), self._budget.seconds
+        reduction = Reduction(
+            failure,
+            self._run,
+            lambda: not 0 < seconds < time.monotonic() - began,
+            self._world.project,
+        )
+        best = reduction.reduce(self._visits)
+        limits = self._limits
+        if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.
+            self._limits = msgspec.structs.replace(
+                limits, seconds=5 * limits.seconds, calls=2 * limits.calls
+            )
+        recorded = self._run(best.schedule, records=True)
+        self._limits = limits
+        if recorded.outcome.is_failure:
+            self._keep(recorded, self._result.runs, reduction.is_complete)
+        elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
+            self._result.notes.append(
+                f"{self._result.test} failed under a schedule that did not fail again, so it depends on"
+                f" something that demi does not control: {best.outcome.summary}"
+            )
+
+    def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
+        severity, condition = grade(run.outcome, run.taken)
+        sleeps = [] if severity is Severity.NOTE else find_sleeps(run, self._run)
+        self._result.findings.append(
+            Finding(run, severity, condition, found_in, sleeps, is_minimal)
+        )

@@ -1,0 +1,81 @@
+"""Turn the holds of a finding into sleeps, with which a maintainer can check it without demi."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from demi.flaky.runs import Run, Schedule
+from demi.interpose.processes.holds.model import EVERY_VISIT, MAX_REPEATS, Hold, TakenHold
+from demi.interpose.processes.holds.statements import statements_of
+
+_SLEEP_SECONDS = 0.05, 0.005
+"""The longer one outlasts what others do on a busy machine; the shorter one stays below short timeouts."""
+
+
+class Sleep(NamedTuple):
+    """A statement to insert before a line of a file."""
+
+    file: str
+    line: int
+    code: str
+
+
+def find_sleeps(failure: Run, run: Callable[[Schedule], Run]) -> list[Sleep]:
+    """Return sleeps that make the test fail in the same way in the simulation, or nothing if none do."""
+    if not failure.taken or not all(taken.visit.place.is_line for taken in failure.taken):
+        return []
+    for holds in _candidates(failure):
+        tried = run(failure.schedule._replace(holds=holds))
+        # A sleep in the source would also take effect at the visits that no hold reaches.
+        if tried.outcome.key == failure.outcome.key and len(tried.taken) < MAX_REPEATS:
+            pairs = zip(failure.taken, holds, strict=True)
+            return [*dict.fromkeys(_sleep_for(taken, hold) for taken, hold in pairs)]
+    return []
+
+
+def _candidates(failure: Run) -> Iterator[tuple[Hold, ...]]:
+    """Yield holds that act like sleeps: of any thread, at every visit or else at a counted one."""
+    # Held threads resume in the order of their ranks, and sleeping ones in that of their sleeps.
+    order = sorted(range(len(failure.taken)), key=lambda index: failure.taken[index].rank)
+    for seconds in _SLEEP_SECONDS:
+        for is_counted in (False, True):
+            yield tuple(
+                Hold(
+                    *taken.visit.place,
+                    visit=taken.visit.overall if is_counted else EVERY_VISIT,
+                    seconds=round(taken.seconds + seconds * (1 + order.index(index)), 6),
+                )
+                for index, taken in enumerate(failure.taken)
+            )
+
+
+def _sleep_for(taken: TakenHold, hold: Hold) -> Sleep:
+    """Write a hold as a statement in the language of its file."""
+    path, line, nth = taken.visit.path, hold.line, hold.visit
+    counter, milliseconds = f"visits{line}_{nth}", round(hold.seconds * 1000)
+    if path.endswith(".go"):
+        code = f"time.Sleep({milliseconds} * time.Millisecond)"
+        if nth:
+            code = f"if atomic.AddInt32(&{counter}, 1) == {nth} {{ {code} }} // var {counter} int32"
+    elif path.endswith(".rs"):
+        code = f"std::thread::sleep(std::time::Duration::from_millis({milliseconds}));"
+        if nth:
+            code = (
+                "{ use std::sync::atomic::*; static N: AtomicU32 = AtomicU32::new(1);"
+                f" if N.fetch_add(1, Ordering::SeqCst) == {nth} {{ {code} }} }}"
+            )
+    elif path.endswith((".py", ">")):
+        code = f'__import__("time").sleep({hold.seconds:g})'
+        if nth:
+            count = f'globals().setdefault("{counter}", __import__("itertools").count(1))'
+            code = f"next({count}) == {nth} and {code}"
+        if hold.function.endswith("<lambda>"):
+            code = f"{code} or ...  # at the start of the lambda's body"
+        elif statement := (statements_of(path) or {}).get(line):
+            line = statement.first_line
+    else:
+        code = f"usleep({milliseconds * 1000});"
+        if nth:
+            code = f"{{ static int n; if (__sync_add_and_fetch(&n, 1) == {nth}) {code} }}"
+    return Sleep(hold.file, line, code)

@@ -1,0 +1,133 @@
+"""Describe a test command as a target, so that its findings are replayed and viewed like any others."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import cast
+
+from demi.authoring.scripts import ReadyMadeServer
+from demi.core.errors import TargetError, UsageError
+from demi.core.invariant import Detail, Severity, StateInvariant, View
+from demi.core.target import Config, Profile, Target
+from demi.flaky.commands import Program, Runner, prepare_programs
+from demi.flaky.outcomes import Outcome
+from demi.flaky.world import AFTER_THE_END, NODE, OutcomeView, SuiteWorld
+from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
+from demi.interpose.processes.launch import require_support
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.start_date import START_DATE
+from demi.servers import ready_made
+
+INVARIANT = "test"
+TEST, FOLDER, WITH = "test", "folder", "with"
+POSSIBLE_DELAY_SECONDS = 0.1
+"""A busy machine delays a thread by this much now and then. A failure that needs more is only a note."""
+_MAX_ROWS = 6
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A test command, as it is given in a folder."""
+
+    words: tuple[str, ...]
+    folder: Path
+
+    @cached_property
+    def programs(self) -> list[Program]:
+        """Its programs, which are built on first use."""
+        require_support()
+        return prepare_programs(self.words, self.folder)
+
+    def program_of(self, test: str) -> Program:
+        """Return the program that runs a test."""
+        for program in self.programs:
+            if test.startswith(program.prefix):
+                return program.choosing(test)
+        raise TargetError(f"{shlex.join(self.words)} has no test {test}")
+
+    def make_world(self, program: Program, config: Config) -> SuiteWorld:
+        """Build the world of a program, with the servers that a configuration names."""
+        servers, variables = _make_servers(str(config[WITH]).split())
+        program = replace(program, environment={**program.environment, **variables})
+        return SuiteWorld(program, str(self.folder), servers, str(config[START_DATE]))
+
+
+def _make_servers(names: Sequence[str]) -> tuple[dict[str, Server], dict[str, str]]:
+    """Return ready-made servers by name, and the variables by which clients find them."""
+    servers = {name: cast(ReadyMadeServer, ready_made.server(name)) for name in names}
+    variables = {
+        variable: value.replace("{host}", "localhost")
+        for server in reversed(servers.values())
+        for variable, value in server.client_environment.items()
+    }
+    return {**servers}, variables
+
+
+def shares_start(program: Program) -> bool:
+    """Return whether all tests of a program run from one world."""
+    return program.runner in (Runner.PYTHON, Runner.COMMAND)
+
+
+def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
+    """Return the target called `tests: COMMAND`. The command runs in its `folder`, below `root`."""
+    try:
+        words = tuple(shlex.split(name.partition(": ")[2]))
+    except ValueError as error:
+        raise UsageError(f"cannot split {name!r}: {error}", remedy="correct its quotes") from None
+    suites = {built.folder: built} if built else {}
+
+    def make(config: Config) -> SuiteWorld:
+        folder = (root / str(config[FOLDER])).resolve()
+        if not folder.is_relative_to(root.resolve()) or not folder.is_dir():
+            remedy = "run the command in the project of the tests"
+            raise TargetError(f"this project has no folder {config[FOLDER]!r}", remedy=remedy)
+        suite = suites.setdefault(folder, Suite(words, folder))
+        return suite.make_world(suite.program_of(str(config[TEST])), config)
+
+    doc = "A test passes, ends, and leaves no more goroutines behind than it usually does."
+    return Target(
+        name,
+        "The project's own tests.",
+        make,
+        lambda config: [StateInvariant(INVARIANT, doc, _check)],
+        lambda config: Profile(strategy="fifo"),
+        {TEST: "", FOLDER: ".", WITH: "", START_DATE: ""},
+    )
+
+
+def grade(outcome: Outcome, taken: Sequence[TakenHold]) -> tuple[Severity, str]:
+    """Return the severity of a failure, and the condition on which it depends."""
+    delay = round(sum(hold.seconds for hold in taken), 9)
+    conditions = [f"the holds last {format_delay(delay)}"] * bool(delay)
+    if delay and len(taken) == 1:
+        conditions = [f"{taken[0].visit.who} loses {format_delay(delay)}"]
+    condition = ", and ".join(filter(None, [*conditions, outcome.doubt]))
+    if delay > POSSIBLE_DELAY_SECONDS or outcome.doubt == AFTER_THE_END:
+        return Severity.NOTE, condition
+    return Severity.POSSIBLE if condition else Severity.FAILURE, condition
+
+
+def _check(view: View) -> Detail | None:
+    """Return the details of a test that has failed, hung or leaked."""
+    assert isinstance(view, OutcomeView)
+    world, outcome = view.world, view.world.outcome
+    if outcome is None or not outcome.is_failure:
+        return None
+    taken, point = world.holds.taken, outcome.point
+    severity, condition = grade(outcome, taken)
+    place = f" at {portable_name(point.path, world.project)}:{point.line}" if point else ""
+    # Tests that fail because of the same held lines have one cause.
+    lines = sorted({str(hold.visit.place) for hold in taken if hold.visit.place.is_line})
+    return Detail(
+        (NODE,),
+        f"{world.test} fails{place}: {outcome.summary}",
+        f"{world.test}/{outcome.key}".replace("//", "/"),
+        rows=tuple(("hold", hold.describe(), "") for hold in taken[:_MAX_ROWS]),
+        severity=severity,
+        condition=condition,
+        group=", ".join(lines[:_MAX_ROWS]),
+    )

@@ -1,0 +1,48 @@
+"""Stands for `python -m unittest`: waits after loading the tests, and runs the one that demi has chosen."""
+
+from __future__ import annotations
+
+import os
+import sys
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+import demi_holds
+
+
+class _Result(unittest.TestResult):
+    """Keeps the exceptions, of which the base class keeps only the text."""
+
+    first_error: BaseException | None = None
+
+    def _exc_info_to_string(self, err: Any, test: object) -> str:
+        self.first_error = self.first_error or err[1]
+        return ""
+
+
+def _flatten(suite: Any) -> Iterator[unittest.TestCase]:
+    for member in suite:
+        yield from _flatten(member) if isinstance(member, unittest.TestSuite) else [member]
+
+
+class _Runner:
+    def run(self, suite: unittest.TestSuite) -> None:
+        """Run the chosen test with the fixtures of its class and module."""
+        tests = [*_flatten(suite)]
+        if errors := unittest.defaultTestLoader.errors:
+            sys.exit("\n".join(map(str, errors)))
+        test, result = tests[demi_holds.wait_for_test([test.id() for test in tests])], _Result()
+        unittest.TestSuite([test]).run(result)
+        if not result.wasSuccessful():
+            demi_holds.report("failed", result.first_error, "it was expected to fail")
+        elif result.skipped or result.expectedFailures:
+            reason = result.skipped[0][1] if result.skipped else "expected to fail"
+            demi_holds.report("skipped", message=reason)
+        demi_holds.report("passed")
+
+
+if __name__ == "__main__":
+    sys.path[0] = os.getcwd()
+    runner: Any = _Runner()
+    unittest.main(module=None, argv=["python -m unittest", *sys.argv[1:]], testRunner=runner)

@@ -1,0 +1,181 @@
+"""Hold the threads of a compiled program at breakpoints.
+
+Only places that a hold or a survey still waits for have a breakpoint, so the rest runs at full speed. A
+thread is simply left stopped. `goroutines.py` has what Go needs instead.
+"""
+
+from __future__ import annotations
+
+import copy
+import signal
+import struct
+from collections.abc import Iterable
+
+from demi.core.locations import CodePoint
+from demi.interpose.processes.holds.model import TakenHold, Visit
+from demi.interpose.processes.holds.node import NodeHolds
+from demi.interpose.processes.holds.program_lines import ProgramLines
+from demi.interpose.processes.holds.requests import send_to_gate
+from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.ptrace import RIP, RSP
+from demi.interpose.processes.stacks import FRAMES_SHOWN, ends_with_call
+
+_BREAKPOINT = 0xCC
+_SMALL_PROGRAM_PLACES = 600
+_SURVEYED_VISITS_IF_SMALL, _SURVEYED_VISITS = 12, 3
+"""A survey counts the visits of a place up to this number, since each costs three stops."""
+_STACK_BYTES_SEARCHED = 16_384
+
+Stack = tuple[str, tuple[CodePoint, ...]]
+"""The name of a thread or goroutine, and its frames in the program's own code, innermost first."""
+
+
+class ThreadTraps:
+    """The breakpoints of one process."""
+
+    gate_functions: tuple[str, ...] = ("main",)
+
+    def __init__(self, holds: NodeHolds, program: ProgramLines, process: Process) -> None:
+        self.holds, self.program, self.process = holds, program, process
+        first = next(one for one in mapped(process.pid) if one.inode and not one.offset)
+        self.bias = program.elf.load_bias(first)
+        self._planted: set[int] = set()
+        self._visits: dict[int, int] = {}
+        self._returning: set[tuple[int, int]] = set()
+        self._gate = 0
+
+    def for_child(self, child: Process) -> ThreadTraps:
+        """Return the breakpoints that a forked process inherits. Its visits count with its parent's."""
+        inherited = copy.copy(self)
+        inherited.process, inherited._planted = child, {*self._planted}
+        return inherited
+
+    def plant(self, addresses: Iterable[int]) -> None:
+        """Set breakpoints at link-time addresses."""
+        new = sorted({*addresses} - self._planted)
+        self._planted.update(new)
+        if len(new) < _SMALL_PROGRAM_PLACES:
+            for address in new:
+                self.process.write(address + self.bias, bytes([_BREAKPOINT]))
+            return
+        code = bytearray(self.process.read(new[0] + self.bias, new[-1] - new[0] + 1))
+        for address in new:
+            code[address - new[0]] = _BREAKPOINT
+        self.process.write(new[0] + self.bias, bytes(code))
+
+    def lift(self, address: int) -> None:
+        """Remove a breakpoint."""
+        self._planted.discard(address)
+        self.process.write(address + self.bias, self.program.code_at(address))
+
+    def stop_at_main(self) -> bool:
+        """Make the program wait at the gate once it has started, and return whether it will."""
+        symbols = self.program.symbols
+        self._gate = next((symbols[name] for name in self.gate_functions if name in symbols), 0)
+        self.plant([self._gate] if self._gate else [])
+        return bool(self._gate)
+
+    def follow_plan(self) -> None:
+        """Set the breakpoints that the node's holds and its survey need."""
+        addresses, survey = self.program.addresses, self.holds.survey
+        self.plant(addresses[place] for place in self.holds.armed if place in addresses)
+        if survey is not None:
+            self.plant(at for place, at in addresses.items() if place not in survey.known)
+
+    def owns(self, thread: Thread) -> bool:
+        """Return whether a thread has stopped at one of these breakpoints."""
+        return thread.machine.regs[RIP] - 1 - self.bias in self._planted
+
+    def hit(self, thread: Thread) -> int | None:
+        """Handle a breakpoint. Return the status of the thread's next stop, or None if it waits."""
+        registers = thread.machine.regs
+        registers[RIP] -= 1
+        address = registers[RIP] - self.bias
+        if address == self._gate:
+            self._gate = 0
+            self.lift(address)
+            send_to_gate(self.holds, thread)
+            return thread.machine.go_on()
+        if address not in self.program.sites:
+            return self._hit_in_runtime(thread, address)
+        number, taken = self._number_of(thread), None
+        if (number, address) in self._returning:
+            self._returning.remove((number, address))
+        else:
+            taken = self.holds.visit(self._count_visit(thread, number, address))
+        self.lift(address)
+        is_needed = self._is_needed(address)
+        if taken is not None:
+            if is_needed:
+                self.plant([address])
+                self._returning.add((number, address))
+            return self._hold(thread, taken)
+        if not is_needed:
+            return thread.machine.go_on(changed=True)
+        thread.machine.step_singly(True)
+        status = thread.machine.go_on(changed=True)
+        thread.machine.step_singly(False)
+        self.plant([address])
+        return thread.machine.go_on() if status >> 8 == signal.SIGTRAP else status
+
+    def _count_visit(self, thread: Thread, number: int, address: int) -> Visit:
+        place, path, synchronizes = self.program.sites[address]
+        nth = self._visits[address] = self._visits.get(address, 0) + 1
+        who = self.holds.prefix_of(self.process) + self._name_of(number)
+        switched = self.holds.is_switch(who)
+        return Visit(
+            place, "", nth, nth, who, path, self._is_contended(), switched, False, synchronizes
+        )
+
+    def _is_needed(self, address: int) -> bool:
+        """Return whether a further visit of a place matters."""
+        place, visits, survey = (
+            self.program.sites[address].place,
+            self._visits[address],
+            self.holds.survey,
+        )
+        is_small = len(self.program.sites) < _SMALL_PROGRAM_PLACES
+        most = _SURVEYED_VISITS_IF_SMALL if is_small else _SURVEYED_VISITS
+        is_surveyed = survey is not None and place not in survey.known and visits < most
+        return is_surveyed or self.holds.is_awaited(place, visits)
+
+    # ---- what differs for goroutines
+
+    def _number_of(self, thread: Thread) -> int:
+        return thread.number - self.process.number
+
+    def _name_of(self, number: int) -> str:
+        return f"thread {number}" if number else "the main thread"
+
+    def _is_contended(self) -> bool:
+        return bool(self.holds.node.queue)
+
+    def _hit_in_runtime(self, thread: Thread, address: int) -> int | None:
+        raise NotImplementedError
+
+    def _hold(self, thread: Thread, taken: TakenHold) -> int | None:
+        thread.machine.put()
+        thread.aside = True  # It goes on from an instruction, not from a system call.
+        self.holds.suspend_thread(taken, thread)
+        return None
+
+    def stacks(self) -> list[Stack]:
+        """Return where each thread stands, judging by the return addresses on its stack."""
+        found = []
+        for thread in self.process.threads.values():
+            if not thread.gone:
+                points = map(self.program.point_at, self._code_addresses(thread))
+                own = [point for point in points if point and self.program.is_own(point.path)]
+                found.append((self._name_of(self._number_of(thread)), (*own[:FRAMES_SHOWN],)))
+        return found
+
+    def _code_addresses(self, thread: Thread) -> Iterable[int]:
+        registers = thread.machine.regs
+        yield registers[RIP] - self.bias
+        stack = self.process.read(registers[RSP], _STACK_BYTES_SEARCHED)
+        for (word,) in struct.iter_unpack("<Q", stack[: len(stack) // 8 * 8]):
+            address = word - self.bias
+            if self.program.point_at(address) and ends_with_call(
+                self.program.code_at(address - 7, 7).rjust(7)
+            ):
+                yield address - 1

@@ -1,0 +1,169 @@
+"""Decide which visits of a node's threads are held, and when the held ones resume."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple
+
+from demi.interpose.processes.holds.agent.demi_holds import kind_of
+from demi.interpose.processes.holds.model import (
+    EVERY_VISIT,
+    LOOPBACK,
+    MAX_REPEATS,
+    Hold,
+    Place,
+    TakenHold,
+    Visit,
+)
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process, Thread
+
+MAX_YIELDS = 1500
+"""A thread that gives way at every place does so at most this often in a run."""
+MAX_SURVEYED_VISITS = 20_000
+
+
+@dataclass(slots=True)
+class Survey:
+    """Collects the visits of one run.
+
+    Attributes:
+        known: Places in machine code that need no breakpoint, since an earlier run has reached them.
+    """
+
+    visits: list[Visit] = field(default_factory=list)
+    known: frozenset[Place] = frozenset()
+
+
+class _Waiting(NamedTuple):
+    """Something that is held. These sort in the order in which those that are due resume."""
+
+    rank: int
+    number: int
+    due: int
+    resume: Callable[[], object]
+
+
+class NodeHolds:
+    """The holds of one node. It is also an alarm of the node, which rings for one held thread at a time.
+
+    Timers fire only once all threads wait and all messages have arrived. An alarm that is due at once
+    therefore rings exactly when nothing else can run.
+
+    Attributes:
+        project: The folder relative to which source files are named.
+        has_lines: Says by its path whether a compiled program gets places at its source lines.
+        taken: The holds that have taken effect, in order.
+        main: The process whose threads are named without a prefix.
+        is_open: Whether programs may pass the gate; see `requests.py`.
+    """
+
+    def __init__(
+        self, node: ProcessNode, project: str, has_lines: Callable[[str], bool] = bool
+    ) -> None:
+        self.node, self.project, self.has_lines = node, project, has_lines
+        self.at: int | None = None
+        self.armed: dict[Place, list[Hold]] = {}
+        self.yielding: list[Hold] = []
+        self.survey: Survey | None = None
+        self.taken: list[TakenHold] = []
+        self.main: Process | None = None
+        self.is_open = True
+        self.watches_calls = False
+        self.counts: dict[object, int] = {}
+        self.gate: Thread | None = None
+        self.gate_state: tuple[list[Any], bytes] | None = None
+        self.tests: list[str] | None = None
+        self.test = ""
+        self.result: list[str] | None = None
+        self.checks_leaks = False
+        self.leaks: list[Any] = []
+        self._waiting: list[_Waiting] = []
+        self._last_thread = ""
+        node.alarms.append(self)
+
+    def arm(self, hold: Hold) -> None:
+        """Let a hold take effect when its visit comes."""
+        if hold.file:
+            self.armed.setdefault(hold.place, []).append(hold)
+        else:
+            self.yielding.append(hold)
+
+    def prefix_of(self, process: Process) -> str:
+        """Return how the names of a process's threads begin."""
+        return "" if process is (self.main or self.node.main) else f"process {process.ordinal}: "
+
+    def count(self, key: object) -> int:
+        """Count a visit, and return its number."""
+        self.counts[key] = nth = self.counts.get(key, 0) + 1
+        return nth
+
+    def is_switch(self, thread: str) -> bool:
+        """Note that a thread runs, and return whether another one did before."""
+        last, self._last_thread = self._last_thread, thread
+        return last != thread
+
+    def visit(self, visit: Visit) -> TakenHold | None:
+        """Record a visit, and return the hold that takes effect at it. The caller makes the thread wait."""
+        if self.survey is not None and len(self.survey.visits) < MAX_SURVEYED_VISITS:
+            self.survey.visits.append(visit)
+        hold = self._find_hold(visit)
+        if hold is None:
+            return None
+        taken = TakenHold(visit, hold.seconds, hold.rank)
+        self.taken.append(taken)
+        self.node.past.append((visit.place, visit.thread, visit.nth))
+        self.node.stall_notes.append(taken.describe())
+        return taken
+
+    def _find_hold(self, visit: Visit) -> Hold | None:
+        for hold in self.armed.get(visit.place, ()):
+            nth = visit.nth if hold.thread else visit.overall
+            is_due = nth == hold.visit or (hold.visit == EVERY_VISIT and nth <= MAX_REPEATS)
+            if is_due and hold.thread in ("", visit.thread):
+                return hold
+        if visit.is_contended and len(self.taken) < MAX_YIELDS:
+            for hold in self.yielding:
+                if hold.thread in (visit.thread, kind_of(visit.thread)):
+                    return hold
+        return None
+
+    def is_awaited(self, place: Place, visits: int) -> bool:
+        """Return whether a hold may still take effect at a place that has had so many visits."""
+        holds = self.armed.get(place, ())
+        return any(visits < (hold.visit or MAX_REPEATS) for hold in holds)
+
+    def due_of(self, taken: TakenHold) -> int:
+        """Return the virtual time at which a hold that begins now may end."""
+        return self.node.time.now + round(taken.seconds * 1e9)
+
+    def note_resumption(self, taken: TakenHold) -> None:
+        """Log that a hold has ended."""
+        verb = "arrives" if taken.visit.place.file == LOOPBACK else "resumes"
+        self.node.stall_notes.append(f"{taken.visit.who} {verb}")
+
+    def suspend(self, taken: TakenHold, resume: Callable[[], object]) -> None:
+        """Call `resume` when the latest hold is over."""
+        self._waiting.append(_Waiting(taken.rank, len(self.taken), self.due_of(taken), resume))
+        self.at = min(waiting.due for waiting in self._waiting)
+
+    def suspend_thread(self, taken: TakenHold, thread: Thread) -> None:
+        """Leave a thread stopped until the latest hold is over."""
+        self.suspend(taken, partial(_resume, self.node, thread))
+
+    def ring(self, now: int) -> None:
+        """End one of the holds that are due, if any is."""
+        if due := [waiting for waiting in self._waiting if waiting.due <= now]:
+            first = min(due)
+            self._waiting.remove(first)
+            self.at = min((waiting.due for waiting in self._waiting), default=None)
+            self.note_resumption(self.taken[first.number - 1])
+            first.resume()
+
+
+def _resume(node: ProcessNode, thread: Thread) -> None:
+    """Queue a held thread, unless it has gone with its process or in an `exec`."""
+    if thread.process.threads.get(thread.machine.tid) is thread:
+        node.ready(thread)

@@ -1,0 +1,269 @@
+"""Read from a compiled program the addresses at which its source lines begin."""
+
+from __future__ import annotations
+
+import os
+import re
+from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from demi.core.errors import TargetError
+from demi.core.locations import CodePoint
+from demi.interpose.processes.elf import ElfFile
+from demi.interpose.processes.go_stack import line_table
+from demi.interpose.processes.holds.model import Place, portable_name
+
+OLDEST_GO, NEWEST_GO = 19, 26
+"""The minor releases whose runtimes demi has been checked against."""
+_GO_FUNCTIONS = "asyncPreempt goschedImpl park_m ready stealWork netpollGenericInit"
+_GO_VARIABLES = "allm allgs netpollInited"
+_GO_FIELDS = {
+    "g": ("sched", "atomicstatus", "goid", "waitsince"),
+    "gobuf": ("pc", "bp"),
+    "m": ("alllink", "fastrand", "cheaprand"),
+}
+_GO_SYNCHRONIZES = re.compile(
+    r"runtime\.(chansend1|chanrecv[12]|selectgo|selectnb|closechan|newproc$|Gosched)"
+    r"|(internal/)?sync[./]|context\.|time\."
+)
+_CALL = re.compile(rb"(?=\xe8(....))", re.S)
+_ATOMIC = re.compile(rb"\xf0[\x40-\x4f]?\x0f[\xb1\xc1]")  # lock cmpxchg, lock xadd
+_FOREIGN = re.compile(
+    r"^/usr/(include|lib)/|^/rustc?/|/\.cargo/|/\.rustup/|/include/c\+\+/|/sysroot/"
+)
+"""Sources of the standard libraries, and of the crates that a Rust program depends on."""
+
+
+class Site(NamedTuple):
+    """A place in machine code."""
+
+    place: Place
+    path: str
+    synchronizes: bool
+
+
+class ProgramLines:
+    """The places of one compiled program, by link-time address. It has none without debug information.
+
+    Raises TargetError for a Go program whose goroutines cannot be held.
+
+    Attributes:
+        symbols: The addresses of its functions, and for Go of the runtime's variables.
+        offsets: For Go, those of some fields in the runtime's structures, such as `g.goid`.
+    """
+
+    def __init__(self, path: str, project: str) -> None:
+        self.path, self.elf = path, ElfFile(path)
+        self._text, self._text_start = self.elf.section(".text"), self.elf.section_address(".text")
+        self._go_table = line_table(self.elf)
+        self.is_go = self._go_table is not None
+        self.offsets: dict[str, int] = {}
+        self._go_root = ""
+        self._rows: list[tuple[int, CodePoint | None]] = []
+        self.symbols = self.elf.functions()
+        self.sites: dict[int, Site] = {}
+        self.addresses: dict[Place, int] = {}
+        for address, point, synchronizes in self._read_go() if self.is_go else self._read_dwarf():
+            place = Place(portable_name(point.path, project), point.line, point.function)
+            while place in self.addresses:
+                place = place._replace(part=place.part + 1)
+            self.sites[address] = Site(place, point.path, synchronizes)
+            self.addresses[place] = address
+
+    def code_at(self, address: int, size: int = 1) -> bytes:
+        """Return the program's machine code as it is without breakpoints."""
+        return self._text[address - self._text_start : address - self._text_start + size]
+
+    def point_at(self, address: int) -> CodePoint | None:
+        """Return the source line of an address, if it is known."""
+        if self._go_table is not None:
+            point = self._go_table.point_at(address)
+            return point and point._replace(function=_short_go_name(point.function))
+        index = bisect_right(self._rows, address, key=lambda row: row[0])
+        return self._rows[index - 1][1] if index else None
+
+    def is_own(self, path: str) -> bool:
+        """Return whether a source file is neither generated nor part of the language's library."""
+        if not self.is_go:
+            return not _FOREIGN.search(path)
+        if path.startswith(("<", "_")) or not path.endswith(".go"):
+            return False
+        # With -trimpath, only the paths of modules begin with a host name.
+        return not path.startswith(self._go_root) if self._go_root else "." in path.split("/")[0]
+
+    # ---- Go
+
+    def _read_go(self) -> Iterator[tuple[int, CodePoint, bool]]:
+        """Yield the statements at which the runtime itself could preempt a goroutine."""
+        table = self._go_table
+        assert table is not None
+        self._read_go_runtime()
+        main = table.point_at(self.symbols["runtime.main"])
+        self._go_root = main.path.removesuffix("runtime/proc.go") if main else ""
+        synchronizing = {at for name, at in self.symbols.items() if _GO_SYNCHRONIZES.match(name)}
+        for entry, name, ranges in table.functions_in(self.is_own):
+            found: list[tuple[int, CodePoint, bool]] = []
+            for begin, end, path, line, is_safe in ranges:
+                code = self.code_at(begin, end - begin)
+                callees = (
+                    begin + call.start() + 5 + int.from_bytes(call[1], "little", signed=True)
+                    for call in _CALL.finditer(code)
+                )
+                synchronizes = (  # `Mutex.Lock` is inlined, so calls alone do not show it.
+                    "/sync/" in path
+                    or bool(_ATOMIC.search(code))
+                    or not synchronizing.isdisjoint(callees)
+                )
+                is_new = not found or found[-1][1][:2] != (path, line)
+                if begin > entry and is_safe and is_new and self.is_own(path):
+                    found.append((begin, CodePoint(path, line, _short_go_name(name)), synchronizes))
+                elif found and synchronizes:
+                    found[-1] = *found[-1][:2], True
+            yield from found
+
+    def _read_go_runtime(self) -> None:
+        """Find what is needed to park a goroutine, and check that demi knows this release."""
+        rebuild = "build it with `go test -c` or `go build`, without -ldflags=-s or -w"
+        name = os.path.basename(self.path)
+        self.symbols = {key.removesuffix(".abi0"): at for key, at in self.symbols.items()} | {
+            key: at for key, at in self.symbols.items() if not key.endswith(".abi0")
+        }
+        self.symbols |= self.elf.variables("runtime.")
+        version = re.search(rb"go1\.(\d+)", self.elf.section(".go.buildinfo")[:128])
+        release = f"Go 1.{int(version[1])}" if version else "an unknown release of Go"
+        unknown = TargetError(
+            f"{name} was built with {release}, but demi knows the runtimes of Go 1.{OLDEST_GO}"
+            f" to 1.{NEWEST_GO}",
+            remedy=f"build it with one of those, as with GOTOOLCHAIN=go1.{NEWEST_GO}.0",
+        )
+        if version is None or not OLDEST_GO <= int(version[1]) <= NEWEST_GO:
+            raise unknown
+        if "runtime.main" in self.symbols:
+            self.offsets = _read_go_offsets(self.path)
+        if not self.offsets:
+            raise TargetError(f"{name} is stripped, so no goroutine can be held", remedy=rebuild)
+        needed = (f"runtime.{word}" for word in f"{_GO_FUNCTIONS} {_GO_VARIABLES}".split())
+        if not (self.symbols.keys() >= {*needed} and "g.goid" in self.offsets):
+            raise unknown
+
+    # ---- C, C++ and Rust
+
+    def _read_dwarf(self) -> Iterator[tuple[int, CodePoint, bool]]:
+        """Yield the statements of the program's own source files."""
+        functions = sorted((address, name) for name, address in self.symbols.items())
+        entries, text = {*self.symbols.values()}, range(len(self._text))
+        rows: dict[int, CodePoint | None] = {}
+        statements: dict[int, CodePoint] = {}
+        for address, path, line, is_statement in _read_line_rows(self.path):
+            index = bisect_right(functions, address, key=lambda function: function[0])
+            if not (path and line and index and address - self._text_start in text):
+                rows.setdefault(address, None)
+                continue
+            is_prologue = address in entries and not rows.get(address)
+            rows[address] = point = CodePoint(path, line, _demangle(functions[index - 1][1]))
+            if is_statement and not is_prologue and self.is_own(path):
+                statements[address] = point
+        self._rows = sorted(rows.items(), key=lambda row: row[0])
+        for address in sorted(statements):
+            yield address, statements[address], False
+
+
+def _short_go_name(name: str) -> str:
+    """Remove all but the last element of the import path from the name of a function."""
+    return re.sub(r"^[^(\[]*/", "", name)
+
+
+def _demangle(symbol: str) -> str:
+    """Return the qualified name of a C++ or Rust function, without its types."""
+    start = re.match(r"_Z[NKLZ]*(?=\d)|_R[A-Za-z]*?C(s\w*?_)?(?=\d)", symbol)
+    names, rest = [], symbol[start.end() :] if start else ""
+    while length := re.match(r"[1-9]\d*", rest):
+        end = length.end() + int(length[0])
+        names.append(rest[length.end() : end])
+        rest = rest[end:]
+    is_hash = re.compile(r"h[0-9a-f]{16}").fullmatch
+    name = "::".join(name for name in names if not is_hash(name))
+    return name.replace("_$u7b$$u7b$closure$u7d$$u7d$", "{closure}") or symbol
+
+
+def _open_dwarf(file: Any) -> Any:
+    """Return the debug information in an open ELF file, or None if it has none."""
+    from elftools.elf.elffile import ELFFile  # slow to import
+
+    elf: Any = ELFFile(file)
+    names = {section.name for section in elf.iter_sections()}
+    if names.isdisjoint((".debug_info", ".zdebug_info")):
+        return None
+    return elf.get_dwarf_info(relocate_dwarf_sections=False)
+
+
+def _read_go_offsets(path: str) -> dict[str, int]:
+    """Return the offsets of `_GO_FIELDS`, or nothing for a program without debug information."""
+    with open(path, "rb") as file:
+        dwarf = _open_dwarf(file)
+    if dwarf is None:
+        return {}
+    offsets, data = {}, dwarf.debug_info_sec.stream.getvalue()
+    for name, fields in _GO_FIELDS.items():
+        # Decoding every entry would take seconds. One of a type is a byte, followed by its name.
+        for match in re.finditer(re.escape(f"runtime.{name}\0".encode()), data):
+            if data[match.start() - 1] in b"*] ":
+                continue
+            entry = dwarf.get_DIE_from_refaddr(match.start() - 1)
+            if entry.tag == "DW_TAG_structure_type":
+                for member in entry.iter_children():
+                    field = member.attributes["DW_AT_name"].value.decode()
+                    if field in fields:
+                        location = member.attributes["DW_AT_data_member_location"]
+                        offsets[f"{name}.{field}"] = location.value
+                break
+    return offsets
+
+
+def _read_line_rows(path: str) -> Iterator[tuple[int, str, int, bool]]:
+    """Yield the address, file and line of each row of the line tables, and whether it is a statement.
+
+    The row that ends a sequence has no file. Units that are not the program's own are not decoded.
+    """
+    with open(path, "rb") as file:
+        dwarf = _open_dwarf(file)
+    for unit in dwarf.iter_CUs() if dwarf else ():
+        attributes = unit.get_top_DIE().attributes
+        folder, name = (
+            os.fsdecode(attributes[key].value) if key in attributes else ""
+            for key in ("DW_AT_comp_dir", "DW_AT_name")
+        )
+        program = not _FOREIGN.search(os.path.join(folder, name)) and dwarf.line_program_for_CU(
+            unit
+        )
+        if not program:
+            continue
+        # Before version 5, folders and files are numbered from 1.
+        before = [] if program["version"] >= 5 else [""]
+        folders = [*before, *map(os.fsdecode, program["include_directory"])]
+        files = before + [
+            os.path.normpath(os.path.join(folder, folders[one.dir_index], os.fsdecode(one.name)))
+            for one in program["file_entry"]
+        ]
+        for entry in program.get_entries():
+            if (row := entry.state) is not None:
+                source = "" if row.end_sequence else files[row.file]
+                yield row.address, source, row.line, bool(row.is_stmt)
+
+
+_programs: dict[tuple[object, ...], ProgramLines] = {}
+
+
+def read_program(path: str, project: str) -> ProgramLines | None:
+    """Return the places of a program, or None if it is no ELF file or is an interpreter of Python."""
+    status = os.stat(path)
+    key = status.st_ino, status.st_size, status.st_mtime_ns, project
+    if key not in _programs:
+        try:
+            if b"\0Py_BytesMain\0" in ElfFile(path).section(".dynstr"):
+                return None
+        except (ValueError, OSError):
+            return None
+        _programs[key] = ProgramLines(path, project)
+    return _programs[key]

@@ -1,0 +1,114 @@
+"""Answer the requests of the agent in Python programs, and keep programs waiting at the gate.
+
+A request is a `readv` on a descriptor that cannot exist; `agent/demi_holds.py` describes it. It takes no
+virtual time and does not count toward the thread's turn.
+
+The *gate* is where a program waits until its test begins, and where a checkpoint can be taken. The agent
+asks for it after collecting the tests. Any other program is made to execute such a request.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+
+from demi.interpose.processes.holds.agent.demi_holds import DESCRIPTOR, SEPARATOR
+from demi.interpose.processes.holds.model import Place, Visit, portable_name
+from demi.interpose.processes.holds.node import NodeHolds
+from demi.interpose.processes.holds.statements import may_hold
+from demi.interpose.processes.process import Process, Thread
+from demi.interpose.processes.ptrace import NR, NUMBERS, RAX, RDI, RIP, RSI, SKIPPED
+
+_READV = NUMBERS["readv"]
+_SYSCALL = b"\x0f\x05"
+
+
+def is_request(thread: Thread) -> bool:
+    """Return whether a thread's trapped call is a request."""
+    registers = thread.machine.regs
+    return bool(registers[NR] == _READV and registers[RDI] == DESCRIPTOR)
+
+
+def send_to_gate(holds: NodeHolds, thread: Thread) -> None:
+    """Make a thread that is stopped at an instruction wait at the gate once it resumes."""
+    registers, process = thread.machine.regs, thread.process
+    holds.gate_state = registers[:], process.read(registers[RIP], len(_SYSCALL))
+    holds.is_open = False
+    process.write(registers[RIP], _SYSCALL)
+    registers[NR], registers[RAX], registers[RDI], registers[RSI] = SKIPPED, _READV, DESCRIPTOR, 0
+    thread.machine.put()
+
+
+def open_gate(holds: NodeHolds) -> None:
+    """Let the thread at the gate go on."""
+    assert holds.gate is not None
+    holds.is_open = True
+    holds.node.ready(holds.gate)
+
+
+def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
+    """Answer a request. Return the status of the thread's next stop, or None if it waits."""
+    machine, process = thread.machine, thread.process
+    if not machine.regs[RSI]:
+        if _waits_at_gate(holds, thread):
+            return None
+        assert holds.gate_state is not None
+        machine.regs[:], code = holds.gate_state
+        process.write(machine.regs[RIP], code)
+        return machine.answer(machine.regs[RAX])
+    at, size, reply_at, room = struct.unpack("<4Q", process.read(machine.regs[RSI], 32))
+    kind, *fields = os.fsdecode(process.read(at, size)).split(SEPARATOR)
+    reply: list[str] = []
+    if kind == "visit":
+        return _answer_visit(holds, thread, fields)
+    if kind == "plan":
+        process.has_agent = True
+        reply = _plan_of(holds, process)
+    elif kind == "tests":
+        if holds.tests is None:
+            holds.tests, holds.main, holds.is_open = fields, process, False
+        if _waits_at_gate(holds, thread):
+            return None
+        reply = [holds.test]
+    elif kind == "result":
+        holds.result = fields
+        holds.node.ended = "a result"
+        return None
+    data = os.fsencode(SEPARATOR.join(reply))[:room]
+    process.write(reply_at, data)
+    return machine.answer(len(data))
+
+
+def _waits_at_gate(holds: NodeHolds, thread: Thread) -> bool:
+    """Make a thread wait in its request unless the gate is open, and return whether it does."""
+    holds.gate = None if holds.is_open else thread
+    thread.waits, thread.result, thread.signaled = not holds.is_open, None, False
+    return thread.waits
+
+
+def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
+    """Return which visits the agent of a process must report."""
+    prefix = holds.prefix_of(process)
+    plan = ["survey"] * (holds.survey is not None)
+    plan += [f"line {place.line} {place.function}" for place in holds.armed if place.is_line]
+    threads = (hold.thread for hold in holds.yielding if hold.thread.startswith(prefix))
+    return [*plan, *(f"thread {name.removeprefix(prefix)}" for name in threads)]
+
+
+def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | None:
+    """Hold a Python thread at the line that it reports, if that is due."""
+    name, path, line, function, nth, overall, flags = fields
+    machine, taken = thread.machine, None
+    is_place = may_hold(path, int(line), function, has_gil="g" in flags)
+    if is_place:
+        name = holds.prefix_of(thread.process) + name
+        place = Place(portable_name(path, holds.project), int(line), function)
+        facts = "c" in flags, "s" in flags, "t" in flags
+        taken = holds.visit(Visit(place, name, int(nth), int(overall), name, path, *facts))
+    if taken is None:
+        return machine.answer(int(is_place))
+    machine.regs[NR], machine.regs[RAX] = SKIPPED, 1
+    machine.put()
+    thread.aside = True  # It goes on from the answered call, which is not asked again.
+    holds.suspend_thread(taken, thread)
+    return None

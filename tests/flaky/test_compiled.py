@@ -1,0 +1,114 @@
+"""`demi test` on Go, C, C++ and Rust, and on programs that are scheduled only from outside."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from .conftest import Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+
+
+def require(program: str) -> None:
+    if shutil.which(program) is None:
+        pytest.skip(f"{program} is not installed")
+
+
+@pytest.mark.needs("go")
+def test_a_goroutine_is_held_between_two_locked_sections(project: Project) -> None:
+    project.add("ballot_test.go")
+    answer = project.search("go", "test", "-count=3", "-run", "Leader", ".")
+    assert (answer.finding["message"], answer.held_lines) == ("2 leaders", ["b.mu.Lock()"])
+    project.assert_replays(answer)
+
+
+@pytest.mark.sweep
+@pytest.mark.needs("go", "cc")
+def test_holds_work_with_the_race_detector(project: Project) -> None:
+    project.add("ballot_test.go")
+    assert project.search("go", "test", "-race", ".").held_lines == ["b.mu.Lock()"]
+
+
+@pytest.mark.needs("go")
+def test_a_goroutine_that_leaks_only_under_a_schedule_is_reported(project: Project) -> None:
+    project.add("lookup_test.go")
+    finding = project.search("go", "test", options="-n 40").finding
+    assert (finding["oracle"], finding["severity"]) == ("leak", "possible")
+    assert finding["at"].startswith("lookup_test.go:11 ")
+
+
+@pytest.mark.needs("go")
+def test_a_goroutine_that_always_leaks_counts_only_on_request(project: Project) -> None:
+    project.add(
+        "idle_test.go",
+        'package idle\nimport "testing"\nfunc TestIdle(t *testing.T) {\ngo func() { select {} }()\n}\n',
+    )
+    assert project.search("go", "test", options="-n 10").of("flaky") == []
+    assert project.search("go", "test", options="--leaks all").finding["oracle"] == "leak"
+
+
+@pytest.mark.needs("cc")
+def test_c_fails_where_it_is_wrong_and_passes_where_it_is_fixed(project: Project) -> None:
+    project.add("withdraw.c")
+    build = "cc", "-g", "-pthread", "-include", "unistd.h", "withdraw.c", "-o", "withdraw"
+    project.natively(*build, "-DFIXED")
+    assert project.search("./withdraw", options="-n 100").code == 0
+    project.natively(*build)
+    answer = project.search("./withdraw")
+    assert [hold["line"] for hold in answer.finding["holds"]] == [13]
+    project.assert_replays(answer)
+
+
+@pytest.mark.needs("cc")
+def test_a_deadlock_in_c_names_both_lock_calls(project: Project) -> None:
+    project.add("deadlock.c")
+    project.natively("cc", "-g", "-pthread", "deadlock.c", "-o", "deadlock")
+    stacks = project.search("./deadlock").finding["stacks"]
+    assert [stack["frames"][0] for stack in stacks] == [
+        "deadlock.c:18 in main",
+        "deadlock.c:9 in compact",
+    ]
+
+
+@pytest.mark.needs("cc")
+def test_a_failure_in_the_first_step_is_a_result(project: Project) -> None:
+    project.add("unconfigured.c")
+    project.natively("cc", "-g", "-pthread", "unconfigured.c", "-o", "unconfigured")
+    answer = project.search("./unconfigured")
+    assert (answer.code, answer.finding["at"]) == (1, "unconfigured.c:11 in main")
+
+
+def test_cpp(project: Project) -> None:
+    require("c++")
+    project.add("publish.cpp")
+    project.natively("c++", "-g", "-pthread", "publish.cpp", "-o", "publish")
+    (hold,) = project.search("./publish").finding["holds"]
+    assert (hold["function"], hold["text"]) == ("Slot::publish", "value = 42;")
+
+
+def test_the_tests_of_a_rust_binary_are_listed(project: Project) -> None:
+    require("rustc")
+    project.add("tickets.rs")
+    if project.natively("rustc", "--test", "-g", "tickets.rs", check=False):
+        pytest.skip("this user has no Rust toolchain")
+    answer = project.search("./tickets", options="-n 40")
+    assert answer.statuses == {"counts_both": "flaky", "counts_one": "passed"}
+    assert answer.held_lines == ["next.store(ticket + 1, SeqCst);"]
+
+
+def test_java_is_scheduled_from_outside_and_the_answer_says_so(project: Project) -> None:
+    require("javac")
+    project.add("Handoff.java")
+    project.natively("javac", "Handoff.java")
+    answer = project.search("java", "-Xint", "Handoff", options="-n 100")
+    assert [hold["function"] for hold in answer.finding["holds"]] == ["futex"]
+    assert any("only from outside" in note["text"] for note in answer.of("note"))
+
+
+def test_node_gets_late_data(project: Project) -> None:
+    require("node")
+    project.add("two_clients.js")
+    answer = project.search("node", "two_clients.js", options="-n 100")
+    assert [hold["file"] for hold in answer.finding["holds"]] == ["<loopback>"]
