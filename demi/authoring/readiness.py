@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import ClassVar
 
 from demi.authoring.properties import PropertyInvariant
 from demi.core.errors import TargetError
 from demi.core.events import Wait
-from demi.core.invariant import Detail, Memory, View
+from demi.core.invariant import Detail, Failure, Memory, View
 
 START_SECONDS = 60.0
 
@@ -22,6 +23,8 @@ class Readiness(PropertyInvariant):
     """
 
     seconds: float = START_SECONDS
+    has_begun: Callable[[View], bool] = lambda view: True
+    """Whether the programs that it waits for have been started."""
     can_be_violated: ClassVar[bool] = False
 
     @property
@@ -35,11 +38,21 @@ class Readiness(PropertyInvariant):
     def start(self) -> Memory:
         return False
 
+    def explain_crash(self, failure: Failure, memory: Memory) -> None:
+        """Raise TargetError if a program has ended before the system was ever ready."""
+        if not memory:
+            raise TargetError(
+                f"{failure.node} ended ({failure.error}) before the system was ready",
+                where=f"{failure.where}: {failure.message}",
+                remedy="run its command by hand, and correct it",
+            )
+
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         missing = None if memory else self.judge.evaluate(view, view)
         if missing is None:
             return True, None
-        if view.run_facts().now() < self.seconds and not view.quiescent():
+        is_in_time = view.run_facts().now() < self.seconds and not view.quiescent()
+        if is_in_time or not self.has_begun(view):
             return False, None
         raise TargetError(
             f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}",

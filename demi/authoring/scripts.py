@@ -20,7 +20,8 @@ from demi.authoring.readiness import Readiness
 from demi.core.errors import TargetError, nearest, user_line
 from demi.core.events import Item, Wait
 from demi.core.invariant import SCRIPTS_END, Detail, View
-from demi.interpose.processes.program import Server
+from demi.interpose.processes.node_sites import AGENT_FILE, agent_source, with_agent
+from demi.interpose.processes.program import Server, split_command
 
 READY = "ready"
 """The field of `Server.shows` whose line says that a program has finished starting."""
@@ -68,11 +69,18 @@ def script(
     if isinstance(within, bool) or not isinstance(within, int | float) or not 0 < within < inf:
         remedy = "give a number of virtual seconds, as in within=300"
         raise TargetError(f"within={within!r}"[:200], where=user_line(), remedy=remedy)
-    if not command:
+    if not isinstance(command, str | list | tuple) or not split_command(command):
         remedy = 'as in demi.script("python client.py")'
-        raise TargetError("the command of a script is empty", where=user_line(), remedy=remedy)
+        raise TargetError(
+            f"the command of a script is {command!r}"[:200], where=user_line(), remedy=remedy
+        )
     if ready:
         options["shows"] = {**options.get("shows", {}), READY: ready}
+    if loading := with_agent(split_command(command)):
+        command, options["files"] = (
+            loading,
+            {**options.get("files", {}), AGENT_FILE: agent_source()},
+        )
     return ClientScript(command, ends=True, within=within, **options)
 
 
@@ -119,7 +127,7 @@ class Roles:
     def _readiness(self, name: str, nodes: Sequence[str]) -> Readiness:
         patterns = {node: self._programs[node].shows[READY] for node in nodes}
         judge = Property(name, "the programs become ready", partial(_unready, patterns), "")
-        return Readiness(judge)
+        return Readiness(judge, has_begun=lambda view: all(view[node] for node in nodes))
 
     def conditions(self) -> dict[str, Callable[[View], bool]]:
         """Return the conditions that `prefix` waits for. Settings may change the programs, so the names

@@ -14,6 +14,8 @@ from demi.core.world import Step
 
 PREEMPTED, RESUMED, CANCELLED = "preempted", "resumed", "cancelled"
 """The kinds of location that a step has. Traces store these words."""
+TIMED_OUT, EXPIRED = "timed out", "expired"
+"""The kinds of a wait that a timer has ended, and of the line that has set a timer which expired."""
 SENT = "sent"
 """The kind of a delivery's location: the line at which another node has sent the message."""
 READS, CHANGES = "reads", "changes"

@@ -20,10 +20,12 @@ from demi.core.locations import (
     CHANGES,
     CITED,
     DEADLOCKED,
+    EXPIRED,
     PREEMPTED,
     READS,
     RESUMED,
     SENT,
+    TIMED_OUT,
     WAITING,
 )
 from demi.databases.statements import written_tables
@@ -37,6 +39,7 @@ from demi.history.patterns import (
 )
 from demi.history.report_rows import RACE, REQUEST, TEXT_MAX
 from demi.render.cells import brief, safe
+from demi.render.client_story import describe_message, disturbances, is_client_failure
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.stale_reads import RaceFinder
@@ -59,10 +62,13 @@ _VERBS = {
     RESUMED: "resumes",
     SENT: "sent",
     CANCELLED: "is cancelled",
+    TIMED_OUT: "stops waiting, because a timer expires,",
+    EXPIRED: "expires that was set",
     WAITING: "waits",
     DEADLOCKED: "waits for a lock",
 }
 _ACCESSES = (READS, CHANGES)
+_ENDED_WAITS = (CANCELLED, TIMED_OUT, EXPIRED)
 _AT_LOCKS = (
     ("takes a lock", " before taking a lock"),
     ("releasing a lock", " after releasing a lock"),
@@ -110,8 +116,11 @@ def find_cause(trace: Trace) -> Cause:
     unfinished = [] if has_value_story(trace) else locations_in(trace.footer.extra)
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
     waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
+    waits = waits[: SITES_MAX // 2] if is_client_failure(violation) else waits
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]
-    steps = sorted([*steps, *race.sites], key=lambda site: site.step)
+    steps = sorted(
+        [*steps, *race.sites, *_client_sites(trace, violation)], key=lambda site: site.step
+    )
     pattern = race.pattern
     if sum(location.count for location in cycle) > 1:
         pattern = LOCK_ORDER
@@ -120,6 +129,20 @@ def find_cause(trace: Trace) -> Cause:
         pattern = RETRY_AFTER_LOST_RESPONSE
         steps += [_request_site(trace, first + index + 1) for index in retry]
     return Cause(pattern, [*steps, *waits])
+
+
+def _client_sites(trace: Trace, violation: Violation) -> Iterator[Site]:
+    """Yield, for a program that failed or hangs, the faults and the requests that they have hit."""
+    if not is_client_failure(violation):
+        return
+    requests = set[int]()
+    for step, sentence, request, lost in disturbances(trace, violation.detail.nodes):
+        if request and request not in requests:
+            site = _request_site(trace, request)
+            yield site._replace(what=f"{site.what} awaits the response to", is_write=False)
+        requests.add(request)
+        waiting = f", while {describe_message(lost)} is in flight" if lost else ""
+        yield Site(f"step {step}: {sentence}{waiting}", (), step=step)
 
 
 def racing_statements(trace: Trace) -> list[Site]:
@@ -245,7 +268,7 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
         for index, entry in enumerate(entries)
         for location in locations_in(entry.extra)
     ]
-    cancelled = [pair for pair in found if pair[1].kind == CANCELLED][-CANCELLATIONS_MAX:]
+    cancelled = [pair for pair in found if pair[1].kind in _ENDED_WAITS][-CANCELLATIONS_MAX:]
     cancelled_next = {(index - 1, location.task) for index, location in cancelled}
     for index, location in found:
         is_overtaken = (
@@ -413,6 +436,7 @@ def cause_lines(trace: Trace, plain: bool = False) -> list[tuple[str, str]]:
     cause, files = find_cause(trace), SourceFiles()
     lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
     shown: set[SourceLine] = set()
+    is_client = trace.violation is not None and is_client_failure(trace.violation)
     for site in cause.sites:
         if site.statement:
             lines += _statement_lines(site, files, shown)
@@ -420,10 +444,12 @@ def cause_lines(trace: Trace, plain: bool = False) -> list[tuple[str, str]]:
             lines += _frame_lines(f"{site.what} at", site.frames[0], files)
             if site.frames[0].external:
                 callers = _callers(site.frames)[:1]
-                if site.step:  # the way into the library, as far as there is room
+                if site.step or is_client:  # the way into the library, as far as there is room
                     inner = site.frames[1 : 1 + (CALLERS_MAX if site is cause.sites[0] else 1)]
                     callers = [*dict.fromkeys([*inner, *callers])]
                 lines += [_source_line("from", caller, files, shown) for caller in callers]
+        else:
+            lines.append((site.what, ""))
     return [(safe(text, plain), style) for text, style in lines]
 
 

@@ -34,7 +34,7 @@ def server(
             configuration file.
         schema: For an SQL server: the statements that create its initial tables and rows.
         user: For PostgreSQL: the name of the superuser, by default `postgres`. Any password is accepted.
-        database: For an SQL server: the name of the database, by default the user's or `test`.
+        database: For an SQL server: the name of the database, by default the user's or `demi`.
     """
     known = str(name).lower()
     recipe = RECIPES.get(_OTHER_NAMES.get(known, known))
@@ -213,9 +213,9 @@ RECIPES = {
         },
         Data("postgres", "postgres"),
     ),
-    "mysql": Recipe(_mysql, "ready for connections", _MYSQL_VARIABLES, Data(database="test")),
+    "mysql": Recipe(_mysql, "ready for connections", _MYSQL_VARIABLES, Data(database="demi")),
     "mariadb": Recipe(
-        MARIADB.server, "ready for connections", _MYSQL_VARIABLES, Data(database="test")
+        MARIADB.server, "ready for connections", _MYSQL_VARIABLES, Data(database="demi")
     ),
     "redis": Recipe(DATABASES["redis"].server, "eady to accept connections", _REDIS_VARIABLES),
     "valkey": Recipe(DATABASES["valkey"].server, "eady to accept connections", _REDIS_VARIABLES),

@@ -24,7 +24,7 @@ FRAMES_MAX = 3
 TEXT_MAX = 200
 CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
-_PACKAGE_FOLDERS = ("site-packages", "dist-packages")
+_PACKAGE_FOLDERS = ("site-packages", "dist-packages", "node_modules")
 _PLUMBING = re.compile(
     r"(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11|httpcore|httpx"
     r"|MySQLdb|peewee|psycopg2?|pymysql|redis|requests|sqlalchemy|sqlmodel|starlette|urllib3|uvicorn"

@@ -17,11 +17,15 @@ def _client(persistent: bool) -> Server:
     return Server(environment={"PERSISTENT": str(persistent)})
 
 
+def _server() -> Server:
+    return rabbitmq_server()
+
+
 target = acknowledged(
     __file__,
     "rabbitmq",
     __doc__,
-    {"m1": lambda: rabbitmq_server()},
+    {"m1": _server},
     faults={"crash": ["m1"]},
     loses=("lost_message", "a crash destroys a message that was confirmed", {"persistent": False}),
     client=_client,

@@ -66,6 +66,9 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     """The virtual time until which timers may overtake other events despite the policy."""
     _condition = ""
     """How this run has departed from the timer policy, or "" if it has not."""
+    _overtakings: tuple[tuple[Step, bool, str], ...] = ()
+    """The timer that matters most among those which have overtaken something, and the latest. Each is
+    given by its step, whether its node is a mere client, and its condition."""
     starts_later: Collection[str] = ()
     """The nodes that stay down until a `start` event."""
     seed = 0
@@ -97,6 +100,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         self.calls = CallTree(self.names, self._decode_packet, self._working)
         self.events, self.paused = [], set()
         self._timers_race_until, self._condition = -inf, ""
+        self._overtakings = ()
         aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
         free = self._policy.word == "free"
         self.links = LaneNet(
@@ -172,10 +176,22 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         else:
             overtaken = f"a ready thread of {node} runs"
         self._condition = f"a timer of {self.names[timer[1]]} expires before {overtaken}"
+        is_client = self.names[timer[1]] not in self.net.listening_nodes(self.names)
+        self._overtakings = *self._most_telling(), (self.current, is_client, self._condition)
+
+    def _most_telling(self) -> list[tuple[Step, bool, str]]:
+        """Return the last overtaking timer that had a visible effect, rather than the tick of a server."""
+        ranked = sorted(
+            self._overtakings, key=lambda one: (bool(one[0].sent or one[0].log), one[1])
+        )
+        return ranked[-1:]
 
     def qualify(self, violation: Violation) -> Violation:
         """Return the violation, annotated with the target's assumptions that this run has broken."""
-        known = [text for text in (violation.detail.condition, self._condition) if text]
+        condition = self._condition
+        if self._overtakings and condition == self._overtakings[-1][2]:
+            condition = self._most_telling()[0][2]
+        known = [text for text in (violation.detail.condition, condition) if text]
         return violation.with_condition(", and ".join(known)) if self._condition else violation
 
     def label(self, event: Event) -> str:

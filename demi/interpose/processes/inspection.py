@@ -10,15 +10,36 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from demi.core.events import FIRST_EXTERNAL, Event
-from demi.core.locations import PREEMPTED, RESUMED, SENT, WAITING, CodePoint, Suspension
+from demi.core.events import FIRST_EXTERNAL, Event, Kind
+from demi.core.locations import (
+    EXPIRED,
+    PREEMPTED,
+    RESUMED,
+    SENT,
+    TIMED_OUT,
+    WAITING,
+    CodePoint,
+    Suspension,
+)
 from demi.core.world import Step
+from demi.interpose.network.model import TURN
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.coroutines import read_tasks
 from demi.interpose.processes.go_stack import GoRuntime
 from demi.interpose.processes.lifecycle import ProcessLifecycle
+from demi.interpose.processes.node_sites import AGENT_FILE, NodeSites, read_sites
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import search_path
 from demi.interpose.processes.stacks import is_standard_library, runtime_of
+
+_EVENT_LOOPS = ("/asyncio/", "/trio/", "/uvloop/")
+
+
+def _runs_event_loop(thread: Thread) -> bool:
+    """Return whether a thread is inside a Python event loop."""
+    runtime = runtime_of(thread.process)
+    points = runtime.stack(thread) if runtime and not isinstance(runtime, GoRuntime) else ()
+    return any(loop in point.path for point in points for loop in _EVENT_LOOPS)
 
 
 class ProcessInspection(ProcessLifecycle):
@@ -27,6 +48,8 @@ class ProcessInspection(ProcessLifecycle):
     index: dict[str, int]
     _senders: dict[Event, Suspension]
     """For each message in flight, the thread that wrote it."""
+
+    _waits_before: dict[object, Suspension] | None = None
 
     def _forget_senders(self) -> None:
         """Forget the recorded senders of messages and stop recording them."""
@@ -40,8 +63,10 @@ class ProcessInspection(ProcessLifecycle):
         """
         host = self.kernel.hosts[event[1]]
         # Watching slows a node down, so servers in C are left alone. An input may start any program.
-        if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
+        is_watched = event[0] >= FIRST_EXTERNAL or self._has_agent(event[1])
+        if is_watched or any(map(runtime_of, host.processes[:2])):
             host.on_send = self._note_sender
+        self._waits_before = self._waits_with_timeout(event) if self._may_time_out(event) else None
         if event in self._aside:
             return [self._locate(RESUMED, self._aside[event])]
         sender = self._senders.pop(event, None)
@@ -57,7 +82,10 @@ class ProcessInspection(ProcessLifecycle):
             if event[1] == socket.out.dst and event not in self._senders
         ]
         if new:
-            sender = self._locate(SENT, thread)
+            sites = (
+                read_sites(thread.process) if self._has_agent(thread.process.host.index) else None
+            )
+            sender = self._locate(SENT, thread, sites.last_write if sites else None)
             self._senders.update(dict.fromkeys(new, sender))
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
@@ -66,7 +94,64 @@ class ProcessInspection(ProcessLifecycle):
         """
         self.kernel.hosts[step.event[1]].on_send = None
         aside = self._aside
-        return [self._locate(PREEMPTED, aside[event]) for event in step.preempted if event in aside]
+        preempted = [aside[event] for event in step.preempted if event in aside]
+        return [
+            *(self._locate(PREEMPTED, thread) for thread in preempted),
+            *self._ended_waits(step.event),
+        ]
+
+    def _has_agent(self, node: int) -> bool:
+        return AGENT_FILE in self._servers[node].files
+
+    def _may_time_out(self, event: Event) -> bool:
+        """Return whether a step lets time pass for a script while something is held back from it."""
+        host, is_timer = self.kernel.hosts[event[1]], event[0] == Kind.TIMER and event[2] != TURN
+        is_late = is_timer and (self.channels() or self.paused)
+        return self._servers[event[1]].ends and bool(is_late or host.stall)
+
+    def _waits_with_timeout(self, event: Event) -> dict[object, Suspension]:
+        """Return what a node waits for, each under a key that the same wait has after the step, too."""
+        waits: dict[object, Suspension] = {}
+        for process in self.kernel.hosts[event[1]].processes:
+            for thread in (thread for thread in process.threads.values() if not thread.gone):
+                if sites := self._sites_of(thread):
+                    for stack, count in zip(sites.stacks, sites.expired, strict=True):
+                        waits[process.number, stack, count] = self._locate(
+                            EXPIRED, thread, stack, "a timer"
+                        )
+                elif _runs_event_loop(thread):
+                    for task, stack in read_tasks(process).items():
+                        if stack[0].function != "sleep":
+                            waits[task, stack] = self._locate(TIMED_OUT, thread, stack, "a task")
+                elif thread.deadline is not None and "sleep" not in thread.name:
+                    waits[thread.number, thread.deadline] = self._locate(TIMED_OUT, thread)
+        return waits
+
+    def _ended_waits(self, event: Event) -> list[Suspension]:
+        """Return the waits that a step has ended, if `locate_before` thought that they might time out."""
+        before, self._waits_before = self._waits_before, None
+        if not before:
+            return []
+        # The timers of a Node script that has ended can no longer be counted.
+        is_up, after = self.alive(event[1]), self._waits_with_timeout(event)
+        # A task in a loop may wait at the same line again, but then it has sent its next request.
+        sent = (self._senders[message] for message in self.current.sent if message in self._senders)
+        senders = {(point.path, point.function) for sender in sent for point in sender.stack}
+        ended = [
+            wait
+            for key, wait in before.items()
+            if wait.stack
+            and (key not in after or (wait.kind == TIMED_OUT and wait.stack[-1][::2] in senders))
+        ]
+        return [wait for wait in ended if is_up or wait.kind != EXPIRED]
+
+    def _sites_of(self, thread: Thread) -> NodeSites | None:
+        """Return the notes of a Node script, if this is its main thread."""
+        process = thread.process
+        is_main = process is self.kernel.hosts[process.host.index].main and thread is next(
+            iter(process.threads.values())
+        )
+        return read_sites(process) if is_main and self._has_agent(process.host.index) else None
 
     def locate_unfinished(self) -> Sequence[Suspension]:
         """Return the source locations of all threads that have not finished.
@@ -74,23 +159,44 @@ class ProcessInspection(ProcessLifecycle):
         Those of Go are left out, because a goroutine that waits has no thread.
         """
         return [
-            self._locate(WAITING, thread)
+            wait
             for host in self.kernel.hosts
             for process in host.processes
             if not isinstance(runtime_of(process), GoRuntime)
             for thread in process.threads.values()
             if not thread.gone
+            for wait in self._waits_of(thread)
         ]
 
-    def _locate(self, kind: str, thread: Thread) -> Suspension:
-        """Return the source-level stack of a stopped thread, without the standard library."""
-        runtime, node = runtime_of(thread.process), thread.process.host.index
+    def _waits_of(self, thread: Thread) -> list[Suspension]:
+        """Return where a thread waits or, if it runs an event loop, where its tasks do."""
+        stacks: list[tuple[CodePoint, ...]] = []
+        if sites := self._sites_of(thread):
+            stacks = [
+                stack for stack, count in zip(sites.stacks, sites.pending, strict=True) if count > 0
+            ]
+        elif _runs_event_loop(thread):
+            stacks = [*read_tasks(thread.process).values()]
+        tasks = [self._locate(WAITING, thread, stack, "a task") for stack in stacks]
+        # The deepest stacks are the waits that the others wait for.
+        return sorted(tasks, key=lambda task: (-len(task.stack), task.stack)) or [
+            self._locate(WAITING, thread)
+        ]
+
+    def _locate(
+        self, kind: str, thread: Thread, points: Sequence[CodePoint] | None = None, task: str = ""
+    ) -> Suspension:
+        """Return the stack of a stopped thread, or a given one, without the standard library."""
+        node = thread.process.host.index
+        if points is None:
+            runtime = runtime_of(thread.process)
+            points = runtime.stack(thread) if runtime else ()
         stack = tuple(
             self._in_project(node, thread, point)
-            for point in (runtime.stack(thread) if runtime else ())
+            for point in points
             if not is_standard_library(point)
         )
-        return Suspension(kind, node, f"thread {thread.number}", stack)
+        return Suspension(kind, node, task or f"thread {thread.number}", stack)
 
     def _in_project(self, node: int, thread: Thread, point: CodePoint) -> CodePoint:
         """Replace the path of a file that was copied into a node's folder by that of its original."""

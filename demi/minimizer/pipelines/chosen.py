@@ -7,8 +7,9 @@ Then the system is made smaller and its inputs simpler. This follows STS (SIGCOM
 
 Deviations, for systems that need most of their events. A cluster that boots, elects and sends
 heartbeats breaks if one message is left out, but almost all messages arrive in the default order
-(`strategies/deviate.py`). The events that deviate from that order are removed first, then inputs, by
-ddmin; the rest keep their times. Then interruptions are removed and waits shortened. Finally each
+(`strategies/deviate.py`). The events that deviate from that order are removed, then inputs, by ddmin;
+the rest keep their times. If many deviate, inputs and faults have a turn before them, too.
+Then interruptions are removed and waits shortened. Finally each
 chosen event is removed alone for the certificate, and the footer's `chosen` key lists them. This
 follows delay-bounded scheduling (Emmi, Qadeer and Rakamaric, POPL 2011).
 
@@ -21,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import groupby
 from typing import Any
 
 from demi.core.branching import shared_start_of
@@ -30,6 +32,7 @@ from demi.core.events import (
     NEXT_TURN,
     TIME_PASSES,
     Event,
+    Kind,
     Wait,
     parse_id,
 )
@@ -250,16 +253,45 @@ def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 def remove_deviations(problem: Problem, run: ShorterRun) -> Asking:
     """Remove deviations from the default order with ddmin, keeping all inputs."""
-    out_of_turn = [one for one in run.moments if one.external is None]
+    out_of_turn = _stretches(run)
     inputs = [one for one in run.moments if one.external is not None]
     if not out_of_turn:
         return run
 
-    def plan_of(kept: Sequence[Chosen]) -> list[Chosen]:
+    def plan_of(kept: Sequence[Group]) -> list[Chosen]:
         """Return all inputs and the `kept` deviations, in order of time."""
-        return _in_order([*inputs, *kept])
+        return _in_order([*inputs, *(one for stretch in kept for one in stretch)])
 
     return (yield from fewest(run, propose_halves(out_of_turn), plan_of, _scheduled(problem)))
+
+
+def _stretches(run: ShorterRun) -> list[Group]:
+    """Return the deviations of a run. A long row of early timers is one: it is a single late message."""
+    found: list[Group] = []
+    for is_timer, row in groupby(run.moments, _is_timer):
+        events = tuple(one for one in row if one.external is None)
+        found += [events] if is_timer and len(events) > FEW else [(one,) for one in events]
+    return found
+
+
+def _is_timer(one: Chosen) -> bool:
+    return one.external is None and parse_id(one.name).kind == Kind.TIMER
+
+
+def remove_faults_first(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
+    """Remove inputs and faults before the preemptions, if there are many of these. Most preemptions then
+    go with the work in which they happened, without a replay for each.
+    """
+    preemptions = sum(one.external is None or _interrupts(one) for one in run.moments)
+    groups = [group for group in _outside(run) if not _interrupts(group[0])]
+    if preemptions <= FEW // 2 or len(run.plan) > LONG_RUN_STEPS:
+        return run
+    others = [one for one in run.moments if one.external is None or _interrupts(one)]
+
+    def plan_of(kept: Sequence[Group]) -> list[Chosen]:
+        return _in_order([*others, *(one for group in kept for one in group)])
+
+    return fewest(run, propose_halves(groups), plan_of, _scheduled(problem))
 
 
 def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
@@ -363,6 +395,8 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
         events = problem.best.moments
         if at >= len(events):  # one was absent
             break
+        if any(events[at] in row[1:] for row in _stretches(problem.best)):
+            continue  # It follows from the timer before it.
         before = events[at - 1].moment[0] if at else 0.0
         low, high = 0.0, events[at].moment[0] - before
         step = high / PRECISION
@@ -443,6 +477,7 @@ DEVIATIONS = Pipeline(
     once={
         "deviations": read_deviations,
         "episodes": remove_episodes,
+        "faults": remove_faults_first,
         "turns": remove_deviations,
         "inputs": remove_inputs,
         "interruptions": remove_interruptions,
@@ -471,7 +506,11 @@ EITHER = Pipeline(
         "sooner": ask_sooner,
         "plain": plain_inputs,
         "recorded": _if_plain(external_ddmin, False),
-        **{name: _if_plain(work, False) for name, work in DEVIATIONS.once.items()},
+        **{
+            name: _if_plain(work, False)
+            for name, work in DEVIATIONS.once.items()
+            if name != "faults"
+        },
         "system": _if_plain(leave_out, True),
         "simpler": _if_plain(simplify, True),
     },

@@ -1,0 +1,125 @@
+"""Search public bug reports about clients of real servers with plain `demi fuzz`, and their fixed releases.
+
+    python benchmarks/client_bugs.py [NAME ...] [--seed 1] [--seconds 60] [--fixed] [--minimize]
+                                     [--folder DIR]
+
+Each script in `clients/` states the symptom of one report, and forces no order. Its target is the server
+and the script, with the faults `cut` and `crash`. The pinned packages are installed from PyPI or npm, and
+the output of each search is kept in its folder as `screen.txt`. The servers must be installed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import resource
+import shutil
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from reported_bugs import cpu_seconds_of_tree, install
+
+SCRIPTS = Path(__file__).parent.resolve() / "clients"
+
+
+class Report(NamedTuple):
+    server: str
+    affected: str
+    fixed: str = ""
+    options: str = 'faults=["cut", "crash"]'
+    script_options: str = ""
+
+
+REPORTS = {
+    "ioredis_2193": Report("redis", "ioredis@5.4.1", "ioredis@latest"),
+    "ioredis_1718": Report("redis", "ioredis@5.3.0", "ioredis@5.3.1"),
+    "node_redis_2632": Report("redis", "redis@4.6.10", "redis@4.6.13"),
+    "node_redis_2080": Report("redis", "redis@4.0.6", "redis@4.6.13"),
+    "postgres_js_1097": Report("postgres", "postgres@3.4.7"),
+    "node_postgres_2642": Report("postgres", "pg@8.7.1 pg-cursor@2.7.1"),
+    "redis_py_2665": Report("redis", "redis==4.5.3", "redis==4.5.5"),
+    "redis_py_3056": Report("redis", "redis==5.0.1", "redis==5.0.2"),
+    "asyncpg_955": Report("postgres", "asyncpg==0.27.0", "asyncpg==0.30.0"),
+    "asyncmy_154": Report("mysql", "asyncmy==0.2.11"),
+    "nats_py_624": Report(
+        "nats", "nats-py==2.6.0", "nats-py==2.11.0", script_options='fatal="InvalidState"'
+    ),
+    # This script does not expect its server to go away.
+    "python_etcd3_1107": Report(
+        "etcd", "etcd3==0.12.0 protobuf==3.20.3 tenacity==8.0.1", options=""
+    ),
+}
+TARGET = """import demi
+
+app = demi.script({command!r}, ready="set up", environment={environment}, {report.script_options})
+target = demi.processes({name!r}, {{"db": demi.server({report.server!r}), "app": app}}, {report.options})
+"""
+
+
+def prepare(name: str, packages: str, root: Path) -> Path:
+    """Return a folder with the script of a report, its packages and its target."""
+    folder = root / re.sub(r"\W", "_", f"{name} {packages}")
+    folder.mkdir(parents=True, exist_ok=True)
+    (script,) = SCRIPTS.glob(f"{name}.*")
+    shutil.copy(script, folder)
+    command, environment = f"node {script.name}", {}
+    if script.suffix == ".py":
+        command, environment = f"python {script.name}", {"PYTHONPATH": str(install(packages, root))}
+    elif not (folder / "node_modules").exists():
+        npm = [
+            "npm",
+            "install",
+            "--silent",
+            "--no-audit",
+            "--no-fund",
+            "--ignore-scripts",
+            "--prefix",
+        ]
+        subprocess.run([*npm, folder, *packages.split()], check=True)
+    text = TARGET.format(name=name, command=command, environment=environment, report=REPORTS[name])
+    (folder / "target.py").write_text(text)
+    return folder
+
+
+def search(folder: Path, options: argparse.Namespace) -> str:
+    """Run one search, and return its line of the report."""
+    command = [sys.executable, "-m", "demi", "fuzz", "target.py", "--seed", str(options.seed)]
+    command += ["-j", "1", "--strict", *([] if options.minimize else ["--no-minimize"])]
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    with (folder / "screen.txt").open("w") as screen:
+        process = subprocess.Popen(command, cwd=folder, stdout=screen, stderr=screen)
+        while process.poll() is None and cpu_seconds_of_tree(process.pid) < options.seconds:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(1)
+        process.terminate()
+        process.wait()
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    used = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    text = (folder / "screen.txt").read_text()
+    found = re.search(r"^(VIOLATED|POSSIBLE|error|result|stopped) .*", text, re.MULTILINE)
+    seed = re.search(r"\bseed \d+(?=, step)", text)
+    return f"{found[0] if found else 'no verdict'}; {seed[0] if seed else '-'}; {used:.0f} CPU s"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="NAME", help="default: all reports")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seconds", type=float, default=60, help="of CPU time for each search")
+    parser.add_argument("--fixed", action="store_true", help="search the fixed releases")
+    parser.add_argument("--minimize", action="store_true")
+    parser.add_argument("--folder", type=Path, default=Path.home() / ".cache" / "demi-reports")
+    options = parser.parse_args()
+    for name in options.names or REPORTS:
+        if name not in REPORTS:
+            parser.error(f"no report {name!r}; known: {', '.join(REPORTS)}")
+        if packages := REPORTS[name].fixed if options.fixed else REPORTS[name].affected:
+            folder = prepare(name, packages, options.folder.resolve())
+            print(f"{name:19} {packages}: {search(folder, options)}", flush=True)
+
+
+if __name__ == "__main__":
+    main()

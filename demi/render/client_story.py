@@ -1,0 +1,97 @@
+"""Tell what has disturbed a client program that failed or hangs: each fault, and the request that it hit."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from demi.core.events import INTERRUPT, Kind
+from demi.core.invariant import CRASH, SCRIPTS_END, Violation
+from demi.trace.model import Entry, Trace
+
+FAULTS_MAX = 3
+_PROGRAM_ENDED = re.compile(r"(exit \d+|a fatal line|SIG[A-Z]+)@")
+_CONTROL = ("connect", "accepted", "refused", "fin", "reset", "room")
+_AT_NODE = {
+    "crash": "{} crashes",
+    "power_loss": "{} loses power",
+    "torn_write": "{} loses power",
+    "pause": "{} is paused",
+    "skew": "the clock of {} jumps by {seconds} s",
+    "disk_full": "the disk of {} is full",
+    "disk_error": "the disk of {} fails",
+}
+_ON_LINK = {
+    "cut": "the link between {} and {} is cut",
+    "delay": "the messages from {} to {} are delayed by {seconds} s",
+    "refuse": "a connection from {} to {} is reset",
+    "stale_dns": "{} cannot connect to {} for {seconds} s",
+    "pieces": "a message from {} to {} arrives in two parts",
+}
+_REPAIRS = (Kind.RESTART, Kind.HEAL)
+
+
+class Disturbance(NamedTuple):
+    """A fault or a late message. Steps are counted from 1."""
+
+    step: int
+    sentence: str
+    request_step: int
+    """The step that delivered the request which was unanswered then, or 0."""
+    lost: str
+    """Otherwise the id of a request that had been sent and had not arrived, if there is one."""
+
+
+def is_client_failure(violation: Violation) -> bool:
+    """Return whether a violation is the exit or the hang of a program."""
+    has_ended = violation.invariant == CRASH and _PROGRAM_ENDED.match(violation.detail.key)
+    return bool(has_ended) or violation.invariant == SCRIPTS_END
+
+
+def disturbances(trace: Trace, clients: Sequence[str]) -> list[Disturbance]:
+    """Return the last faults of a trace, each with what one of `clients` was waiting for."""
+    return [*_all_disturbances(trace.entries, clients)][-FAULTS_MAX:]
+
+
+def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Iterator[Disturbance]:
+    unanswered, unsent = 0, list[str]()
+    for step, entry in enumerate(entries, 1):
+        name = entry.name
+        if entry.is_external and (sentence := _describe(entries, step)):
+            yield Disturbance(step, sentence, unanswered, "" if unanswered else "".join(unsent[:1]))
+        elif name.kind == Kind.DELIVER and name.node in clients:
+            unanswered = 0  # The client has got an answer, or has learned that none will come.
+        elif name.kind == Kind.DELIVER and name.peer in clients and name.label not in _CONTROL:
+            unanswered = 0 if entry.fell else unanswered or step
+        unsent = [sent for sent in unsent if sent != entry.id and sent not in entry.lost]
+        if name.node in clients:
+            unsent += [sent for sent in entry.out if _label_of(sent) not in _CONTROL]
+
+
+def _label_of(message: str) -> str:
+    return message.partition(":")[2].rpartition("#")[0]
+
+
+def describe_message(message: str) -> str:
+    """Return `GET to redis` for the id of a message."""
+    return f"{_label_of(message)} to {message.partition(':')[0].partition('>')[2]}"
+
+
+def _describe(entries: Sequence[Entry], step: int) -> str:
+    """Return the fault of a step in a sentence, or "" if the step is no fault."""
+    entry = entries[step - 1]
+    name, arguments = entry.name, entry.msg if isinstance(entry.msg, dict) else {}
+    word, seconds = name.label or name.kind.name.lower(), arguments.get("seconds")
+    if word == INTERRUPT and seconds and "function" not in arguments:
+        if "turns" in arguments:
+            return f"the event loop of {name.node} stalls for {seconds} s"
+        return f"what {name.node} would handle next comes up to {seconds} s late"
+    template = (_ON_LINK if len(name.nodes) == 2 else _AT_NODE).get(word, "")
+    sentence = template.format(*name.nodes, seconds=seconds)
+    for later, other in enumerate(entries[step:] if sentence and entry.group else (), step + 1):
+        is_repair = other.name.kind in _REPAIRS or other.name.label in ("resume", "disk_works")
+        if other.group == entry.group and is_repair:
+            verb = ", and restarts in" if other.name.kind == Kind.RESTART else " until"
+            return f"{sentence}{verb} step {later}"
+    return sentence

@@ -1,0 +1,81 @@
+"""The first screen of a failed script names the fault, the request in flight, and the script's own lines."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.fuzzer.plan import TACTICS_VARIABLE
+from demi.render.cause import cause_lines, find_cause
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("redis", "ptrace")]
+
+PYTHON = """\
+import asyncio
+async def call(reader, writer, line):
+    writer.write(line + b"\\r\\n")
+    return await reader.readline() or await asyncio.Event().wait()
+async def main():
+    streams = await asyncio.open_connection("localhost", 6379)
+    await call(*streams, b"PING")
+    print("set up", flush=True)
+    for count in (1, 2, 3):
+        try:
+            async with asyncio.timeout(TIMEOUT):
+                assert await call(*streams, b"INCR n") == b":%d\\r\\n" % count
+        except TimeoutError:
+            pass
+        except OSError:
+            await asyncio.Event().wait()
+asyncio.run(main())
+"""
+NODE = """\
+const socket = require("net").connect(6379, "127.0.0.1").on("error", () => {});
+const call = (line) => new Promise((done) => socket.once("data", done).write(line + "\\r\\n"));
+const alive = setInterval(() => {}, 60000);
+(async () => {
+  await call("PING");
+  console.log("set up");
+  for (let i = 0; i < 3; i++)
+    await call("INCR n");
+  process.exit(0);
+})();
+"""
+
+
+def failure_of(folder: Path, name: str, source: str, faults: list[str]) -> demi.Trace:
+    (folder / name).write_text(source)
+    command = f"{'python -S' if name.endswith('.py') else 'node'} {folder / name}"
+    nodes = {"redis": demi.server("redis"), "app": demi.script(command, ready="set up", within=5)}
+    target = demi.processes("client", nodes, faults=faults)
+    (found,) = demi.fuzz(target, seed=1, runs=30, strict=True, minimize=False).violations
+    return found.run.trace
+
+
+def lines_of(trace: demi.Trace, words: str) -> list[list[int]]:
+    sites = [site for site in find_cause(trace).sites if words in site.what]
+    return [[frame.line for frame in site.frames] for site in sites]
+
+
+def test_a_hang_names_the_fault_and_where_a_task_awaits(tmp_path: Path) -> None:
+    trace = failure_of(tmp_path, "client.py", PYTHON.replace("TIMEOUT", "None"), ["cut"])
+    assert trace.violation is not None and trace.violation.invariant == "scripts_end"
+    assert lines_of(trace, "in the end") in ([[4, 12]], [[16]])
+    assert any("is cut" in line for line, _ in cause_lines(trace))
+
+
+def test_a_late_response_names_the_await_that_timed_out_and_its_timer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(TACTICS_VARIABLE, "timeout")
+    trace = failure_of(tmp_path, "client.py", PYTHON.replace("TIMEOUT", "1"), [])
+    assert [4, 12] in lines_of(trace, "timer expires")
+    assert trace.violation is not None and "timer of app" in trace.violation.detail.condition
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="Node is not installed")
+def test_a_hang_of_node_names_its_await(tmp_path: Path) -> None:
+    assert lines_of(failure_of(tmp_path, "client.cjs", NODE, ["cut"]), "in the end") == [[8]]
