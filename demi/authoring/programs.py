@@ -388,11 +388,13 @@ class _ProcessBuilder(TargetBuilder):
         profile, options = super()._profile(config), self._options
         servers = self._adapter.known_servers({**self._settings, **config})
         roles = Roles(servers)
+        installed = tuple(name for name in servers if _is_installed(servers[name]))
         profile = replace(
             profile,
             prefix=(*roles.prefix(), *profile.prefix),
             scripts=tuple(roles.scripts),
-            installed_servers=tuple(name for name in servers if _is_installed(servers[name])),
+            installed_servers=installed,
+            has_own_programs=any(servers[name].words for name in servers.keys() - installed),
         )
         if "strategy" not in options:
             profile = replace(profile, strategy="deviate")

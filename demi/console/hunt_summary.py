@@ -7,7 +7,7 @@ out, and which other search may find more. `activity.py` describes what happened
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from demi.console.activity import (
@@ -37,6 +37,7 @@ from demi.engine.search import HuntFinished
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
+from demi.fuzzer.tactics import TACTICS, Dimension
 from demi.scheduler.outcome import ExitReason
 
 NO_RACES_INSIDE_NODES = (
@@ -217,6 +218,7 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     driver = driver_for(prepared.loaded.target)
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
+        "tactics": _describe_tactics(result.activity.tactics) if driver.seeds_select_runs else "",
         "given": _untested_races(
             prepared.subject.world.capabilities, result.activity.has_interrupted
         ),
@@ -235,6 +237,14 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
         limits.append(f"with --steps {plan.steps}, no run is ended early for repeating itself")
     rows["limit"] = "; ".join(limits)
     return [Line(head, text) for head, text in rows.items() if text]
+
+
+def _describe_tactics(runs: Mapping[str, int]) -> str:
+    """List the tactics with their numbers of runs, if the search had disturbances to choose from."""
+    names = [name for name in TACTICS if name in runs]
+    if all(TACTICS[name].dimension is Dimension.EXTRA for name in names):
+        return ""
+    return ", ".join(f"{name} {count(runs[name])}" for name in names)
 
 
 def _untested_races(can: Capabilities, has_interrupted: bool) -> str:

@@ -121,7 +121,7 @@ def write_finding(
     varied = {
         key: value
         for key, value in original.header.settings.items()
-        if key in subject.config and value != subject.config[key]
+        if key in subject.target.vary and value != subject.config.get(key)
     }
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())

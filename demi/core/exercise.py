@@ -172,7 +172,7 @@ class Exercise:
     seconds: float = 0
     """The latest virtual time that a run has reached."""
     tactics: dict[str, int] = field(default_factory=dict)
-    """For each thing that a search tries in only some of its runs: the number of those runs."""
+    """For each tactic of `demi/fuzzer/tactics.py`: the number of runs that had it."""
     failed_tactics: dict[str, str] = field(default_factory=dict)
     """Those that demi could not set up, by the setting that they add, each with the error."""
     step_limit: int = 0

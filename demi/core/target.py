@@ -184,6 +184,8 @@ class Profile:
     """The nodes whose program has to end well in a run without faults, or the target is wrong."""
     installed_servers: tuple[str, ...] = ()
     """The nodes that run a well-known server, whose code is suspected less than the user's."""
+    has_own_programs: bool = False
+    """Some node runs a program of its own beside those."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -148,7 +148,7 @@ def prepare_hunt(
         mode: See `HuntMode`.
     """
     from demi.engine.drivers import driver_for
-    from demi.fuzzer.plan import make_plan
+    from demi.fuzzer.plan import covering_seed, make_plan
 
     chosen, mode = chosen or {}, mode or HuntMode()
     _check_mode(mode, settings)
@@ -175,6 +175,8 @@ def prepare_hunt(
         strict=settings.strict,
     )
     subject = make_subject(target, config)
+    if not seed_is_given:
+        plan = replace(plan, seed=covering_seed(plan.profile, subject.world.names, plan.seed))
     try:
         subject.check_expected(fingerprint)
     except UsageError:

@@ -1,7 +1,8 @@
 """Random search over many runs.
 
-`plan.py` draws the inputs and faults of each run, `survey.py` and `tactics.py` decide what it aims
-at, `run.py` executes it, and `hangs.py` follows up on open obligations. `results.py` combines the
+`survey.py` learns what ordinary runs look like, `recipe.py` deals each run its inputs and faults
+(`plan.py`) and its tactics (`tactics.py`), `run.py` executes
+it, and `hangs.py` follows up on open obligations. `results.py` combines the
 runs into a result that does not depend on the order in which workers finish them, and
 `diagnostics.py` and `bounds.py` say what that result is worth.
 """

@@ -6,8 +6,9 @@ import sys
 
 from demi.core.exercise import TIMER, Exercise
 from demi.core.formatting import plural
-from demi.core.target import HANG_LIMIT, TRY_BEYOND, TRY_SWITCHES
+from demi.core.target import HANG_LIMIT
 from demi.core.world import CALLS, LOOP, STATEMENTS
+from demi.fuzzer import tactics
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
 from demi.fuzzer.instrumentation import (
     build_variant,
@@ -16,7 +17,6 @@ from demi.fuzzer.instrumentation import (
     uninstrumented_modules,
 )
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics
-from demi.fuzzer.tactics import SHUFFLE_FACTOR
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS
@@ -32,8 +32,8 @@ def describe_bounds(subject: Subject, plan: FuzzPlan, record: Exercise) -> str:
     bounds = [_preemption_bound(subject, plan, record), _timer_bound(subject, plan)]
     if subject.world.capabilities.turns == CALLS and bounds[0] and not record.has_interrupted:
         bounds = ["no thread was preempted, and no timeout was made to overtake a message"]
-    if longer := record.tactics.get(TRY_BEYOND):
-        steps = extended_step_limit(subject, plan)
+    longer = record.tactics.get(tactics.STATEMENTS.name, 0)
+    if longer and (steps := extended_step_limit(subject, plan)):
         bounds.append(
             f"{plural(longer, 'run')} had up to {steps} steps, so that the program can end"
         )
@@ -55,8 +55,8 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan, record: Exercise) -> str
             bound += "; threads run only between two of its turns"
         return bound
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
-    shuffled = f"up to {SHUFFLE_FACTOR * most} where they race"
-    runs = record.tactics.get(TRY_SWITCHES, 0)
+    shuffled = f"up to {tactics.SHUFFLE_FACTOR * most} where they race"
+    runs = record.tactics.get(tactics.STATEMENTS.name, 0)
     if runs and (tried := _tried_packages(subject, plan)):
         statements = f"in {plural(runs, 'run')} between the statements of {', '.join(tried)}"
         return f"{bound} ({shuffled}): where they wait or use a lock, and {statements}"

@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from demi.core.errors import DemiError
-from demi.core.exercise import STEPS_FACTOR, Exercise
+from demi.core.exercise import MIN_RUNS_FOR_VERDICT, STEPS_FACTOR, Exercise
 from demi.core.world import diagnostics_of
-from demi.fuzzer.instrumentation import BLOCK_RUNS, has_variant, uninstrumented_modules
+from demi.fuzzer.instrumentation import modules_to_try
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.survey import INPUT_SPREAD_STEPS, without_faults
+from demi.fuzzer.tactics import STATEMENTS
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason
@@ -29,9 +30,14 @@ def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
 def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
     """Return the record of a search that has ended without a failure, ready for its verdict."""
     record = replace(record, lacks_invariant=lacks_invariant(subject, plan))
-    has_statements = has_variant(subject, plan) and uninstrumented_modules(subject)
-    if has_statements and not record.tactics and 0 < record.runs <= BLOCK_RUNS:
-        reason = f"only every other block of {BLOCK_RUNS} seeds has it, so make more runs"
+    has_statements = record.runs < MIN_RUNS_FOR_VERDICT and modules_to_try(subject, plan)
+    if (
+        has_statements
+        and record.runs
+        and STATEMENTS.name not in record.tactics
+        and not subject.failed_variants
+    ):
+        reason = "only some of the runs have it, so make more"
         record.left_out = {**record.left_out, "preemption between statements": reason}
     if record.step_limit and plan.profile.program is None:
         record.steps_to_end = _steps_to_missed_end(subject, plan, record)

@@ -1,6 +1,9 @@
-"""Run half of a search of threads on a variant of the target that can show more than the target asks for.
+"""Make some runs of a search on a variant of the target that can show more than the target asks for.
 
-The variant preempts threads between statements even if the target names no `switches`, and notices
+That of asyncio services has `latency`, so that other events can happen while they connect or await an
+executor.
+
+That of threads preempts between statements even if the target names no `switches`, and notices
 hangs and logged errors that no invariant asks about. Without it, a search misses every race without a
 lock, and its user would have to know the option. Since the target has not asked for any of this, what
 such a run finds is only a possible violation.
@@ -11,7 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from weakref import WeakKeyDictionary
 
+from demi.core.errors import DemiError
 from demi.core.exercise import Exercise
 from demi.core.target import (
     LATENCY,
@@ -23,20 +28,16 @@ from demi.core.target import (
     TRY_LOGS,
     TRY_SWITCHES,
 )
-from demi.core.world import STATEMENTS, diagnostics_of
+from demi.core.world import STATEMENTS, World, diagnostics_of
+from demi.fuzzer import tactics
+from demi.fuzzer.deck import deal
 from demi.fuzzer.hangs import is_hang_check
-from demi.fuzzer.latency import can_start, with_latency_for_seed
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, with_drawn_settings
+from demi.fuzzer.recipe import LENGTH_MARGIN, is_allowed
 from demi.fuzzer.survey import is_closed, shape_of
-from demi.fuzzer.tactics import LENGTH_MARGIN
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
-BLOCK_RUNS = 8
-"""Blocks of so many seeds alternate between the target as it is and its variant. They are short, so that
-a short search gets its share of both."""
-IMPORT_RUNS = 2
-"""So many runs of a variant's block let threads race in imports instead, if they import lazily."""
 IMPORTED_BYTES_MAX = 1_500_000
 """Each of these runs repeats the imports, which takes a fraction of a second for so much source."""
 SOURCE_BYTES_MAX = 1_500_000
@@ -82,10 +83,10 @@ def _smallest(sizes: Mapping[str, int]) -> list[str]:
     return chosen
 
 
-def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
-    """Return the variant of the system under test, or None if it needs none or cannot be built."""
+def _variant_settings(subject: Subject, plan: FuzzPlan) -> dict[str, str]:
+    """Return the settings that the variant of a threaded system adds, if it needs one."""
     if not has_variant(subject, plan):
-        return None
+        return {}
     shape, profile, settings = shape_of(subject, plan), plan.profile, {}
     if modules := modules_to_try(subject, plan):
         settings[TRY_SWITCHES] = ",".join(modules)
@@ -99,11 +100,17 @@ def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
         settings[TRY_BEYOND] = str(plan.steps)
     if shape.needs_time_slices:
         settings[TIME_SLICES] = "true"
+    return settings
+
+
+def build_variant(subject: Subject, plan: FuzzPlan) -> Subject | None:
+    """Return the variant of a threaded system, or None if it needs none or cannot be built."""
+    settings = _variant_settings(subject, plan)
     # Among several nodes, a server whose loop starts late would refuse its clients.
     is_alone = len(subject.world.names) == 1 and LATENCY not in subject.config
-    if settings and is_alone and shape.starts_event_loop:
+    if settings and is_alone and shape_of(subject, plan).starts_event_loop:
         variant = subject.variant({**settings, LATENCY: TRIED})
-        if variant is not None and can_start(variant):
+        if variant is not None and _can_start(variant):
             return variant
     return subject.variant(settings) if settings else None
 
@@ -147,29 +154,67 @@ def drawn(
         with with_drawn_settings(subject, plan, number) as own:
             yield own
     elif has_loop_tactics(subject.world, plan):
-        yield with_latency_for_seed(subject, plan.seed + number), plan
+        yield _deal_latency(subject, plan, plan.seed + number)
     elif not has_variant(subject, plan):
         yield subject, plan
-    elif shape_of(subject, plan, observer).needs_time_slices:
-        yield build_variant(subject, plan) or subject, plan
+    elif shape_of(subject, plan, observer).needs_time_slices:  # No plain run could end.
+        variant = build_variant(subject, plan)
+        yield (
+            (variant, replace(plan, variant=tactics.STATEMENTS.name))
+            if variant
+            else (subject, plan)
+        )
     else:
-        yield _alternate(subject, plan, plan.seed + number)
+        yield _deal_statements(subject, plan, plan.seed + number)
 
 
-def _alternate(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:
-    """Return the system under test or its variant, by the seed's block, with the plan for that run."""
-    pairs, is_odd = divmod(seed // BLOCK_RUNS, 2)
-    has_import_turn = is_odd and seed % BLOCK_RUNS >= BLOCK_RUNS - IMPORT_RUNS
-    if has_import_turn and (variant := build_import_variant(subject, plan)):
-        skipped = seed - pairs * IMPORT_RUNS - seed % IMPORT_RUNS
-        return variant, replace(plan, skipped_seeds=skipped, only_preempts=True)
-    variant = build_variant(subject, plan) if pairs or is_odd else None
-    if variant is None:
+def _deal(plan: FuzzPlan, seed: int, *variants: tactics.Tactic) -> FuzzPlan:
+    """Return the plan of a run with the variant that is dealt to its seed."""
+    weights = {one.name: one.weight for one in variants if is_allowed(plan, one)}
+    name, turn = deal("variant", weights or {tactics.PLAIN.name: 1}, seed)
+    return replace(plan, variant=name, turn=turn)
+
+
+def _deal_latency(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:
+    """Return asyncio services or their variant, unless the user has set `latency`."""
+    if LATENCY not in subject.target.unlisted or LATENCY in subject.config:
         return subject, plan
-    if is_odd and (steps := extended_step_limit(subject, plan)):
-        plan = replace(plan, steps=steps, profile=replace(plan.profile, steps=steps))
-    skipped = (pairs + is_odd) * BLOCK_RUNS
-    return (
-        variant if is_odd else subject,
-        replace(plan, skipped_seeds=skipped, only_preempts=bool(is_odd)),
-    )
+    dealt = _deal(plan, seed, tactics.PLAIN, tactics.LATENCY)
+    if dealt.variant == tactics.PLAIN.name:
+        return subject, dealt
+    variant = subject.variant({LATENCY: TRIED})
+    return (variant, dealt) if variant is not None and _can_start(variant) else (subject, plan)
+
+
+def _deal_statements(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:
+    """Return a threaded system or one of its variants, with the plan for that run."""
+    if not _variant_settings(subject, plan):
+        return subject, plan
+    imports = [tactics.IMPORTS] if shape_of(subject, plan).contested_imports else []
+    dealt = _deal(plan, seed, tactics.PLAIN, tactics.STATEMENTS, *imports)
+    if dealt.variant == tactics.PLAIN.name:
+        return subject, dealt
+    if dealt.variant == tactics.IMPORTS.name and (variant := build_import_variant(subject, plan)):
+        return variant, dealt
+    if (variant := build_variant(subject, plan)) is None:
+        return subject, plan
+    if steps := extended_step_limit(subject, plan):
+        dealt = replace(dealt, steps=steps, profile=replace(plan.profile, steps=steps))
+    return variant, replace(dealt, variant=tactics.STATEMENTS.name)
+
+
+_starts = WeakKeyDictionary[World, bool]()
+
+
+def _can_start(subject: Subject) -> bool:
+    """Return whether a system starts without an error, such as that of an invariant which reads a state
+    that is not there yet.
+    """
+    if subject.world not in _starts:
+        try:
+            subject.session(0).start()
+        except DemiError:
+            _starts[subject.world] = False
+        else:
+            _starts[subject.world] = True
+    return _starts[subject.world]

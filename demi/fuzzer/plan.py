@@ -6,6 +6,7 @@ in DEMi's fuzzer (Scott et al., NSDI 2016, section 5): a prefix, weighted choice
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -14,10 +15,12 @@ from typing import Any
 
 from demi.core.errors import UsageError
 from demi.core.events import External, Item, Program, Wait, number
+from demi.core.exercise import FINAL_READS
 from demi.core.invariant import Violation
 from demi.core.phase import in_phase
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
-from demi.core.world import LOOP, SupportsSharedClock, World, supports
+from demi.core.world import SupportsLoopTurns, SupportsSharedClock, World, supports
+from demi.fuzzer.goals import goal_of, goals_of
 from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -27,9 +30,19 @@ from demi.scheduler.strategies.shape import RunShape
 
 ORDINARY_RUN_INTERVAL = 8
 """In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
-AIMING_PERIOD, AIMING_RUNS = 5, 3
-"""Of so many consecutive runs of event loops, so many arrange a meeting of two events."""
-PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
+MAX_SKIPPED_SEEDS = 100
+TACTICS_VARIABLE = "DEMI_TACTICS"
+"""The environment variable that selects tactics (`race,window`) or leaves them out (`-stall`)."""
+
+# Each purpose draws from a random stream of its own, and schedules use 0.
+PURPOSE, INTERRUPTION_STREAM, EXTRA_STREAM, FAULT_STREAM, PATIENCE_STREAM, SETTINGS = (
+    1,
+    2,
+    3,
+    5,
+    6,
+    7,
+)
 
 
 def generate(
@@ -69,6 +82,18 @@ def generate(
     if not follow:
         items = [replace(i, among=()) if isinstance(i, External) and i.among else i for i in items]
     return Program(number(items))
+
+
+def covering_seed(profile: Profile, names: Sequence[str], seed: int) -> int:
+    """Return the first seed from `seed` on whose run has both an input and a fault, if the target has them.
+
+    A search from a random seed begins there, so that chance does not make a very short one inconclusive.
+    """
+    goals = goals_of(profile, names) - {FINAL_READS}
+    for candidate in range(seed, seed + MAX_SKIPPED_SEEDS) if goals else ():
+        if goals <= {*map(goal_of, generate(profile, names, candidate).externals())}:
+            return candidate
+    return seed
 
 
 def pick_choice(choices: Sequence[Choice], draws: Draws) -> Choice:
@@ -117,10 +142,12 @@ class FuzzPlan:
     """What ordinary runs look like, for each combination of settings that has been surveyed."""
     strict: bool = False
     reported: frozenset[str] = frozenset()
-    skipped_seeds: int = 0
-    """How many lower seeds have gone to another variant of the target, and so had no turn at a place."""
-    only_preempts: bool = False
-    """Every run preempts threads, because another variant of the target makes the other runs."""
+    variant: str = ""
+    """In the plan of a single run: the variant of the target that it was dealt."""
+    turn: int | None = None
+    """There, too: how many lower seeds were dealt the same, if the target has several."""
+    tactics: tuple[str, ...] = ()
+    """The words of `TACTICS_VARIABLE`."""
     full_length: bool = False
 
 
@@ -144,6 +171,9 @@ def make_plan(
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
     vary = variable_settings(target, config, chosen)
+    more.setdefault(
+        "tactics", tuple(os.environ.get(TACTICS_VARIABLE, "").replace(",", " ").split())
+    )
     return FuzzPlan(
         profile, name, depth, steps=profile.steps, vary=vary, full_length=steps > 0, **more
     )
@@ -180,8 +210,10 @@ def runs_in_episodes(subject: Subject, plan: FuzzPlan, number: int) -> bool:
     return (plan.seed + number + 1) % ORDINARY_RUN_INTERVAL != 0
 
 
-def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
-    """Return the external events and waits that are drawn before one run of a search."""
+def program_of(
+    subject: Subject, plan: FuzzPlan, number: int, profile: Profile | None = None
+) -> Program:
+    """Return the external events and waits that are drawn before a run, by default by the plan's profile."""
     if runs_in_episodes(subject, plan, number):
         return Program()
 
@@ -192,22 +224,12 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
             known[config] = links_of(subject)
         return known[config]
 
-    profile, seed = plan.profile, plan.seed + number
-    names, (low, high) = subject.world.names, profile.items
-    if arranges_meeting(subject.world, plan, seed):
-        # Most meetings matter only if requests have piled up.
-        profile = without_spacing(replace(profile, items=(high if seed % 4 else low, high)))
-    program = generate(profile, names, seed, True, links)
-    has_only_faults = has_loop_tactics(subject.world, plan) and not any(
-        map(is_request, program.externals())
-    )
-    if (
-        has_only_faults and seed % 3
-    ):  # A later fault often clears away what an earlier one has left.
-        return generate(
-            replace(profile, items=(low, min(high, low or 1))), names, seed, True, links
-        )
-    return program
+    return generate(profile or plan.profile, subject.world.names, plan.seed + number, True, links)
+
+
+def is_drawn_fault(external: External) -> bool:
+    """Return whether an external event is a fault, or the end of one, that the search has drawn."""
+    return external.optional and not is_request(external)
 
 
 def has_loop_tactics(world: World, plan: FuzzPlan) -> bool:
@@ -215,14 +237,16 @@ def has_loop_tactics(world: World, plan: FuzzPlan) -> bool:
 
     A strategy that the user has named is only interrupted blindly, and so are generated web requests.
     """
-    profile = plan.profile
-    is_free = plan.strategy == "mixed" and profile.program is None
-    return world.capabilities.turns == LOOP and is_free and profile.interruptions > 0
+    return (
+        supports(world, SupportsLoopTurns)
+        and is_left_to_search(plan)
+        and plan.profile.interruptions > 0
+    )
 
 
-def arranges_meeting(world: World, plan: FuzzPlan, seed: int) -> bool:
-    """Return whether the run with this seed holds events back, so that two meet in an event loop."""
-    return seed % AIMING_PERIOD >= AIMING_PERIOD - AIMING_RUNS and has_loop_tactics(world, plan)
+def is_left_to_search(plan: FuzzPlan) -> bool:
+    """Return whether neither the user has named a strategy, nor the target draws its own runs."""
+    return plan.strategy == "mixed" and plan.profile.program is None
 
 
 def without_spacing(profile: Profile) -> Profile:

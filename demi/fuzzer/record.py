@@ -1,9 +1,11 @@
 """Record the trace of a run that a search has found.
 
-A search records nothing. A violating run is executed once more under the recorder and then replayed,
-which proves that it repeats. A run that kills its process is recorded by a child process, which sends
-each event before it happens. It cannot be replayed or minimized, since either would kill demi as
-well.
+For speed, a search keeps only the seed of a violating run. Its trace is made in two steps: the run is
+executed once more under the recorder, and that recording is replayed from a cold start, which proves
+that it repeats. Between the two steps the trace is a *draft*.
+
+A run that kills its process is recorded by a child process, which sends each event before it happens.
+It cannot be replayed or minimized, since either would kill demi as well.
 """
 
 from __future__ import annotations
@@ -23,10 +25,10 @@ from demi.core.target import HANG_LIMIT
 from demi.core.world import Step, SupportsDerivedSettings, World, supports
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
 from demi.fuzzer.instrumentation import drawn
-from demi.fuzzer.plan import FuzzPlan, program_of
+from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import FoundRun
-from demi.fuzzer.run import KEY, ends_process, one_run
-from demi.fuzzer.survey import shape_for_run
+from demi.fuzzer.run import KEY, ends_process, execute_recipe
+from demi.fuzzer.survey import prepare_run
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
@@ -35,7 +37,7 @@ from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
 
-TRIES = 5  # runs until one shows it again, where runs do not repeat exactly
+TRIES = 5  # Black boxes do not repeat exactly, so they get so many attempts to fail again.
 
 
 def record_run(
@@ -46,21 +48,24 @@ def record_run(
     *,
     confirms: bool = True,
 ) -> Trace:
-    """Repeat one run of a search with recording, check that it replays, and return its trace.
+    """Execute run `number` of a search again under the recorder, and return its trace.
 
-    Raises DivergenceError if the replay differs. `look` is called with the world of the replay, which
-    is not the subject's own if the plan varies settings. Without `confirms` there is no replay.
+    Args:
+        look: Is called with the run's world afterwards. That is not `subject.world` if the run has
+            settings of its own.
+        confirms: Also replay the trace from a cold start, and raise DivergenceError if that differs.
     """
     with drawn(subject, plan, number) as (own, its):
         recording = Recording(own)
-        outcome = one_run(own, its, number, recording)
+        recipe, terrain = prepare_run(own, its, number)
+        outcome = execute_recipe(own, recipe, terrain, recording)
         if needs_hang_limit(own, outcome.violation):
             # The trace must state the limit, so that a replay and the minimizer apply it, too.
             limit = {HANG_LIMIT: f"{DEFAULT_HANG_SECONDS:g}"}
             with with_config(subject, dict(sorted((subject.config | limit).items()))) as limited:
                 return record_run(limited, plan, number, look, confirms=confirms)
         trace = recording.trace(outcome, plan.seed + number, plan.strategy)
-        classes = _classes(trace, program_of(own, its, number))
+        classes = _classes(trace, recipe.program)
         weights = weights_in(its.profile, own.world, its.strategy, plan.seed + number, classes)
         if weights:
             header = trace.header
@@ -81,9 +86,9 @@ def _confirm(subject: Subject, trace: Trace, after: StepCallback = nothing) -> N
 
 
 def confirm_draft(subject: Subject, draft: Trace, after: StepCallback = nothing) -> None:
-    """Check that the result of `draft_found` replays from a cold start; raise DivergenceError if not.
+    """Replay a trace that a worker has recorded from a cold start; raise DivergenceError if it differs.
 
-    `after` is called with the number of each step.
+    `after` is called with the number of each step, to show progress.
     """
     # Beside the settings of the run, a trace has those that the world has derived.
     world = subject.world
@@ -94,7 +99,10 @@ def confirm_draft(subject: Subject, draft: Trace, after: StepCallback = nothing)
 
 
 def records_in_workers(subject: Subject) -> bool:
-    """Return whether a system is so expensive to start that its findings are recorded as drafts."""
+    """Return whether the worker that finds a violation should record it, too.
+
+    It already has a checkpoint of the started system, which the coordinator would have to make anew.
+    """
     return subject.world.capabilities.exact and supports(subject.world, SupportsBranching)
 
 
@@ -114,7 +122,7 @@ def _classes(trace: Trace, program: Program) -> set[str]:
 
 
 def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
-    """Return the trace of a found run. Raise DivergenceError if the run does not fail again."""
+    """Return the confirmed trace of a violating run. Raise DivergenceError if it does not fail again."""
     if found.trace is not None:
         return found.trace
     if ends_process(found.violation):
@@ -123,7 +131,7 @@ def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
 
 
 def draft_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
-    """Like `record_found`, but leave the replay to `confirm_draft`."""
+    """Return the trace of a violating run as a *draft*: recorded, but not yet replayed by `confirm_draft`."""
     return _record_again(subject, plan, found, confirms=False)
 
 
@@ -227,5 +235,7 @@ def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, num
     survey = _StreamingRecording(subject, pipe, plan, count())
     with drawn(subject, plan, number, survey) as (own, its):
         survey = _StreamingRecording(own, pipe, plan, count())
-        shape_for_run(own, its, number, program_of(own, its, number), survey)
-        one_run(own, its, number, _StreamingRecording(own, pipe, plan, count(plan.seed + number)))
+        recipe, terrain = prepare_run(own, its, number, survey)
+        execute_recipe(
+            own, recipe, terrain, _StreamingRecording(own, pipe, plan, count(recipe.seed))
+        )

@@ -75,7 +75,7 @@ class Block:
         whole: The number of runs after which everything has been tried; 0 if there is none.
         unfinished: The statistics of run `done`, if it was abandoned for lack of time.
         advisories: By fingerprint and severity, the first run that showed it and the numbers of all.
-        tactics: The number of each run on a variant of the target, with each setting that it adds.
+        tactics: The number of a run with the name of a tactic, for each tactic of each run.
     """
 
     first: int

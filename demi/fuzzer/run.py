@@ -20,7 +20,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
-from demi.core.events import Event, Program
+from demi.core.events import Event
 from demi.core.exercise import END, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.phase import current_phase, in_phase, set_phase
@@ -30,9 +30,10 @@ from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
 from demi.fuzzer.instrumentation import drawn, record_failed_variants
 from demi.fuzzer.lost_errors import look_for_lost_errors
-from demi.fuzzer.message_tactics import draw_patience, ends_repetitive_runs
 from demi.fuzzer.overtime import overtime_for
-from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches, program_of, runs_in_episodes
+from demi.fuzzer.patience import draw_patience, ends_repetitive_runs
+from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches
+from demi.fuzzer.recipe import RunRecipe, strategy_of
 from demi.fuzzer.results import (
     NOTHING,
     REFUSED_MAX,
@@ -43,8 +44,8 @@ from demi.fuzzer.results import (
     HuntResult,
 )
 from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
-from demi.fuzzer.survey import shape_for_run
-from demi.fuzzer.tactics import strategy_for_run
+from demi.fuzzer.survey import prepare_run
+from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject
@@ -331,8 +332,6 @@ def fill_block(
                 was_made = _add_run_to_block(own, its, block, number, coverage, deadline, goals)
                 row = 0 if was_made else row + 1
                 block.notices += [(number, text) for text in take_notices(own.world)]
-                if own is not subject and not plan.vary:
-                    block.tactics += [(number, name) for name in own.config.keys() - subject.config]
             if subject.failed_variants and not has_noted_failures:
                 block.activity.append((number, record_failed_variants(subject)))
                 has_noted_failures = True
@@ -384,21 +383,17 @@ def _add_run_to_block(
 
     `goals` holds what the block's runs have reached. Until that is everything, every run is observed.
     """
-    program = program_of(subject, plan, number)
-    if not runs_in_episodes(subject, plan, number):
-        shape_for_run(subject, plan, number, program, deadline)  # The deadline applies to a survey.
+    recipe, terrain = prepare_run(
+        subject, plan, number, deadline
+    )  # The deadline applies to a survey.
+    program = recipe.program
     is_observed = in_sample(number) or number == block.first or goals.open_goals
     watch = ActivityWatch(subject, program, number, plan.profile) if is_observed else None
     if coverage is not None:
         coverage.world = subject.world
     try:
-        outcome = one_run(
-            subject,
-            plan,
-            number,
-            _combine_observers(deadline, _combine_observers(coverage, watch)),
-            program,
-        )
+        observer = _combine_observers(deadline, _combine_observers(coverage, watch))
+        outcome = execute_recipe(subject, recipe, terrain, observer)
     except ContractError as error:
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         block.refused.append((number, error))
@@ -418,6 +413,7 @@ def _add_run_to_block(
             block.activity.append((number, Exercise(left_out={what: reason})))
     note(block, plan, number, outcome)
     block.sizes.append(outcome.steps)
+    block.tactics += [(number, name) for name in recipe.tactics]
     late = (
         outcome.reason is ExitReason.QUIESCENCE
         and diagnostics_of(subject.world).timers_past_horizon
@@ -457,27 +453,28 @@ def _combine_observers(observer: Observer | None, other: Observer | None) -> Obs
 
 
 def one_run(
-    subject: Subject,
-    plan: FuzzPlan,
-    number: int,
-    observer: Observer | None = None,
-    program: Program | None = None,
+    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None
 ) -> Outcome:
-    """Execute one run of a search. Pass `program` if it has been drawn already."""
-    seed = plan.seed + number
-    program = program or program_of(subject, plan, number)
+    """Execute one run of a search."""
+    return execute_recipe(subject, *prepare_run(subject, plan, number), observer)
+
+
+def execute_recipe(
+    subject: Subject, recipe: RunRecipe, terrain: Terrain, observer: Observer | None = None
+) -> Outcome:
+    """Execute the run that `prepare_run` has described."""
+    plan, seed, program = terrain.plan, recipe.seed, recipe.program
     session, start = session_with_hang_limit(subject, seed), start_of(subject)
-    if runs_in_episodes(subject, plan, number):
+    if recipe.is_episode:
         from demi.fuzzer.episodes import Episodes  # Only clusters need it.
 
         profile = replace(plan.profile, steps=plan.steps + start.found_steps)
         strategy: Strategy = Episodes(session, subject.target, profile, start.prefix_items)
     else:
-        shape = shape_for_run(subject, plan, number, program)
-        plan = (
-            replace(plan, profile=start.after_warm_up(plan.profile)) if start.prefix_items else plan
-        )
-        strategy = strategy_for_run(subject.world, plan, seed, program, shape)
+        if start.prefix_items:
+            plan = replace(plan, profile=start.after_warm_up(plan.profile))
+            terrain = replace(terrain, plan=plan)
+        strategy = strategy_of(recipe, terrain)
     if ends_repetitive_runs(subject.world, plan):
         strategy = RepetitionLimiter(
             strategy, draw_patience(seed), lambda: has_open_obligation(session)

@@ -7,27 +7,38 @@ target and its settings. Each worker computes it when it first needs it.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from demi.core.errors import DemiError
 from demi.core.events import External, Program
 from demi.core.phase import in_phase
-from demi.core.target import Profile
-from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
-from demi.fuzzer.aiming import is_drawn_fault
-from demi.fuzzer.message_tactics import MIN_PATIENCE_STEPS, aims_by_shape
+from demi.core.target import EPISODES, Profile
+from demi.core.world import STATEMENTS, SupportsLoopTurns, diagnostics_of, supports
 from demi.fuzzer.overtime import overtime_for
-from demi.fuzzer.plan import FuzzPlan, generate, has_loop_tactics, without_spacing
+from demi.fuzzer.patience import MIN_PATIENCE_STEPS
+from demi.fuzzer.plan import (
+    ORDINARY_RUN_INTERVAL,
+    FuzzPlan,
+    generate,
+    has_loop_tactics,
+    is_drawn_fault,
+    is_left_to_search,
+    program_of,
+    runs_in_episodes,
+    without_spacing,
+)
+from demi.fuzzer.recipe import RunRecipe, choose_recipe, strategy_of, wants_aimed_fault
 from demi.fuzzer.scripts import ScriptAwaiter, check_undisturbed_run, ends_with_scripts, is_built_in
-from demi.fuzzer.tactics import needs_shape, strategy_for_run
+from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.traffic import Contacts
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.execute import Subject
-from demi.scheduler.outcome import ExitReason, Observer, Observers
+from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
 from demi.scheduler.strategies.meetings import MeetingRecorder
-from demi.scheduler.strategies.mixed import has_atomic_steps
+from demi.scheduler.strategies.mixed import has_atomic_steps, strategy_of_seed
 from demi.scheduler.strategies.novelty import RepetitionLimiter
 from demi.scheduler.strategies.shape import RunShape, ShapeRecorder
 
@@ -38,21 +49,36 @@ STEP_LIMIT_FACTORS = (2, 4, 10)
 """A threaded program that does not end within the default step limit is tried with these multiples."""
 PATIENCE_RUNS = 6
 """A survey ends after so many runs in a row that have shown nothing new."""
+_DRAW_OVER_LENGTH = ("pct", "deviate")
+"""The strategies that draw step numbers, and so have to know how long a run is."""
 
 
-def shape_for_run(
-    subject: Subject,
-    plan: FuzzPlan,
-    number: int,
-    program: Program,
-    observer: Observer | None = None,
-) -> RunShape:
-    """Return the shape by which one run of a search aims, which is empty for a run that needs none."""
-    world = subject.world
-    is_needed = needs_shape(world) or has_loop_tactics(world, plan)
-    if is_needed or aims_by_shape(world, plan, plan.seed + number, program):
-        return shape_of(subject, plan, observer)
-    return RunShape()
+def prepare_run(
+    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None
+) -> tuple[RunRecipe, Terrain]:
+    """Return the recipe of one run of a search and what it aims at, after a survey if it needs one."""
+    world, seed = subject.world, plan.seed + number
+    if runs_in_episodes(subject, plan, number):
+        return RunRecipe(seed, Program(), is_episode=True), Terrain(world, plan, RunShape())
+    if plan.strategy == EPISODES:
+        plan = replace(plan, turn=seed // ORDINARY_RUN_INTERVAL)
+    if not has_atomic_steps(world):
+        has_loops = supports(world, SupportsLoopTurns)
+        is_aimed = has_loop_tactics(world, plan) if has_loops else bool(world.capabilities.turns)
+        terrain = Terrain(
+            world, plan, shape_of(subject, plan, observer) if is_aimed else RunShape()
+        )
+        return choose_recipe(terrain, seed, partial(program_of, subject, plan, number)), terrain
+    # Runs of actors are so cheap that a survey is made only for those that use it.
+    program = program_of(subject, plan, number)
+    aims_fault = is_left_to_search(plan) and wants_aimed_fault(plan, seed, program)
+    draws_steps = strategy_of_seed(plan.profile, world, plan.strategy, seed) in _DRAW_OVER_LENGTH
+    shape = shape_of(subject, plan, observer) if aims_fault or draws_steps else RunShape()
+    terrain = Terrain(world, plan, shape)
+    recipe = (
+        choose_recipe(terrain, seed, lambda _: program) if aims_fault else RunRecipe(seed, program)
+    )
+    return recipe, terrain
 
 
 def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None) -> RunShape:
@@ -64,23 +90,22 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
     key = repr(sorted(subject.config.items()))
     if key not in plan.shapes:
         # The result must not depend on which run is the first to need it.
-        neutral = replace(plan, skipped_seeds=0, only_preempts=False)
+        neutral = replace(plan, variant="", turn=None, tactics=())
         start_of(subject, observer)  # This has a phase of its own.
         with in_phase("surveying ordinary runs"):
             plan.shapes[key] = _survey(subject, neutral, observer)
     return plan.shapes[key]
 
 
-def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:  # noqa: PLR0912
+def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
     """Make fault-free runs until they show nothing new, and return their steps and preemption points."""
     world, shape = subject.world, RunShape()
-    in_processes, in_loops = world.capabilities.turns == CALLS, world.capabilities.turns == LOOP
-    is_atomic = has_atomic_steps(world)
+    in_loops, is_atomic = supports(subject.world, SupportsLoopTurns), has_atomic_steps(world)
     if is_atomic:  # A run with few inputs would make all runs look short.
         most = plan.profile.items[1]
         plan = replace(plan, profile=replace(plan.profile, items=(most, most)))
     max_runs, patience = MAX_THREAD_RUNS, PATIENCE_RUNS
-    keeps_order = in_processes or is_atomic
+    keeps_order = is_atomic or world.capabilities.how != "in process"
     if keeps_order:  # Processes are expensive, and actors have nothing to preempt.
         max_runs, patience = MAX_ORDINARY_RUNS if _has_inputs(plan, subject) else 1, 1
     last_discovery, is_cut_short = 0, False
@@ -92,33 +117,12 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         if is_atomic:
             strategy = RepetitionLimiter(strategy, MIN_PATIENCE_STEPS)
         if seed and not keeps_order:  # Some code runs only after a preemption.
-            strategy = strategy_for_run(
-                world, replace(plan, strategy="random"), seed, program, shape
-            )
+            strategy = _disturbed_strategy(subject, plan, seed, program, shape)
         known = len(shape.kinds) + len(shape.places) + len(shape.meetings)
         recorder = (MeetingRecorder if in_loops else ShapeRecorder)(world, shape)
-        checks_scripts = bool(plan.profile.scripts) and not seed and not plan.wanted
-        session = Session(world, [*filter(is_built_in, subject.invariants)] * checks_scripts, seed)
-        contacts, overtime = Contacts(world), overtime_for(world, plan, program)
-        watching = filter(None, (observer, overtime, contacts if checks_scripts else None))
-        if ends_with_scripts(subject, plan.profile):
-            strategy = ScriptAwaiter(strategy, plan.profile.scripts)
-        try:
-            outcome = execute_from_start(
-                subject,
-                start_of(subject, observer),
-                strategy,
-                session,
-                program=program,
-                steps=plan.steps,
-                observer=Observers(*watching),
-                late_observer=recorder,
-                overtime=overtime.grant if overtime else int,
-            )
-        except DemiError:
+        outcome = _record_run(subject, plan, seed, program, strategy, recorder, observer)
+        if outcome is None:
             break  # The search will meet the same error, and report it with its seed.
-        if checks_scripts:
-            check_undisturbed_run(session, plan.profile, outcome.violation, contacts.links)
         recorder.finish()
         shape.events += outcome.steps
         is_cut_short |= not seed and outcome.reason is ExitReason.STEPS
@@ -132,6 +136,55 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
     if is_cut_short and world.capabilities.turns == STATEMENTS and not shape.needs_time_slices:
         shape.steps_to_end = _steps_to_end(subject, plan, shape, observer)
     return shape
+
+
+def _disturbed_strategy(
+    subject: Subject, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
+) -> Strategy:
+    """Return a random order with a tactic that aims by the runs so far. Meetings are not yet arranged."""
+    if supports(subject.world, SupportsLoopTurns):
+        shape = RunShape(length=shape.length, late_starters=shape.late_starters)
+    terrain = Terrain(subject.world, replace(plan, strategy="random"), shape)
+    return strategy_of(choose_recipe(terrain, seed, lambda _: program), terrain)
+
+
+def _record_run(
+    subject: Subject,
+    plan: FuzzPlan,
+    seed: int,
+    program: Program,
+    strategy: Strategy,
+    recorder: Observer,
+    observer: Observer | None,
+) -> Outcome | None:
+    """Make one run of the survey, and return None if it ends in an error.
+
+    The first run also decides whether the scripts work, and raises TargetError if they do not.
+    """
+    world, scripts = subject.world, plan.profile.scripts
+    checks_scripts = bool(scripts) and not seed and not plan.wanted
+    session = Session(world, [*filter(is_built_in, subject.invariants)] * checks_scripts, seed)
+    contacts, overtime = Contacts(world), overtime_for(world, plan, program)
+    watching = [*filter(None, (observer, overtime, contacts if checks_scripts else None))]
+    try:
+        outcome = execute_from_start(
+            subject,
+            start_of(subject, observer),
+            ScriptAwaiter(strategy, scripts)
+            if ends_with_scripts(subject, plan.profile)
+            else strategy,
+            session,
+            program=program,
+            steps=plan.steps,
+            observer=Observers(*watching) if watching else None,
+            late_observer=recorder,
+            overtime=overtime.grant if overtime else int,
+        )
+    except DemiError:
+        return None
+    if checks_scripts:
+        check_undisturbed_run(session, plan.profile, outcome.violation, contacts.links)
+    return outcome
 
 
 def _steps_to_end(

@@ -1,316 +1,651 @@
-"""Choose what each run of a search does beyond its strategy: preemptions, delays, stalls and pauses.
+"""The table of tactics: everything that a search adds to the strategy of some of its runs.
 
-For threads and processes, the runs of a search rotate through a list of tactics, and each tactic
-rotates through the places or kinds of steps of the target's `RunShape`. So consecutive seeds try each
-of them once before any has a second turn. A run depends only on its seed and on that shape, which is
-the same in every worker; therefore one seed gives one result for any number of workers. `loop_tactics.py`
-does the same for asyncio services, and `message_tactics.py` for actors.
+A tactic applies if the survey has found targets for it, such as places or kinds of messages. `recipe.py`
+deals the tactics to the runs. A new one has to find something in `benchmarks/tactics.py` that the others
+miss.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
-from enum import Enum, auto
-from typing import TypeVar
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import cached_property
+from typing import Any
 
-from demi.core.events import External, Item, Kind, Program, Wait
-from demi.core.world import CALLS, LOOP, World
-from demi.fuzzer.aiming import (
-    INTERRUPTION_STREAM,
-    PAUSE_STREAM,
-    WORKER_STREAM,
-    deal_turn,
-    draw_anchor,
-    pick_in_turn,
-    place_faults,
-    take_turn,
-)
-from demi.fuzzer.loop_tactics import LoopTactician
-from demi.fuzzer.message_tactics import with_aimed_faults
-from demi.fuzzer.plan import FuzzPlan
+from demi.core.events import INTERRUPT, Event, Kind, Program
+from demi.core.world import SupportsLoopTurns, SupportsPlaces, SupportsSharedClock, World, supports
+from demi.fuzzer.deck import deal, pick_in_turn
+from demi.fuzzer.plan import FAULT_STREAM, FuzzPlan, is_drawn_fault
 from demi.interpose.network.model import parse_policy
-from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
+from demi.scheduler.run_log import is_repair, is_request
+from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.delays import (
     MAX_DELAY_SECONDS,
     Delayer,
+    FaultPlacer,
     LoopStaller,
+    OutageKeeper,
     PreemptionDelayer,
+    ThreadDelayer,
 )
-from demi.scheduler.strategies.interruptions import Pauser, WorkerSpreader
-from demi.scheduler.strategies.meetings import MAX_AIMED_TURN
-from demi.scheduler.strategies.mixed import has_atomic_steps
+from demi.scheduler.strategies.interruptions import (
+    HasDurations,
+    LoopInterrupter,
+    Pauser,
+    WorkerSpreader,
+)
+from demi.scheduler.strategies.meetings import (
+    MAX_AIMED_TURN,
+    MAX_BATCHED_TIMERS,
+    MAX_MEETINGS,
+    MeetingArranger,
+    TimerBatcher,
+)
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
+    CountsStatements,
     EagerPreempter,
+    HasBreakpoints,
     PlacePreempter,
     Shuffler,
     SystemCallPreempter,
 )
-from demi.scheduler.strategies.shape import PlaceStats, RunShape, StepKind
-from demi.scheduler.strategies.wrappers import Anchor, InputNumbers, PrefixFirst
+from demi.scheduler.strategies.reads import ReadJoiner, ReadSplitter
+from demi.scheduler.strategies.shape import Meeting, PlaceStats, RunShape, StepKind
+from demi.scheduler.strategies.wrappers import RUNS_CODE, Anchor, InputNumbers
 
-_Item = TypeVar("_Item")
-
-LENGTH_MARGIN = 1.25
-"""Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
+# The numbers below, and the weights in the table, are guesses unless the benchmark is named.
 DELAY_COUNTS = (1, 1, 4, 12)
 """How often a run lets timers overtake preempted threads, if it does so at all."""
 SHUFFLE_FACTOR = 6
 """A run that shuffles threads preempts them at so many times more places than other runs."""
 MAX_STALLED_TURN = 8
+MAX_SKIPPED_OPPORTUNITIES = 64
+"""Some runs interrupt an event loop only after up to so many opportunities. Fewer are likelier."""
+OUTAGE_SECONDS = (15.0, 45.0, 120.0)
+"""Longer than the usual leases, sessions and heartbeats."""
+_FAVOURED_TURNS = (1, 1)
+"""Further tries for two events in the same turn, which is how a busy loop usually meets them."""
 
 
-class Tactic(Enum):
-    """The kind of disturbance that one run of threads or processes adds, such as a preemption or a delay."""
+@dataclass
+class Terrain:
+    """What tactics can aim at in one system: its world, and the shape of its ordinary runs."""
 
-    NONE = auto()
-    CONFLICT = auto()
-    """Preempt threads at a place where they conflict."""
-    RACE = auto()
-    """Preempt a thread at a statement that races, and sometimes another one at its rival."""
-    WINDOW = auto()
-    """The same, at a statement that relies on a check just before it."""
-    SHUFFLE = auto()
-    """Preempt threads at many statements that race with each other."""
-    PLACE = auto()
-    """Preempt threads at any place."""
-    COUNT = auto()
-    """Preempt threads after a drawn count, which also reaches code that ordinary runs do not."""
-    DELAY = auto()
-    """Delay a message until no other is left."""
-    TIMEOUT = auto()
-    """Delay a message or a ready thread until a timer has fired."""
-    STALL = auto()
-    """Let a timer expire between two turns of an event loop."""
+    world: World
+    plan: FuzzPlan
+    shape: RunShape
+
+    @cached_property
+    def can_interrupt(self) -> bool:
+        return bool(self.world.capabilities.turns) and self.plan.profile.interruptions > 0
+
+    @cached_property
+    def has_loops(self) -> bool:
+        """Whether its steps can be interrupted between two turns of an event loop."""
+        return self.can_interrupt and supports(self.world, SupportsLoopTurns)
+
+    @cached_property
+    def has_places(self) -> bool:
+        """Whether its threads can be preempted at named places."""
+        return self.can_interrupt and supports(self.world, SupportsPlaces)
+
+    @cached_property
+    def overrides_policy(self) -> bool:
+        """Whether timers may overtake what their policy protects, because the user did not choose it."""
+        plan, is_ordered = self.plan, self.world.capabilities.timers == "ordered"
+        return plan.profile.race_timers and (
+            plan.strategy == "mixed" if self.has_loops else is_ordered
+        )
+
+    @cached_property
+    def max_delay(self) -> float:
+        """By how many seconds a timer may overtake a message or a thread."""
+        policy = parse_policy(self.world.capabilities.timers)
+        is_free = self.overrides_policy or (self.has_loops and policy.word == "free")
+        return MAX_DELAY_SECONDS if is_free else policy.horizon
+
+    @cached_property
+    def trusted(self) -> frozenset[int]:
+        """The nodes that run an installed server beside a program of the user's."""
+        names, profile = self.world.names, self.plan.profile
+        servers = profile.installed_servers if profile.has_own_programs else ()
+        return frozenset(map(names.index, servers))
+
+    @cached_property
+    def places(self) -> list[PlaceStats]:
+        """The places at which a preemption can matter, and which are reached after a node has started."""
+        return [
+            place
+            for place in self.shape.places.values()
+            if self.has_places
+            and place.matters
+            and any(kind[0] in RUNS_CODE for kind in place.kinds)
+        ]
+
+    @cached_property
+    def races(self) -> list[PlaceStats]:
+        return [place for place in self.places if place.rivals and place.has_company]
 
 
-_THREAD_ROTATION = (
-    *(Tactic.CONFLICT, Tactic.NONE, Tactic.WINDOW, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.SHUFFLE),
-    *(Tactic.PLACE, Tactic.CONFLICT, Tactic.RACE, Tactic.NONE, Tactic.CONFLICT, Tactic.RACE),
-    *(Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE, Tactic.DELAY),
-    *(Tactic.STALL,) * 6,  # only for programs that run an event loop, such as trio's
+@dataclass
+class Move:
+    """The use of one tactic in one run."""
+
+    terrain: Terrain
+    targets: Sequence[Any]
+    turn: int
+    """How many lower seeds have had this tactic, so that each target comes once before any comes twice."""
+    draws: Draws
+    numbers: InputNumbers
+
+    def next_target(self) -> Any:
+        return pick_in_turn(self.targets, self.turn)
+
+    def anchor(self, kind: StepKind) -> Anchor:
+        """Choose at random before which step of a kind to act; the first such step is the likeliest."""
+        below = self.draws.below
+        return Anchor(kind, below(self.terrain.shape.kinds[kind].count) if below(3) else 0)
+
+
+class Dimension(StrEnum):
+    """The independent choices that make up a run."""
+
+    VARIANT = "variant"
+    """The settings that a run adds to the target's."""
+    DISTURBANCE = "disturbance"
+    """Each run has one of these."""
+    EXTRA = "extra"
+    """Each of these is added to its share of the runs, whatever else they have."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tactic:
+    """One thing that a search does in some of its runs."""
+
+    name: str
+    dimension: Dimension
+    weight: int
+    """Its cards in the deck of its dimension. An extra is added to so many runs in `EXTRA_RUNS`."""
+    doc: str
+    targets: Callable[[Terrain], Sequence[Any]] = field(default=lambda terrain: (), repr=False)
+    """What it can aim at. Without any target, it does not apply."""
+    wrap: Callable[[Strategy, Move], Strategy] = field(
+        default=lambda inner, move: inner, repr=False
+    )
+    node_of: Callable[[Any], int] | None = field(default=None, repr=False)
+    """For a tactic that suspects the code of a node: the node of a target."""
+    needs: Callable[[Program], bool] = field(default=lambda program: True, repr=False)
+    """For an extra: whether it has any effect on a run with these inputs and faults."""
+
+
+EXTRA_RUNS = 12
+
+# ---- threads
+
+
+def _conflicts(terrain: Terrain) -> list[PlaceStats]:
+    return [place for place in terrain.places if place.conflicts] or terrain.places
+
+
+def _windows(terrain: Terrain) -> list[PlaceStats]:
+    return [place for place in terrain.races if place.is_window] or terrain.races
+
+
+def _preempt(inner: Strategy, move: Move) -> Strategy:
+    """Preempt threads at the place whose turn it is, and at a random number of others."""
+    draws, most = move.draws, move.terrain.plan.profile.interruptions
+    chosen = [move.next_target(), *(draws.choice(move.targets) for _ in range(draws.below(most)))]
+    aims = [_aim_at(place, move) for place in chosen]
+    return _let_timers_overtake(PlacePreempter(inner, aims, draws, move.numbers), move, one_in=3)
+
+
+def _aim_at(place: PlaceStats, move: Move) -> Aim:
+    """Choose which thread to preempt at a place: the first to reach it, all, or a later one."""
+    draws, terrain = move.draws, move.terrain
+    which = draws.choice(("first", "every", "every", "later", "later"))
+    kind = draws.choice([kind for kind in place.kinds if kind[0] in RUNS_CODE])
+    if which == "later":
+        visit = 1 + draws.below(place.visits_per_step) * draws.below(2)
+        return Aim(place, Anchor(kind, draws.below(terrain.shape.kinds[kind].count)), visit)
+    # A traced process is slow while it has a breakpoint, so that is set as late as possible.
+    is_traced = terrain.world.capabilities.how != "in process"
+    return Aim(place, Anchor(kind) if is_traced else None, repeats=which == "every")
+
+
+def _race(inner: Strategy, move: Move) -> Strategy:
+    """Preempt a thread at the racing place whose turn it is. Once each has had one, half of the runs also
+    preempt a second thread, mostly at a rival of that place.
+    """
+    draws, place, terrain = move.draws, move.next_target(), move.terrain
+    which, count = draws.choice(("every", "every", "first", "last", "any")), place.visits_per_run
+    visit = {"last": count, "any": 1 + draws.below(count)}.get(which, 1)
+    aims = [Aim(place, visit=visit, repeats=which == "every")]
+    if terrain.plan.profile.interruptions > 1 and move.turn >= len(move.targets) and draws.below(2):
+        second = _draw_rival(place, move) if draws.below(2) else draws.choice(terrain.races)
+        aims.append(Aim(second, is_second=True))
+    preempter = EagerPreempter if draws.below(3) else PlacePreempter
+    return _let_timers_overtake(preempter(inner, aims, draws, move.numbers), move, one_in=2)
+
+
+def _shuffle(inner: Strategy, move: Move) -> Strategy:
+    draws, places = move.draws, [move.next_target()]
+    for _ in range(1 + draws.below(SHUFFLE_FACTOR * move.terrain.plan.profile.interruptions - 1)):
+        is_related = draws.below(2)
+        places.append(
+            _draw_rival(draws.choice(places), move) if is_related else draws.choice(move.targets)
+        )
+    aims = {place.name: Aim(place, repeats=bool(draws.below(2))) for place in places}
+    return _let_timers_overtake(
+        Shuffler(inner, [*aims.values()], draws, move.numbers), move, one_in=3
+    )
+
+
+def _draw_rival(place: PlaceStats, move: Move) -> PlaceStats:
+    return move.terrain.shape.places[place.node, move.draws.choice(sorted(place.rivals))]
+
+
+def _let_timers_overtake(inner: Strategy, move: Move, one_in: int) -> Strategy:
+    """In one of so many runs, keep a preempted thread waiting until a timer has fired."""
+    terrain, draws = move.terrain, move.draws
+    has_timers = any(stats.races_timer for stats in terrain.shape.kinds.values())
+    if terrain.overrides_policy and has_timers and not draws.below(one_in):
+        times = draws.choice(DELAY_COUNTS) if terrain.races else 1
+        return PreemptionDelayer(inner, terrain.max_delay, times, draws, move.numbers)
+    return inner
+
+
+def _count(inner: Strategy, move: Move) -> Strategy:
+    world, draws = move.terrain.world, move.draws
+    preempter = CountingPreempter if supports(world, CountsStatements) else SystemCallPreempter
+    budget = 1 + draws.below(move.terrain.plan.profile.interruptions)
+    return preempter(inner, budget, draws, move.numbers, move.targets)
+
+
+def _stalls(terrain: Terrain) -> list[tuple[StepKind, int]]:
+    """Return the turns of the event loops of threads and processes, each with its kind of step."""
+    # Only a world that knows the durations of waits can meet a timeout that the step itself sets.
+    knows_waits = supports(terrain.world, HasDurations)
+    return [
+        (kind, 1 + turn)
+        for kind, stats in terrain.shape.kinds.items()
+        if terrain.has_places and terrain.max_delay and kind[0] <= Kind.TIMER
+        if knows_waits or stats.races_timer
+        for turn in range(
+            min(stats.loop_turns, MAX_AIMED_TURN if knows_waits else MAX_STALLED_TURN)
+        )
+    ]
+
+
+def _stall(inner: Strategy, move: Move) -> Strategy:
+    kind, turn = move.next_target()
+    seconds = move.terrain.max_delay
+    return LoopStaller(inner, move.anchor(kind), turn, seconds, move.draws, move.numbers)
+
+
+# ---- messages
+
+
+def _messages(terrain: Terrain) -> list[StepKind]:
+    return [
+        kind for kind in terrain.shape.kinds if terrain.can_interrupt and kind[0] == Kind.DELIVER
+    ]
+
+
+def _delay(inner: Strategy, move: Move) -> Strategy:
+    return Delayer(inner, move.anchor(move.next_target()), 0.0, False, move.draws, move.numbers)
+
+
+def _timed_steps(terrain: Terrain) -> list[StepKind]:
+    """Return the kinds of messages, and of ready threads with places, that a timer can overtake."""
+    return [
+        kind
+        for kind, stats in terrain.shape.kinds.items()
+        if terrain.can_interrupt and terrain.max_delay and stats.races_timer and stats.can_wait
+        if terrain.has_places or kind[0] == Kind.DELIVER
+    ]
+
+
+def _timeout(inner: Strategy, move: Move) -> Strategy:
+    terrain, anchor = move.terrain, move.anchor(move.next_target())
+    seconds, overrides = terrain.max_delay, terrain.overrides_policy
+    return Delayer(inner, anchor, seconds, overrides, move.draws, move.numbers, terrain.trusted)
+
+
+def _library_reads(terrain: Terrain) -> list[StepKind]:
+    return [kind for kind, stats in terrain.shape.kinds.items() if stats.is_read_by_library]
+
+
+def _split(inner: Strategy, move: Move) -> Strategy:
+    return ReadSplitter(inner, move.anchor(move.next_target()), move.draws, move.numbers)
+
+
+def _join(inner: Strategy, move: Move) -> Strategy:
+    return ReadJoiner(inner, move.anchor(move.next_target()), move.draws, move.numbers)
+
+
+# ---- event loops
+
+
+def _meetings(terrain: Terrain) -> list[Meeting]:
+    shape, only = terrain.shape, terrain.plan.profile.interrupted
+    return [
+        meeting
+        for meeting in shape.meetings
+        if shape.turns_of(meeting.first) and only in ("", terrain.world.names[meeting.first[1]])
+    ]
+
+
+def _meet(inner: Strategy, move: Move) -> Strategy:
+    """Arrange the meeting whose turn it is. Two thirds of the turns go to those that cancel a task."""
+    terrain, shape, meetings = move.terrain, move.terrain.shape, move.targets
+    must_cancel, turn = deal("cancellation", {True: 2, False: 1}, move.turn)
+    if must_cancel:
+        meetings = [*filter(shape.may_cancel, meetings)] or meetings
+    aims = [
+        (meeting, after)
+        for meeting in meetings
+        for after in (*_FAVOURED_TURNS, *range(1, 1 + shape.turns_of(meeting.first)))
+    ]
+    meeting, after = pick_in_turn(aims, turn)
+    policy, seconds = parse_policy(terrain.world.capabilities.timers), terrain.max_delay
+    horizon = seconds if policy.word == "free" else policy.horizon
+    return MeetingArranger(inner, meeting, after, shape, horizon, seconds, move.draws, move.numbers)
+
+
+def _interrupt_blindly(inner: Strategy, move: Move) -> Strategy:
+    draws, profile = move.draws, move.terrain.plan.profile
+    budget = 1 + draws.below(profile.interruptions)
+    is_late = profile.program is None and draws.below(3)
+    skip = int(MAX_SKIPPED_OPPORTUNITIES ** draws.unit()) if is_late else 0
+    return LoopInterrupter(inner, budget, draws, move.numbers, profile.interrupted, skip)
+
+
+def _timer_pairs(terrain: Terrain) -> list[Meeting]:
+    return [
+        pair for pair in terrain.shape.meetings if pair.first[0] == pair.second[0] == Kind.TIMER
+    ]
+
+
+def _batch(inner: Strategy, move: Move) -> Strategy:
+    return TimerBatcher(inner, MAX_MEETINGS * MAX_BATCHED_TIMERS, move.draws, move.numbers)
+
+
+def _has_loop_threads(terrain: Terrain) -> bool:
+    # Generated web requests are compared with sequential runs, in which no thread is late.
+    is_free = terrain.has_loops and not terrain.plan.profile.program
+    return is_free and terrain.world.capabilities.loop_threads and terrain.max_delay > 0
+
+
+def _delay_thread(inner: Strategy, move: Move) -> Strategy:
+    return ThreadDelayer(inner, move.terrain.max_delay, move.draws, move.numbers)
+
+
+# ---- faults
+
+
+def _steps(terrain: Terrain) -> list[StepKind]:
+    """Return the kinds of steps before which a fault can be aimed, without the ticks of servers."""
+    return [
+        kind
+        for kind in terrain.shape.kinds
+        if kind[0] == Kind.DELIVER or (kind[0] == Kind.TIMER and kind[1] not in terrain.trusted)
+    ]
+
+
+def aims_fault(seed: int) -> bool:
+    """Return whether a run with faults aims the first. The same stream then chooses the moment."""
+    return Draws(seed, FAULT_STREAM).unit() < AIMED_FAULT.weight / EXTRA_RUNS
+
+
+def _aim_fault(inner: Strategy, move: Move) -> Strategy:
+    world, shape, draws = move.terrain.world, move.terrain.shape, move.draws
+    draws.unit()  # This number was that of `aims_fault`.
+
+    def is_fault(event: Event) -> bool:
+        external = world.external(event)
+        return is_drawn_fault(external) and external.label != INTERRUPT  # which waits by itself
+
+    if draws.below(2):
+        return FaultPlacer(inner, move.anchor(draws.choice(move.targets)), is_fault)
+    return FaultPlacer(
+        inner, shape.startup + draws.below(max(1, shape.length - shape.startup)), is_fault
+    )
+
+
+def _has_faults(program: Program) -> bool:
+    return any(map(is_drawn_fault, program.externals()))
+
+
+def _has_only_faults(program: Program) -> bool:
+    return _has_faults(program) and not any(map(is_request, program.externals()))
+
+
+def _has_repairs(program: Program) -> bool:
+    return any(is_drawn_fault(one) and is_repair(one) for one in program.externals())
+
+
+def _outages(terrain: Terrain) -> Sequence[float]:
+    """Return the lengths of outages, for runs that last until their scripts have ended."""
+    profile = terrain.plan.profile
+    has_time = profile.has_default_steps and terrain.shape.has_unfinished_programs
+    return OUTAGE_SECONDS if has_time and supports(terrain.world, SupportsSharedClock) else ()
+
+
+def _pause(inner: Strategy, move: Move) -> Strategy:
+    budget = 1 + move.draws.below(move.terrain.plan.profile.pauses)
+    return Pauser(inner, budget, move.draws, move.numbers)
+
+
+def _spread(inner: Strategy, move: Move) -> Strategy:
+    return WorkerSpreader(inner, move.terrain.plan.profile.interruptions, move.draws, move.numbers)
+
+
+def _where(applies: Callable[[Terrain], object]) -> Callable[[Terrain], Sequence[Any]]:
+    """Return the targets of a tactic that aims at nothing in particular."""
+    return lambda terrain: [None] if applies(terrain) else []
+
+
+def _node_of_place(place: PlaceStats) -> int:
+    return place.node
+
+
+_VARIANT, _DISTURBANCE, _EXTRA = Dimension
+PLAIN = Tactic("plain", _VARIANT, 4, "Run the target as it is")
+STATEMENTS = Tactic(
+    "statements",
+    _VARIANT,
+    3,
+    "Preempt Python threads between statements, and notice deadlocks and logged errors",
 )
-_PREEMPTING_ROTATION = (
-    *(Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE, Tactic.WINDOW, Tactic.RACE, Tactic.CONFLICT),
-    *(Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE, Tactic.PLACE, Tactic.WINDOW, Tactic.RACE),
-    *(Tactic.SHUFFLE, Tactic.COUNT, Tactic.WINDOW, Tactic.RACE, Tactic.SHUFFLE),
-    *(Tactic.STALL,) * 2,
+IMPORTS = Tactic("imports", _VARIANT, 1, "Let Python threads race in lazy imports")
+LATENCY = Tactic(
+    "latency", _VARIANT, 2, "Let asyncio services wait for connections, name lookups and executors"
 )
-_PROCESS_ROTATION = (
-    *(Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.STALL, Tactic.DELAY, Tactic.PLACE),
-    *(Tactic.NONE, Tactic.STALL, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.COUNT, Tactic.DELAY),
-    Tactic.STALL,
+NONE = Tactic("none", _DISTURBANCE, 2, "Follow the strategy alone", _where(lambda terrain: True))
+MEETING = Tactic(
+    "meeting",
+    _DISTURBANCE,
+    16,
+    "Let one event arrive between two turns of an asyncio loop that handles another",
+    _meetings,
+    _meet,
 )
-
-
-def needs_shape(world: World) -> bool:
-    """Return whether a search must first survey fault-free runs to place its preemptions, as it must for
-    threads and processes.
-    """
-    return world.capabilities.turns not in ("", LOOP)
-
-
-def strategy_for_run(
-    world: World, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
-) -> Strategy:
-    """Return the scheduling strategy for one run: the plan's strategy, wrapped to add the pauses,
-    preemptions or delays that the seed selects.
-    """
-    profile, capabilities = plan.profile, world.capabilities
-    if shape.runs:
-        profile = replace(profile, steps=min(profile.steps, int(LENGTH_MARGIN * shape.length) + 4))
-    strategy = make_strategy(plan.strategy, profile, plan.depth)
-    prefix_length = _externals_before_last_wait(profile.prefix)
-    if prefix_length and profile.choices:
-        strategy = PrefixFirst(strategy, prefix_length)
-    numbers, draws = InputNumbers(program.externals()), Draws(seed, PAUSE_STREAM)
-    if capabilities.clocks and profile.pauses and draws.below(2):
-        strategy = Pauser(strategy, 1 + draws.below(profile.pauses), draws, numbers)
-    if has_atomic_steps(world):
-        return with_aimed_faults(strategy, world, plan, seed, program, shape)
-    if not capabilities.turns or not profile.interruptions:
-        return strategy
-    if capabilities.turns != LOOP:
-        return _Tactician(world, plan, seed, shape, numbers).wrap(strategy)
-    return LoopTactician(world, plan, seed, shape, numbers).wrap(strategy, program)
-
-
-def _externals_before_last_wait(items: Sequence[Item]) -> int:
-    """Return how many external events precede the last wait in a run's fixed opening items. Random inputs
-    and faults must come after them.
-    """
-    waits = [index for index, item in enumerate(items) if isinstance(item, Wait)]
-    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
-
-
-class _Tactician:
-    """Adds one kind of disturbance, such as preemptions or delays, to the strategy of a run of threads or
-    processes.
-    """
-
-    def __init__(
-        self, world: World, plan: FuzzPlan, seed: int, shape: RunShape, numbers: InputNumbers
-    ) -> None:
-        """Derive the code locations worth preempting from the survey `shape`, and the longest delay from
-        the timer policy.
-        """
-        self._world, self._seed, self._shape, self._numbers = world, seed, shape, numbers
-        self._max_places = plan.profile.interruptions
-        self._draws = Draws(seed, INTERRUPTION_STREAM)
-        self._in_processes = world.capabilities.turns == CALLS
-        policy = parse_policy(world.capabilities.timers)
-        self._overrides_policy = policy.word == "ordered" and plan.profile.race_timers
-        self._max_delay = MAX_DELAY_SECONDS if self._overrides_policy else policy.horizon
-        self._places = [place for place in shape.places.values() if place.matters]
-        self._conflicts = [place for place in self._places if place.conflicts] or self._places
-        self._races = [place for place in self._places if place.rivals and place.has_company]
-        self._windows = [place for place in self._races if place.is_window] or self._races
-        self._only_preempts, self._position = plan.only_preempts, seed - plan.skipped_seeds
-
-    def wrap(self, strategy: Strategy) -> Strategy:
-        """Wrap a strategy in this run's tactic; consecutive seeds rotate through the usable tactics."""
-        if self._in_processes:
-            kinds = self._kinds_for(Tactic.DELAY)
-            strategy = place_faults(strategy, self._world, self._shape, kinds, self._seed)
-        tactics: Sequence[Tactic] = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
-        if self._only_preempts:
-            tactics = _PREEMPTING_ROTATION
-        usable = {tactic for tactic in Tactic if self._has_targets(tactic)}
-        rotation = [tactic for tactic in tactics if tactic in usable]
-        # Processes have a single strategy by default, so there is nothing to stay in step with.
-        deal = take_turn if self._in_processes else deal_turn
-        tactic, self._turn = deal(rotation, self._position)
-        if tactic is Tactic.NONE:
-            return strategy
-        strategy = self._apply(tactic, strategy)
-        if not self._in_processes:
-            return strategy
-        draws = Draws(self._seed, WORKER_STREAM)
-        return WorkerSpreader(strategy, self._max_places, draws, self._numbers)
-
-    def _has_targets(self, tactic: Tactic) -> bool:
-        """Return whether the target has any code location or step to which this tactic applies."""
-        if tactic in (Tactic.CONFLICT, Tactic.PLACE):
-            return bool(self._conflicts if tactic is Tactic.CONFLICT else self._places)
-        if tactic in (Tactic.RACE, Tactic.WINDOW, Tactic.SHUFFLE):
-            return bool(self._races)
-        return tactic in (Tactic.NONE, Tactic.COUNT) or bool(self._kinds_for(tactic))
-
-    def _kinds_for(self, tactic: Tactic) -> list[StepKind]:
-        """Return the kinds of steps that can be delayed, raced against a timer, or stalled."""
-        kinds = self._shape.kinds.items()
-        if tactic is Tactic.DELAY:
-            return [kind for kind, _ in kinds if kind[0] == Kind.DELIVER]
-        racing = [(kind, stats) for kind, stats in kinds if stats.races_timer and self._max_delay]
-        if tactic is Tactic.TIMEOUT:
-            return [kind for kind, stats in racing if stats.can_wait]
-        if not self._in_processes and self._max_delay:  # The step itself may set the timeout.
-            racing = [*kinds]
-        return [kind for kind, stats in racing if stats.loop_turns and kind[0] <= Kind.TIMER]
-
-    def _apply(self, tactic: Tactic, strategy: Strategy) -> Strategy:
-        """Wrap a strategy in the one that carries out a tactic."""
-        draws, numbers = self._draws, self._numbers
-        if tactic is Tactic.COUNT:
-            preempter = SystemCallPreempter if self._in_processes else CountingPreempter
-            return preempter(strategy, 1 + draws.below(self._max_places), draws, numbers)
-        if tactic in (Tactic.CONFLICT, Tactic.PLACE):
-            return self._preempt(
-                strategy, self._conflicts if tactic is Tactic.CONFLICT else self._places
-            )
-        if tactic in (Tactic.RACE, Tactic.WINDOW, Tactic.SHUFFLE):
-            places = self._windows if tactic is Tactic.WINDOW else self._races
-            return (
-                self._shuffle(strategy)
-                if tactic is Tactic.SHUFFLE
-                else self._race(strategy, places)
-            )
-        if tactic is Tactic.STALL:
-            most = MAX_STALLED_TURN if self._in_processes else MAX_AIMED_TURN
-            kind, turn = self._next_of(
-                [
-                    (kind, 1 + turn)
-                    for kind in self._kinds_for(tactic)
-                    for turn in range(min(self._shape.kinds[kind].loop_turns, most))
-                ]
-            )
-            return LoopStaller(strategy, self._anchor(kind), turn, self._max_delay, draws, numbers)
-        anchor = self._anchor(self._next_of(self._kinds_for(tactic)))
-        if tactic is Tactic.DELAY:
-            return Delayer(strategy, anchor, 0.0, False, draws, numbers)
-        return Delayer(strategy, anchor, self._max_delay, self._overrides_policy, draws, numbers)
-
-    def _preempt(self, strategy: Strategy, places: Sequence[PlaceStats]) -> Strategy:
-        """Wrap a strategy so that it preempts threads at some of these code locations.
-
-        One location comes from a rotation over the runs; a random number of others is added.
-        """
-        draws, numbers = self._draws, self._numbers
-        chosen = [self._next_of(places)]
-        chosen += [draws.choice(places) for _ in range(draws.below(self._max_places))]
-        strategy = PlacePreempter(strategy, [*map(self._aim_at, chosen)], draws, numbers)
-        return self._let_timers_overtake(strategy, one_in=3)
-
-    def _race(self, strategy: Strategy, places: Sequence[PlaceStats]) -> Strategy:
-        """Wrap a strategy so that it preempts a thread at the racing place whose turn it is. Once each has
-        had one, half of the runs also preempt a second thread, mostly at a rival of that place.
-        """
-        draws, place = self._draws, self._next_of(places)
-        aims = [self._aim_at_visit(place)]
-        if self._max_places > 1 and self._turn >= len(places) and draws.below(2):
-            second = self._draw_rival(place) if draws.below(2) else draws.choice(self._races)
-            aims.append(Aim(second, is_second=True))
-        preempter = EagerPreempter if draws.below(3) else PlacePreempter
-        return self._let_timers_overtake(preempter(strategy, aims, draws, self._numbers), one_in=2)
-
-    def _aim_at_visit(self, place: PlaceStats) -> Aim:
-        """Choose which visit of a place to preempt: all, the first, the last, or any of them."""
-        draws, count = self._draws, place.visits_per_run
-        which = draws.choice(("every", "every", "first", "last", "any"))
-        visit = {"last": count, "any": 1 + draws.below(count)}.get(which, 1)
-        return Aim(place, visit=visit, repeats=which == "every")
-
-    def _shuffle(self, strategy: Strategy) -> Strategy:
-        """Wrap a strategy so that it preempts threads at a racing place and at several others."""
-        draws, places = self._draws, [self._next_of(self._races)]
-        for _ in range(1 + draws.below(SHUFFLE_FACTOR * self._max_places - 1)):
-            is_related = draws.below(2)
-            places.append(
-                self._draw_rival(draws.choice(places)) if is_related else draws.choice(self._races)
-            )
-        aims = {place.name: Aim(place, repeats=bool(draws.below(2))) for place in places}
-        strategy = Shuffler(strategy, [*aims.values()], draws, self._numbers)
-        return self._let_timers_overtake(strategy, one_in=3)
-
-    def _draw_rival(self, place: PlaceStats) -> PlaceStats:
-        """Return one of the places with which a place races."""
-        return self._shape.places[place.node, self._draws.choice(sorted(place.rivals))]
-
-    def _let_timers_overtake(self, strategy: Strategy, one_in: int) -> Strategy:
-        """In one of so many runs, keep a preempted thread waiting until a timer has fired."""
-        has_timers = any(stats.races_timer for stats in self._shape.kinds.values())
-        if self._overrides_policy and has_timers and not self._draws.below(one_in):
-            times = self._draws.choice(DELAY_COUNTS) if self._races else 1
-            return PreemptionDelayer(strategy, self._max_delay, times, self._draws, self._numbers)
-        return strategy
-
-    def _aim_at(self, place: PlaceStats) -> Aim:
-        """Choose which thread to preempt at a code location: the first to reach it, all, or a later one."""
-        draws = self._draws
-        which = draws.choice(("first", "every", "every", "later", "later"))
-        kind = draws.choice([*place.kinds])
-        if which == "later":
-            visit = 1 + draws.below(place.visits_per_step) * draws.below(2)
-            return Aim(place, Anchor(kind, draws.below(self._shape.kinds[kind].count)), visit)
-        # A process is slow while it has a breakpoint, so that is set as late as possible.
-        return Aim(place, Anchor(kind) if self._in_processes else None, repeats=which == "every")
-
-    def _anchor(self, kind: StepKind) -> Anchor:
-        """Choose at random before which step of a kind to act."""
-        return draw_anchor(self._shape, kind, self._draws.below)
-
-    def _next_of(self, items: Sequence[_Item]) -> _Item:
-        """Return this run's item in a rotation over the items."""
-        return pick_in_turn(items, self._turn)
+BLIND = Tactic(
+    "blind",
+    _DISTURBANCE,
+    2,
+    "Interrupt an asyncio loop wherever a second event happens to wait",
+    _where(lambda terrain: terrain.has_loops),
+    _interrupt_blindly,
+)
+SLOW_THREAD = Tactic(
+    "slow_thread",
+    _DISTURBANCE,
+    1,
+    "Delay a thread of an asyncio service until a timer has fired",
+    _where(_has_loop_threads),
+    _delay_thread,
+)
+AIMED_FAULT = Tactic(
+    "aimed_fault",
+    _EXTRA,
+    6,
+    "Inject the first fault just before a chosen kind of step, or at a random step of the work",
+    _steps,
+    _aim_fault,
+    needs=_has_faults,
+)
+SINGLE_FAULT = Tactic(
+    "single_fault",
+    _EXTRA,
+    8,
+    "In a run without inputs, inject only one fault, since a second often clears away its traces",
+    _where(lambda terrain: terrain.can_interrupt and terrain.shape.runs),
+    needs=_has_only_faults,
+)
+EARLY_INPUT = Tactic(
+    "early_input",
+    _EXTRA,
+    3,
+    "Let inputs reach an asyncio service before it has set its state",
+    _where(lambda terrain: terrain.shape.late_starters),
+)
+_ROWS = (
+    PLAIN,
+    STATEMENTS,
+    IMPORTS,
+    LATENCY,
+    NONE,
+    Tactic(
+        "conflict",
+        _DISTURBANCE,
+        3,
+        "Preempt threads where they use the same data, lock or file",
+        _conflicts,
+        _preempt,
+        _node_of_place,
+    ),
+    Tactic(
+        "place",
+        _DISTURBANCE,
+        1,
+        "Preempt threads at any statement, lock or system call",
+        lambda terrain: terrain.places,
+        _preempt,
+        _node_of_place,
+    ),
+    Tactic(
+        "race",
+        _DISTURBANCE,
+        4,
+        "Preempt a thread at a statement that no common lock protects, and sometimes its rival",
+        lambda terrain: terrain.races,
+        _race,
+        _node_of_place,
+    ),
+    Tactic(
+        "window",
+        _DISTURBANCE,
+        4,
+        "The same, between a check and the action that relies on it",
+        _windows,
+        _race,
+        _node_of_place,
+    ),
+    Tactic(
+        "shuffle",
+        _DISTURBANCE,
+        3,
+        "Preempt threads at many racing statements in turn",
+        lambda terrain: terrain.races if supports(terrain.world, HasBreakpoints) else (),
+        _shuffle,
+        _node_of_place,
+    ),
+    Tactic(
+        "count",
+        _DISTURBANCE,
+        1,
+        "Preempt a thread after a random count, which reaches code that ordinary runs do not",
+        lambda terrain: range(len(terrain.world.names)) if terrain.has_places else (),
+        _count,
+        int,
+    ),
+    Tactic(
+        "stall",
+        _DISTURBANCE,
+        4,
+        "Let a timer expire between two turns of the event loop of a thread or process",
+        _stalls,
+        _stall,
+        lambda target: target[0][1],
+    ),
+    Tactic("delay", _DISTURBANCE, 1, "Delay a message until no other is left", _messages, _delay),
+    Tactic(
+        "timeout",
+        _DISTURBANCE,
+        3,
+        "Delay a message or a ready thread until a timer has fired",
+        _timed_steps,
+        _timeout,
+    ),
+    MEETING,
+    BLIND,
+    Tactic(
+        "batch",
+        _DISTURBANCE,
+        1,
+        "Fire asyncio timers with the same deadline in one turn",
+        _timer_pairs,
+        _batch,
+    ),
+    SLOW_THREAD,
+    Tactic(
+        "split",
+        _DISTURBANCE,
+        1,
+        "Let an asyncio library read a message in two parts",
+        _library_reads,
+        _split,
+    ),
+    Tactic(
+        "join",
+        _DISTURBANCE,
+        1,
+        "Let an asyncio library read two messages together",
+        _library_reads,
+        _join,
+    ),
+    Tactic(
+        "pause",
+        _EXTRA,
+        6,
+        "Pause a node with a clock of its own for just longer than one of its timeouts",
+        _where(lambda terrain: terrain.world.capabilities.clocks and terrain.plan.profile.pauses),
+        _pause,
+    ),
+    Tactic(
+        "outage",
+        _EXTRA,
+        3,
+        "Repair a fault only after 15 to 120 seconds, so that heartbeats and leases expire",
+        _outages,
+        lambda inner, move: OutageKeeper(inner, move.next_target()),
+        needs=_has_repairs,
+    ),
+    AIMED_FAULT,
+    SINGLE_FAULT,
+    EARLY_INPUT,
+    Tactic(
+        "workers",
+        _EXTRA,
+        10,
+        "Hand connections to random workers of a server",
+        _where(lambda terrain: terrain.has_places and terrain.shape.has_workers),
+        _spread,
+    ),
+)
+TACTICS = {tactic.name: tactic for tactic in _ROWS}
+"""Every tactic by its name. Extras wrap a run's strategy in this order, and its disturbance comes last."""

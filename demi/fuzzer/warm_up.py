@@ -128,7 +128,10 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
         is_free = profile.has_default_steps and bool(profile.scripts)
         is_ready = trial.follow(stated, MAX_WARM_UP_STEPS if is_free else profile.steps)
         start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
-        calls = is_ready * meter.count_system_calls()
+        # Nothing may disturb scripts before they are ready, so their start is shared however cheap it is.
+        calls = is_ready * max(
+            meter.count_system_calls(), EXPENSIVE_START_CALLS * bool(profile.scripts)
+        )
     else:
         while watch.may_be_starting(profile.steps) and trial.take_next() and not work.has_begun():
             pass

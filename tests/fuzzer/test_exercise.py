@@ -15,10 +15,7 @@ from demi.core.errors import TargetError
 from demi.core.exercise import ANY_FAULT, Exercise, Gap, merge_exercises
 from demi.core.target import TRY_SWITCHES
 from demi.core.world import Reply
-from demi.fuzzer.aiming import deal_turn
 from demi.fuzzer.diagnostics import in_sample
-from demi.fuzzer.instrumentation import BLOCK_RUNS
-from demi.scheduler.strategies.mixed import ROTATION
 from tests.fuzzer.test_tactics import program
 
 
@@ -123,11 +120,14 @@ def test_a_single_program_needs_no_message_and_the_record_counts_its_variant(
     tmp_path: Path,
 ) -> None:
     target = program(tmp_path, COUNTER)
-    hunt = demi.fuzz(target, runs=BLOCK_RUNS + 3, expect="crash")
-    assert (hunt.exit_code, hunt.activity.tactics[TRY_SWITCHES]) == (0, 3)
+    hunt = demi.fuzz(target, runs=7, expect="crash")
+    assert (hunt.exit_code, hunt.activity.tactics["statements"]) == (0, 3)
     assert not hunt.activity.left_out
-    short = demi.fuzz(target, runs=3, expect="crash")
-    assert not short.activity.tactics and short.activity.left_out
+    single = [demi.fuzz(target, runs=1, seed=seed, expect="crash").activity for seed in range(3)]
+    assert {("statements" in one.tactics, bool(one.left_out)) for one in single} == {
+        (True, False),
+        (False, True),
+    }
 
 
 def test_a_program_that_no_run_lets_end_is_not_tested(tmp_path: Path) -> None:
@@ -148,24 +148,15 @@ def test_a_variant_that_cannot_be_built_is_no_success(tmp_path: Path) -> None:
             raise TargetError("cannot instrument")
         return plain.make(config)
 
-    hunt = demi.fuzz(replace(plain, make=make), runs=2 * BLOCK_RUNS, expect="crash")
+    hunt = demi.fuzz(replace(plain, make=make), runs=7, expect="crash")
     assert (hunt.exit_code, hunt.activity.failed_tactics) == (
         5,
         {TRY_SWITCHES: "cannot instrument"},
     )
     without = demi.fuzz(
         replace(plain, make=plain.make),
-        runs=2 * BLOCK_RUNS,
+        runs=7,
         expect="crash",
         settings={TRY_SWITCHES: ""},
     )
     assert without.exit_code == 0
-
-
-def test_every_tactic_meets_every_strategy_although_their_numbers_share_a_divisor() -> None:
-    deck = range(2 * len(ROTATION))
-    dealt = [deal_turn(deck, index) for index in range(100 * len(deck))]
-    assert len({(item, index % len(ROTATION)) for index, (item, _) in enumerate(dealt)}) == len(
-        deck
-    ) * len(ROTATION)
-    assert sorted(dealt) == [(item, turn) for item in deck for turn in range(100)]

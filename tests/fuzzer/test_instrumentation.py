@@ -8,18 +8,23 @@ import pytest
 
 import demi
 from demi.core.invariant import Severity
-from demi.fuzzer.instrumentation import BLOCK_RUNS, build_import_variant, modules_to_try
-from demi.fuzzer.plan import make_plan
+from demi.fuzzer.instrumentation import build_import_variant, modules_to_try
+from demi.fuzzer.plan import TACTICS_VARIABLE, make_plan
 from demi.fuzzer.survey import shape_of
 from demi.scheduler.execute import Subject
 from tests.fuzzer.test_tactics import AUGMENTED, interrupts, program
 
-RUNS = 8 * BLOCK_RUNS  # half of them on the variant
+RUNS = 32
+
+
+@pytest.fixture(autouse=True)
+def _only_variants(monkeypatch):
+    monkeypatch.setenv(TACTICS_VARIABLE, "-plain")
 
 
 def possible(target, runs=RUNS):
     """Return the minimized run of what the first runs of the variant find, which must be only possible."""
-    (found,) = demi.fuzz(target, seed=BLOCK_RUNS, runs=runs, strict=True).violations
+    (found,) = demi.fuzz(target, runs=runs, strict=True).violations
     assert found.best.violation.severity is Severity.POSSIBLE
     return found.best
 
@@ -138,7 +143,7 @@ def test_a_hang_is_possible_without_an_obligation(source, words, tmp_path):
 
 def test_a_main_function_that_always_waits_is_no_hang(tmp_path):
     source = "def main():\n    together(int, int)\n    threading.Event().wait()\n"
-    assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=8, strict=True)
+    assert not demi.fuzz(program(tmp_path, source), runs=8, strict=True)
 
 
 @pytest.mark.slow
@@ -159,7 +164,7 @@ def main():
     run = possible(program(tmp_path, source.format("Queue")))
     assert "garbage collector" in run.violation.detail.condition
     reentrant = program(tmp_path, source.format("SimpleQueue"))
-    assert not demi.fuzz(reentrant, seed=BLOCK_RUNS, runs=RUNS, strict=True)
+    assert not demi.fuzz(reentrant, runs=RUNS, strict=True)
 
 
 SPINNING = """
@@ -192,7 +197,8 @@ def test_threads_that_never_wait_get_time_slices(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_thread_that_loops_for_ever_alone_still_fails(tmp_path):
+def test_a_thread_that_loops_for_ever_alone_still_fails(tmp_path, monkeypatch):
+    monkeypatch.setenv(TACTICS_VARIABLE, "none")  # After a preemption it is only possible.
     source = (
         "def loop():\n    while True: pass\ndef main():\n    t = threading.Thread(target=loop)\n"
     )
@@ -220,7 +226,7 @@ def test_an_error_that_is_only_logged_is_possible_unless_ordinary_runs_log_one(t
     violation = possible(program(tmp_path, LOGGING % ("1: 1", ""))).violation
     assert violation.fingerprint.startswith("logged_error/KeyError@take")
     usual = program(tmp_path, LOGGING % ("", "table[1]"))
-    assert not demi.fuzz(usual, seed=BLOCK_RUNS, runs=8, strict=True)
+    assert not demi.fuzz(usual, runs=8, strict=True)
 
 
 def test_a_weakref_finalizer_runs_in_a_thread_that_holds_its_lock(tmp_path):
@@ -308,9 +314,9 @@ def main():
     raise KeyError
 """
     target = program(tmp_path, source)
-    (found,) = demi.fuzz(target, seed=BLOCK_RUNS, runs=1, strict=True, minimize=False).violations
+    (found,) = demi.fuzz(target, runs=1, strict=True, minimize=False).violations
     assert "300 steps" in found.violation.detail.condition
-    assert not demi.fuzz(target, seed=BLOCK_RUNS, runs=1, strict=True, steps=300)
+    assert not demi.fuzz(target, runs=1, strict=True, steps=300)
 
 
 @pytest.mark.parametrize(
@@ -350,7 +356,7 @@ def main():
     del lease
     with lock: pass
 """
-    assert not demi.fuzz(program(tmp_path, source), seed=BLOCK_RUNS, runs=16, strict=True)
+    assert not demi.fuzz(program(tmp_path, source), runs=16, strict=True)
 
 
 def test_a_single_thread_with_a_finalizer_is_searched_beyond_the_first_identical_runs(tmp_path):

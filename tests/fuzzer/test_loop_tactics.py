@@ -12,8 +12,9 @@ import demi
 from demi.core.events import Kind
 from demi.core.invariant import Severity
 from demi.fuzzer.instrumentation import drawn
-from demi.fuzzer.plan import arranges_meeting, make_plan, program_of
+from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
+from demi.fuzzer.survey import prepare_run
 from demi.scheduler.execute import Choices, Subject
 from demi.scheduler.strategies.meetings import LAST_INPUT_SECONDS
 
@@ -145,7 +146,7 @@ def test_the_input_that_is_kept_for_the_end_does_not_wait_for_all_heartbeats():
     plan, last = make_plan(target.target, {}, (), "", 3, 0), []
     with Subject(target.target, {}) as subject:
         for seed in range(1, 30):
-            if arranges_meeting(subject.world, plan, seed):
+            if "meeting" in prepare_run(subject, plan, seed)[0].tactics:
                 one_run(subject, plan, seed)
                 last.append(arrivals[-1])
     assert LAST_INPUT_SECONDS - 1 in last
@@ -155,11 +156,12 @@ def test_most_runs_of_a_target_without_inputs_have_a_single_fault():
     target = demi.services("faulty", {"echo": echo, "app": None}, faults=["crash"], items=(1, 8))
     plan = make_plan(target.target, {}, (), "", 3, 0)
     with Subject(target.target, {}) as subject:
-        crashes = {
-            seed: sum(e.kind == Kind.CRASH for e in program_of(subject, plan, seed).externals())
-            for seed in range(30)
-        }
-    assert {count for seed, count in crashes.items() if seed % 3} == {1}
+        recipes = [prepare_run(subject, plan, seed)[0] for seed in range(36)]
+    crashes = {
+        recipe.seed: sum(event.kind == Kind.CRASH for event in recipe.program.externals())
+        for recipe in recipes
+    }
+    assert [crashes[one.seed] for one in recipes if "single_fault" in one.tactics] == [1] * 24
     assert max(crashes.values()) > 1
 
 
@@ -302,7 +304,9 @@ class LibraryProtocol(OneLinePerRead):
 @pytest.mark.parametrize(
     ("protocol", "expected"), [(LibraryProtocol, [Severity.POSSIBLE]), (OneLinePerRead, [])]
 )
-def test_only_a_library_gets_split_and_joined_messages(protocol, expected, symptom):
+def test_only_a_library_gets_split_and_joined_messages(protocol, expected, symptom, monkeypatch):
+    monkeypatch.setenv("DEMI_TACTICS", "plain,split,join")
+
     async def app():
         transport, _ = await asyncio.get_running_loop().create_connection(protocol, "echo", 700)
         transport.write(b"one\n")

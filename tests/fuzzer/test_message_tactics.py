@@ -8,7 +8,7 @@ import pytest
 
 import demi
 from demi.core.target import as_target, configure
-from demi.fuzzer.message_tactics import MIN_PATIENCE_STEPS, draw_patience
+from demi.fuzzer.patience import MIN_PATIENCE_STEPS, draw_patience
 from demi.fuzzer.plan import FuzzPlan, make_plan
 from demi.fuzzer.run import hunt, hunt_parallel
 from demi.scheduler.execute import Subject

@@ -273,7 +273,7 @@ def test_a_race_without_a_lock_is_possible_without_switches_and_certain_with_the
     assert not demi.fuzz(target, runs=64, seed=0, minimize=False)
     (found,) = demi.fuzz(target, runs=64, seed=0, strict=True).violations
     assert found.best.violation.severity is Severity.POSSIBLE
-    assert interrupts(found.best)[0]["at"] == "racing.names+1 loop"
+    assert "racing.names+1 loop" in [args["at"] for args in interrupts(found.best)]
     (certain,) = demi.fuzz(target, runs=64, settings={"switches": "racing"}).violations
     assert certain.violation.severity is Severity.FAILURE
 

@@ -11,7 +11,8 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Protocol, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
-from demi.core.world import SECONDS, STATEMENTS, TURNS, Step, World, due_of, node_time_of
+from demi.core.world import SECONDS, TURNS, Step, World, due_of, node_time_of, now_of, supports
+from demi.scheduler.run_log import is_repair
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.interruptions import MARGIN_SECONDS, HasDurations
 from demi.scheduler.strategies.shape import track_timers
@@ -69,6 +70,7 @@ class Delayer(_TimerRacer):
         anchor: Selects the event; None selects a thread that has been preempted.
         max_seconds: The longest delay. With 0, the event waits only until no other message is left.
         overrides_policy: Insert the input that lets `ordered` timers overtake the event.
+        trusted: The nodes whose timers are not worth racing against, such as the ticks of a server.
     """
 
     def __init__(
@@ -79,12 +81,14 @@ class Delayer(_TimerRacer):
         overrides_policy: bool,
         draws: Draws,
         numbers: InputNumbers,
+        trusted: Collection[int] = (),
     ) -> None:
         """Wrap `inner` to delay one event by up to `max_seconds`: the one at `anchor` or, for None, a
         preempted thread. With `overrides_policy`, even `ordered` timers may overtake it.
         """
         super().__init__(inner, max_seconds, draws, numbers)
         self._anchor, self._overrides_policy = anchor, overrides_policy
+        self._trusted = trusted
         self._preempted: set[Event] = set()
         self._held: Event | None = None
         self._until = 0.0
@@ -119,7 +123,8 @@ class Delayer(_TimerRacer):
         if not self._is_selected(event):
             return event
         ends = event[1:3] if event[0] == Kind.DELIVER else event[1:2]
-        seconds = self._draw_delay(event, ends) if self._max_seconds else 0.0
+        suspects = [node for node in ends if node not in self._trusted]
+        seconds = self._draw_delay(event, suspects or ends) if self._max_seconds else 0.0
         if self._max_seconds and not seconds:
             return event  # No timer is armed yet, so a later step of this kind is delayed.
         self._held = event
@@ -195,7 +200,7 @@ class LoopStaller(_TimerRacer):
         if not self._anchor.is_reached(self._world, event):
             return event
         seconds = self._draw_delay(event, event[1:2])
-        if self._world.capabilities.turns == STATEMENTS:
+        if supports(self._world, HasDurations):
             seconds = self._draw_stall(seconds)
         elif (
             event[0] == Kind.TIMER
@@ -255,3 +260,21 @@ class FaultPlacer(Wrapper):
             return event
         self._moment = None
         return min(faults, key=lambda fault: fault[2])
+
+
+class OutageKeeper(Wrapper):
+    """Holds the first repair of a run back for some virtual seconds, unless nothing else can happen."""
+
+    def __init__(self, inner: Strategy, seconds: float) -> None:
+        super().__init__(inner)
+        self._seconds = seconds
+        self._until: float | None = None
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        world, first = self._world, bisect_left(enabled, _FIRST_EXTERNAL)
+        repairs = [event for event in enabled[first:] if is_repair(world.external(event))]
+        if repairs and self._until is None:
+            self._until = now_of(world) + self._seconds
+        if repairs and first and now_of(world) < (self._until or 0.0):
+            enabled = [event for event in enabled if event not in repairs]
+        return self._inner.choose(enabled, last)

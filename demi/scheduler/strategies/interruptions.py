@@ -8,12 +8,13 @@ first. A few are enough, as few preemptions are for threads (Burckhardt et al., 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol, cast
+from typing import Protocol, cast, runtime_checkable
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import SECONDS, TURNS, Step, World
 from demi.interpose.network.faults import PAUSE, WORKERS
 from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.shape import HasWorkers
 from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
 MAX_TURNS = 4
@@ -28,18 +29,12 @@ ROUND_SECONDS = (1.0, 60.0, 3600.0)
 """Lengths of pauses, for durations that a program only compares with its clock."""
 
 
+@runtime_checkable
 class HasDurations(Protocol):
     """A world that knows the durations that its nodes use, such as timeouts."""
 
     def durations(self) -> Sequence[float]:
         """Return the timeouts and delays that the nodes have used so far, in seconds."""
-
-
-class _HasWorkers(Protocol):
-    """A world that knows how many server workers could accept the connection of an event."""
-
-    def workers(self, event: Event) -> int:
-        """Return how many workers of a server could accept the connection that an event opens."""
 
 
 class LoopInterrupter(Inserter):
@@ -111,6 +106,6 @@ class WorkerSpreader(Inserter):
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """If several workers could accept this connection, insert an input that selects one at random."""
-        workers = cast(_HasWorkers, self._world).workers(event)
+        workers = cast(HasWorkers, self._world).workers(event)
         skipped = self._draws.below(workers) if workers > 1 else 0
         return self._insert(INTERRUPT, {WORKERS: skipped}, event) if skipped else event

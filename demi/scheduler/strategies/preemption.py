@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
-from typing import Protocol, cast
+from typing import Protocol, cast, runtime_checkable
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import AT_PLACE, TURNS, VISIT, Step, World
@@ -27,7 +27,8 @@ MAX_MISSES = 12
 """How many counts a run may draw again, because the step was over before the count was reached."""
 
 
-class _CountsStatements(Protocol):
+@runtime_checkable
+class CountsStatements(Protocol):
     """A world that can estimate how many preemption points the step of an event passes."""
 
     def turns(self, event: Event, draw: Callable[[int], int]) -> int:
@@ -159,7 +160,8 @@ class EagerPreempter(PlacePreempter):
         return leading or enabled
 
 
-class _HasBreakpoints(Protocol):
+@runtime_checkable
+class HasBreakpoints(Protocol):
     """A world that can tell which breakpoints have not been hit yet."""
 
     def has_breakpoint(self, node: int, place: str) -> bool:
@@ -180,7 +182,7 @@ class Shuffler(PlacePreempter):
 
     def _set_again(self) -> None:
         """Plan the repeating breakpoints that have been hit."""
-        is_set = cast(_HasBreakpoints, self._world).has_breakpoint
+        is_set = cast(HasBreakpoints, self._world).has_breakpoint
         hit = [aim for aim in self._repeating if not is_set(aim.place.node, aim.place.name)]
         self._repeating = [aim for aim in self._repeating if aim not in hit]
         self._unset += hit
@@ -195,8 +197,19 @@ class Shuffler(PlacePreempter):
 class CountingPreempter(Preempter):
     """A strategy that preempts some steps after a random number of preemption points.
 
-    A step that ends before that number uses none of the budget.
+    A step that ends before that number uses none of the budget. Only steps of `nodes` are preempted.
     """
+
+    def __init__(
+        self,
+        inner: Strategy,
+        budget: int,
+        draws: Draws,
+        numbers: InputNumbers,
+        nodes: Collection[int],
+    ) -> None:
+        super().__init__(inner, budget, draws, numbers)
+        self._nodes = nodes
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Start a run, and draw the probability with which each step is preempted."""
@@ -216,7 +229,8 @@ class CountingPreempter(Preempter):
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """With some probability, insert an input that preempts the chosen step."""
-        if not self._is_candidate(event) or self._draws.unit() >= self._probability:
+        is_candidate = event[1] in self._nodes and self._is_candidate(event)
+        if not is_candidate or self._draws.unit() >= self._probability:
             return event
         first = self._insert(INTERRUPT, {TURNS: self._draw_count(event)}, event)
         self._aimed_at = None if first == event else event
@@ -229,7 +243,7 @@ class CountingPreempter(Preempter):
     def _draw_count(self, event: Event) -> int:
         """Draw the number of preemption points after which the step is preempted."""
         draws = self._draws
-        return 1 + draws.below(cast(_CountsStatements, self._world).turns(event, draws.below))
+        return 1 + draws.below(cast(CountsStatements, self._world).turns(event, draws.below))
 
 
 class SystemCallPreempter(CountingPreempter):

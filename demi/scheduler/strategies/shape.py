@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import (
@@ -22,6 +22,7 @@ from demi.core.world import (
     PlaceVisit,
     Step,
     SupportsPlaces,
+    SupportsSharedClock,
     World,
     diagnostics_of,
     supports,
@@ -36,6 +37,14 @@ UNSEEN_TIMEOUT_TURNS = 4
 """How many turns are assumed for a timeout that has expired in no ordinary run."""
 
 _NUMBERS = re.compile(r"\.?\d+")
+
+
+@runtime_checkable
+class HasWorkers(Protocol):
+    """A world that knows how many server workers could accept the connection of an event."""
+
+    def workers(self, event: Event) -> int:
+        """Return how many workers of a server could accept the connection that an event opens."""
 
 
 def kind_of(world: World, event: Event) -> StepKind:
@@ -139,6 +148,10 @@ class RunShape:
     """A threaded program runs an event loop before the first event."""
     late_starters: set[int] = field(default_factory=set)
     """The asyncio services that set their state only after some events."""
+    has_workers: bool = False
+    """Several workers of a server could have accepted one connection."""
+    has_unfinished_programs: bool = False
+    """A process that is meant to exit was running when the recording began."""
 
     def turns_of(self, kind: StepKind) -> int:
         """Return after how many turns a step of an event loop can be interrupted at most."""
@@ -167,6 +180,7 @@ class ShapeRecorder:
         self._timers: set[Event] = set()
         self._kind: StepKind | None = None
         self._steps = 0
+        self._signalled: Collection[tuple[int, int]] = ()
         self._has_delivered = self._has_crashed = False
 
     def began(self, boot: Step) -> None:
@@ -175,6 +189,11 @@ class ShapeRecorder:
             self._world.record_places(self._step_visits)
         track_timers(self._timers, boot)
         self._has_crashed = boot.failure is not None
+        has_processes = supports(self._world, SupportsSharedClock)
+        if has_processes:
+            self._shape.has_unfinished_programs |= bool(
+                diagnostics_of(self._world).unfinished_programs
+            )
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Count the chosen event's kind of step, and note when the start-up is over."""
@@ -183,6 +202,8 @@ class ShapeRecorder:
             shape.startup = self._steps
         self._has_delivered |= event[0] == Kind.DELIVER
         kind = kind_of(self._world, event)
+        if event[0] == Kind.DELIVER and not shape.has_workers and supports(self._world, HasWorkers):
+            shape.has_workers = self._world.workers(event) > 1
         self._kind = None if event[0] == Kind.INJECT and kind[3] == INTERRUPT else kind
         if self._kind is not None:
             self._counts[kind] += 1
@@ -220,6 +241,7 @@ class ShapeRecorder:
         """Work out at which places the threads of this run conflict."""
         if self._world.capabilities.turns == STATEMENTS:
             self._add_thread_facts()
+        self._add_races()
         self._shape.runs += 1
         visits = dict.fromkeys(self._run_visits)
         threads, users = defaultdict[int, set[int]](set), defaultdict[Hashable, set[int]](set)
@@ -250,7 +272,7 @@ class ShapeRecorder:
                     after_conflict.add(thread)
 
     def _add_thread_facts(self) -> None:
-        """Add what a run of Python threads has executed, how it has ended, and where it has raced."""
+        """Add what a run of Python threads has executed, and how it has ended."""
         shape, facts = self._shape, diagnostics_of(self._world)
         shape.executed_modules.update(facts.executed_modules)
         shape.starts_event_loop |= facts.starts_event_loop
@@ -260,7 +282,12 @@ class ShapeRecorder:
         if not shape.runs:
             shape.finished_programs = tuple(facts.finished_programs)
             shape.logs_errors = facts.has_logged_error
-        self._run_visits = [visit for visit in self._run_visits if visit.place != POLL_PLACE]
+        self._signalled = facts.interrupted_threads
+
+    def _add_races(self) -> None:
+        """Add where the threads of this run have raced, as far as their visits say what they access."""
+        shape = self._shape
+        self._run_visits = [visit for visit in self._run_visits if visit[:2] in shape.places]
         racing = find_rivals(self._run_visits)
         for key, rivals in racing.items():
             shape.places[key].rivals |= rivals
@@ -271,7 +298,7 @@ class ShapeRecorder:
         for visit in self._run_visits:
             shape.places[visit[:2]].has_company |= not visit.is_alone
             # An exception or a signal handler can meet any state that the thread has half changed.
-            if (visit.node, visit.thread) in facts.interrupted_threads and visit.writes:
+            if (visit.node, visit.thread) in self._signalled and visit.writes:
                 shape.places[visit[:2]].rivals.add(visit.place)
 
 

@@ -1,0 +1,43 @@
+"""Deal the choices of a search to consecutive runs, so that even a few runs get their share of each.
+
+Independent random draws would leave some choices out of a short search. A fixed rotation would stay in
+step with every other whose length has a common divisor with its own, so that most combinations never run.
+A deck avoids both: each pass spreads its cards evenly, at offsets that are drawn anew for that pass.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from random import Random
+from typing import TypeVar
+
+_Item = TypeVar("_Item")
+
+
+def deal(name: str, weights: Mapping[_Item, int], index: int) -> tuple[_Item, int]:
+    """Return the card at an index of a deck, and how often that card was dealt before.
+
+    Decks with different names are independent. The count can be the index into a further deck.
+    """
+    counts = tuple(weights.values())
+    passes, position = divmod(index, sum(counts))
+    which, earlier = _shuffle(name, counts, passes)[position]
+    return [*weights][which], passes * counts[which] + earlier
+
+
+@lru_cache(maxsize=64)
+def _shuffle(name: str, counts: tuple[int, ...], passes: int) -> list[tuple[int, int]]:
+    """Return one pass, as the kind of each card and its rank among those of that kind."""
+    unit = Random(f"{name} {passes}").random
+    offsets = [unit() for _ in counts]
+    cards = [(which, rank) for which, count in enumerate(counts) for rank in range(count)]
+    return sorted(cards, key=lambda card: (card[1] + offsets[card[0]]) / counts[card[0]])
+
+
+def pick_in_turn(items: Sequence[_Item], turn: int) -> _Item:
+    """Return the item whose turn it is, where each has one turn in every pass."""
+    passes, index = divmod(turn, len(items))
+    unit = Random(passes).random
+    order = sorted(range(len(items)), key=lambda _: unit())
+    return items[order[index]]

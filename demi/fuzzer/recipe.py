@@ -1,0 +1,210 @@
+"""Choose what one run of a search does, as a value that can be counted, printed and switched off.
+
+A recipe depends only on the seed and on the survey, which is the same in every worker. Each dimension is
+dealt from a deck of its own, so that all combinations occur and a short search gets its share of each.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+from demi.core.errors import UsageError, nearest
+from demi.core.events import External, Item, Program, Wait
+from demi.core.target import Profile
+from demi.fuzzer.deck import deal
+from demi.fuzzer.plan import (
+    EXTRA_STREAM,
+    FAULT_STREAM,
+    INTERRUPTION_STREAM,
+    TACTICS_VARIABLE,
+    FuzzPlan,
+    without_spacing,
+)
+from demi.fuzzer.tactics import (
+    AIMED_FAULT,
+    BLIND,
+    EARLY_INPUT,
+    EXTRA_RUNS,
+    IMPORTS,
+    LATENCY,
+    MEETING,
+    NONE,
+    PLAIN,
+    SINGLE_FAULT,
+    SLOW_THREAD,
+    STATEMENTS,
+    TACTICS,
+    Dimension,
+    Move,
+    Tactic,
+    Terrain,
+    aims_fault,
+)
+from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
+from demi.scheduler.strategies.meetings import StartAwaiter
+from demi.scheduler.strategies.wrappers import InputNumbers, PrefixFirst
+
+LENGTH_MARGIN = 1.25
+"""Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
+OWN_CODE_FACTOR = 7  # A guess: none of the reports in benchmarks/ is a race inside its server.
+"""A tactic aims at the user's programs so many times as often as at the installed servers beside them."""
+_EXTRAS = [tactic for tactic in TACTICS.values() if tactic.dimension is Dimension.EXTRA]
+
+
+class Pick(NamedTuple):
+    """A tactic as it is dealt to one run."""
+
+    tactic: Tactic
+    targets: Sequence[Any]
+    turn: int
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecipe:
+    """Everything that one run does beyond following its strategy."""
+
+    seed: int
+    program: Program
+    """Its inputs, faults and waits."""
+    variant: str = PLAIN.name
+    disturbance: Pick = field(default=Pick(NONE, (), 0))
+    extras: tuple[Pick, ...] = ()
+    is_episode: bool = False
+    """It draws its inputs and faults while it goes on, and has no other tactic."""
+
+    @property
+    def tactics(self) -> list[str]:
+        """The names of its tactics."""
+        picks = (self.disturbance, *self.extras)
+        names = (self.variant, *(pick.tactic.name for pick in picks))
+        return [name for name in names if name not in (PLAIN.name, NONE.name)]
+
+
+def is_allowed(plan: FuzzPlan, tactic: Tactic) -> bool:
+    """Return whether `plan.tactics` leaves a tactic in the search. Raises UsageError for an unknown name.
+
+    `-NAME` leaves one out. `NAME` leaves out all others of its dimension that are not named, too.
+    """
+    for name in (word.removeprefix("-") for word in plan.tactics):
+        if name not in TACTICS:
+            what = f"{TACTICS_VARIABLE} names {name!r}, which is no tactic"
+            raise UsageError(what, remedy=nearest(name, TACTICS))
+    named = [TACTICS[word] for word in plan.tactics if word in TACTICS]
+    rivals = [one for one in named if one.dimension is tactic.dimension]
+    return f"-{tactic.name}" not in plan.tactics and (not rivals or tactic in rivals)
+
+
+def choose_disturbance(terrain: Terrain, seed: int) -> Pick:
+    """Deal one of the disturbances that have a target."""
+    plan = terrain.plan
+    if not terrain.can_interrupt:
+        return Pick(NONE, (), 0)
+    if not terrain.shape.runs:
+        return _draw_unaimed(terrain, seed)
+    # Where plain runs do the rest, those with more places are spent on the code.
+    only_code = plan.variant in (STATEMENTS.name, IMPORTS.name) and plan.turn is not None
+    cards: list[tuple[Tactic, Sequence[Any], int]] = []
+    for tactic in TACTICS.values():
+        if tactic.dimension is not Dimension.DISTURBANCE or not is_allowed(plan, tactic):
+            continue
+        targets, node_of = tactic.targets(terrain), tactic.node_of
+        if not terrain.trusted or node_of is None:
+            weight = tactic.weight * (OWN_CODE_FACTOR if terrain.trusted else 1)
+            cards += [(tactic, targets, weight)] if node_of or not only_code else []
+        else:
+            own = [target for target in targets if node_of(target) not in terrain.trusted]
+            others = [target for target in targets if node_of(target) in terrain.trusted]
+            cards += [
+                (tactic, own, tactic.weight * OWN_CODE_FACTOR),
+                (tactic, others, tactic.weight),
+            ]
+    weights = {index: weight for index, (_, targets, weight) in enumerate(cards) if targets}
+    if not weights:
+        return Pick(NONE, (), 0)
+    index, turn = deal("disturbance", weights, seed if plan.turn is None else plan.turn)
+    return Pick(cards[index][0], cards[index][1], turn)
+
+
+def _draw_unaimed(terrain: Terrain, seed: int) -> Pick:
+    """Choose a disturbance for event loops that have had no survey."""
+    number = Draws(seed, INTERRUPTION_STREAM).below(8)
+    tactic = BLIND if number > 1 else SLOW_THREAD if number else NONE
+    targets = tactic.targets(terrain)
+    return Pick(tactic if targets and is_allowed(terrain.plan, tactic) else NONE, targets, 0)
+
+
+def wants_aimed_fault(plan: FuzzPlan, seed: int, program: Program) -> bool:
+    """Return whether a run would aim its first fault, which takes a survey."""
+    return aims_fault(seed) and AIMED_FAULT.needs(program) and is_allowed(plan, AIMED_FAULT)
+
+
+def choose_extras(terrain: Terrain, seed: int, program: Program) -> tuple[Pick, ...]:
+    """Deal each extra that applies to a run with this program."""
+    plan, picks = terrain.plan, []
+    for tactic in _EXTRAS:
+        targets = tactic.targets(terrain)
+        if not (targets and tactic.needs(program) and is_allowed(plan, tactic)):
+            continue
+        cards = {True: tactic.weight, False: EXTRA_RUNS - tactic.weight}
+        is_dealt, turn = (
+            (aims_fault(seed), 0) if tactic is AIMED_FAULT else deal(tactic.name, cards, seed)
+        )
+        # With latency every service starts late, so an early input would mostly fail at once.
+        if is_dealt and not (tactic is EARLY_INPUT and plan.variant == LATENCY.name):
+            picks.append(Pick(tactic, targets, turn))
+    return tuple(picks)
+
+
+def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program]) -> RunRecipe:
+    """Return the recipe of a seed. `draw` returns that seed's inputs and faults under a profile."""
+    profile, disturbance = terrain.plan.profile, choose_disturbance(terrain, seed)
+    low, high = profile.items
+    if disturbance.tactic is MEETING:  # Most meetings matter only if requests have piled up.
+        is_full, _ = deal("pile", {True: 3, False: 1}, disturbance.turn)
+        profile = without_spacing(replace(profile, items=(high if is_full else low, high)))
+    program = draw(profile)
+    extras = choose_extras(terrain, seed, program)
+    if any(pick.tactic is SINGLE_FAULT for pick in extras):
+        program = draw(replace(profile, items=(low, min(high, low or 1))))
+        extras = tuple(
+            pick for pick in extras if pick.tactic is SINGLE_FAULT or pick.tactic.needs(program)
+        )
+    return RunRecipe(seed, program, terrain.plan.variant or PLAIN.name, disturbance, extras)
+
+
+def strategy_of(recipe: RunRecipe, terrain: Terrain) -> Strategy:
+    """Return the plan's strategy, wrapped in the tactics of a recipe."""
+    plan, shape, seed = terrain.plan, terrain.shape, recipe.seed
+    profile = plan.profile
+    if shape.runs:
+        # A run of scripts may be longer than a step limit that nobody has chosen.
+        limit = max(profile.steps, shape.length) if shape.has_unfinished_programs else profile.steps
+        profile = replace(profile, steps=min(limit, int(LENGTH_MARGIN * shape.length) + 4))
+    strategy = make_strategy(plan.strategy, profile, plan.depth)
+    prefix_length = _externals_before_last_wait(profile.prefix)
+    if prefix_length and profile.choices:
+        strategy = PrefixFirst(strategy, prefix_length)
+    if not (recipe.tactics or shape.late_starters):
+        return strategy
+    numbers, shared = InputNumbers(recipe.program.externals()), Draws(seed, EXTRA_STREAM)
+    for tactic, targets, turn in recipe.extras:
+        draws = Draws(seed, FAULT_STREAM) if tactic is AIMED_FAULT else shared
+        strategy = tactic.wrap(strategy, Move(terrain, targets, turn, draws, numbers))
+    tactic, targets, turn = recipe.disturbance
+    draws = Draws(seed, INTERRUPTION_STREAM)
+    if not shape.runs:
+        draws.unit()  # This number was that of `_draw_unaimed`.
+    strategy = tactic.wrap(strategy, Move(terrain, targets, turn, draws, numbers))
+    if shape.late_starters and EARLY_INPUT.name not in recipe.tactics:
+        return StartAwaiter(strategy, shape.late_starters)
+    return strategy
+
+
+def _externals_before_last_wait(items: Sequence[Item]) -> int:
+    """Return how many external events precede the last wait in a run's fixed opening items. Random inputs
+    and faults must come after them.
+    """
+    waits = [index for index, item in enumerate(items) if isinstance(item, Wait)]
+    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
