@@ -15,6 +15,7 @@ from importlib import import_module
 from typing import Any
 
 from demi.core.errors import DemiError
+from demi.core.race_options import RACE_OPTIONS
 from demi.webapp.scenes.messages import RaceOptions
 from demi.webapp.scenes.session import RaceSession
 
@@ -37,21 +38,8 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
     def add_arguments(cls, parser: ArgumentParser) -> None:
         """Add the `--demi-races-*` and `--demi-strict` options to `manage.py test`."""
         super().add_arguments(parser)
-        parser.add_argument(
-            "--demi-races-runs",
-            type=int,
-            help="The most concurrent runs for each request of a test.",
-        )
-        parser.add_argument(
-            "--demi-races-exhaustive",
-            action="store_true",
-            help=("Try every order of conflicting statements, not only those with one preemption."),
-        )
-        parser.add_argument(
-            "--demi-races-host",
-            action="append",
-            help="Allow copies on this database server although it is not local; repeatable.",
-        )
+        for name, details in RACE_OPTIONS.items():
+            parser.add_argument(name, **details)
         parser.add_argument(
             "--demi-strict",
             action="store_true",
@@ -67,15 +55,10 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
     def run_tests(self, *arguments: Any, **options: Any) -> Any:
         """Run the project's tests while recording their requests, then race those and print a summary."""
         given = self._demi_arguments
-        race_options = RaceOptions.from_arguments(
-            os.getcwd(),
-            given.get("demi_races_runs"),
-            bool(given.get("demi_races_exhaustive")),
-            given.get("demi_races_host"),
-        )
         is_script = os.path.basename(sys.argv[0]) == "manage.py"
-        race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
         try:
+            race_options = RaceOptions.from_arguments(os.getcwd(), given)
+            race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
             session = RaceSession(race_options)
         except DemiError as error:
             raise import_module("django.core.management").CommandError(f"demi: {error}") from None
@@ -85,7 +68,8 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
 
         def run(case: unittest.TestCase, result: Any = None) -> Any:
             """Run one test case while recording its requests."""
-            session.recorder.begin_test(case.id())
+            module = sys.modules.get(type(case).__module__)
+            session.recorder.begin_test(case.id(), getattr(module, "__file__", "") or "")
             try:
                 return real_run(case, result)
             finally:
@@ -109,6 +93,12 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         from demi.console.races import report_races
 
         verbose = given.get("verbosity", 1) > 1
-        lines, exit_code = report_races(report, {"strict": given.get("demi_strict")}, "", verbose)
+        lines, exit_code = report_races(
+            report,
+            {"strict": given.get("demi_strict")},
+            "",
+            verbose,
+            bool(given.get("demi_races_baseline")),
+        )
         print("\ndemi: races", *lines, sep="\n")
         return exit_code

@@ -1,6 +1,6 @@
 """The pytest plug-in: searches as tests, runs driven by hand, and traces as regression tests.
 
-Every pytest run in an environment with demi loads this module, so it imports only pytest. The work
+Every pytest run in an environment with demi loads this module, so it imports almost nothing. The work
 is done by `testing.py`, which is imported when a test needs it. For the same reason it uses nothing that
 an old pytest or pluggy lacks, such as `hookimpl(wrapper=True)` or `item.stash`.
 """
@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from demi.core.race_options import RACE_OPTIONS
 
 if TYPE_CHECKING:
     from demi.core.target import Target
@@ -55,30 +57,20 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="Race the writing requests of passing tests, on a private copy of their database.",
     )
-    group.addoption(
-        "--demi-races-runs",
-        type=int,
-        metavar="N",
-        help="The most concurrent runs for each request of a test.",
-    )
-    group.addoption(
-        "--demi-races-exhaustive",
-        action="store_true",
-        help="Try every order of conflicting statements, not only those with one preemption.",
-    )
-    group.addoption(
-        "--demi-races-host",
-        action="append",
-        metavar="HOST",
-        help="Allow copies on this database server although it is not local; repeatable.",
-    )
+    for name, details in RACE_OPTIONS.items():
+        group.addoption(name, **details)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Start racing before a conftest.py can open a database."""
     arguments = early_config.known_args_namespace
-    if arguments.demi_races or arguments.demi_races_exhaustive:
+    implied = (
+        arguments.demi_races_exhaustive,
+        arguments.demi_races_baseline,
+        arguments.demi_races_since,
+    )
+    if arguments.demi_races or any(implied):
         from demi.pytest_races import RacePlugin
 
         early_config.pluginmanager.register(RacePlugin(early_config, arguments), _RACES)

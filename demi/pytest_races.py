@@ -27,16 +27,9 @@ class RacePlugin:
     """
 
     def __init__(self, config: pytest.Config, arguments: Any) -> None:
-        if arguments.demi_races_runs is not None and arguments.demi_races_runs < 1:
-            raise pytest.UsageError("--demi-races-runs must be at least 1")
         self._config = config
-        options = RaceOptions.from_arguments(
-            str(config.invocation_params.dir),
-            arguments.demi_races_runs,
-            arguments.demi_races_exhaustive,
-            arguments.demi_races_host,
-        )
         try:
+            options = RaceOptions.from_arguments(str(config.invocation_params.dir), vars(arguments))
             self._session = RaceSession(options)
         except DemiError as error:
             raise pytest.UsageError(f"demi: {error}") from None
@@ -60,7 +53,7 @@ class RacePlugin:
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, None]:
         """Start recording the requests of a test."""
         file = os.path.relpath(item.path, self._config.invocation_params.dir)
-        self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}")
+        self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}", str(item.path))
         yield
 
     @pytest.hookimpl(hookwrapper=True)
@@ -119,7 +112,11 @@ class RacePlugin:
             options = self._config.option
             given = {"out": options.demi_save, "strict": options.demi_strict}
             self._lines, exit_code = report_races(
-                self._report, given, options.demi_profile, options.verbose > 0
+                self._report,
+                given,
+                options.demi_profile,
+                options.verbose > 0,
+                options.demi_races_baseline,
             )
             if session.exitstatus == pytest.ExitCode.OK:
                 session.exitstatus = exit_code

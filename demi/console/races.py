@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.console.messages import command, violation_message
@@ -15,53 +17,110 @@ from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.engine.project import Project
 from demi.engine.races import KeptRace, keep_races
+from demi.racing.cost import cost_of, costliest_first
 from demi.racing.report import request_rows
+from demi.webapp.baseline import Baseline, KnownFinding
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import SceneReport
 
-MAX_REASONS, MAX_OPERATIONS = 8, 3
-"""How much is said about skipped work without `-v`."""
+MAX_REPORTS, MAX_LISTED, MAX_NOTES, MAX_REASONS, MAX_OPERATIONS = 3, 10, 3, 4, 3
+"""How much is shown without `-v`, so that the summary below the reports fits on one screen."""
 
 
 def report_races(
-    report: SceneReport, given: Mapping[str, object], profile: str, verbose: bool
+    report: SceneReport,
+    given: Mapping[str, object],
+    profile: str,
+    verbose: bool,
+    writes_baseline: bool = False,
 ) -> tuple[list[str], int]:
     """Save the races that a test session has found, and return its summary lines and exit code. `given`
     and `profile` select the project's settings.
     """
     try:
-        project = Project(profile)
-        result = keep_races(project, project.settings("", given), report)
+        project, baseline = Project(profile), Baseline.load(Path.cwd())
+        settings = project.settings("", given)
+        result = keep_races(project, settings, report)
+        races = sorted(result.races, key=lambda kept: costliest_first(kept.violation))
+        unaccepted = [kept for kept in races if kept.violation.severity is not Severity.ACCEPTED]
+        new = [kept for kept in unaccepted if not baseline.covers(_as_known(kept))]
+        if writes_baseline:
+            baseline = baseline.extend(map(_as_known, new))
     except DemiError as error:
         return [f"demi: {error}"], ExitCode.USAGE
-    lines = []
-    for kept in result.races:
-        severity = kept.violation.severity
-        if severity is Severity.FAILURE or (verbose and severity is not Severity.ACCEPTED):
-            lines += [*_describe_race(kept), ""]
-        elif severity is not Severity.ACCEPTED:
-            lines += _labelled(
-                severity.label,
-                f"{kept.violation.group}: {kept.violation.detail.text} ({_view_command(kept)})",
-            )
-    lines += _describe_skips(report, verbose)
+    lines = [*_describe_findings(new, verbose), *_describe_skips(report, verbose)]
     for warning in result.warnings:
         lines += _labelled("warning", warning)
-    grades = Counter(map(_grade, result.races))
-    found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
+    faults = f"; {plural(report.faults, 'fault')} injected" if report.faults else ""
     lines += _labelled(
         "raced",
         f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
-        f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}",
+        f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}{faults}",
     )
+    if unchanged := report.unchanged - report.writing - report.faulted:
+        lines += _labelled(
+            "unchanged", f"{plural(len(unchanged), 'operation')} ran no changed file"
+        )
     gap = result.exercise.inconclusive
+    if unchanged and not report.writing and not any(skip.is_failure for skip in report.skips):
+        gap = None  # There was nothing to race, as the user has asked.
+    grades = Counter(_grade(kept) for kept in races if kept in new or kept not in unaccepted)
+    found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
+    known, file = len(unaccepted) - len(new), os.path.relpath(baseline.path)
     if found or gap is None:
-        lines += _labelled("found", found or "no race in the schedules that were tried")
+        nothing = "nothing new" if known else "no race in the schedules that were tried"
+        lines += _labelled("found", found or nothing)
+    if writes_baseline:
+        lines += _labelled(
+            "baseline", f"{plural(len(new), 'finding')} added to {file}; commit that file"
+        )
+    elif baseline.entries:
+        lines += _labelled(
+            "baseline",
+            f"{known} of {plural(len(baseline.entries), 'finding')} in {file} seen again",
+        )
     if gap is not None:
         lines += _labelled("result", f"inconclusive: {gap.why}.")
         lines += _labelled("remedy", gap.remedy)
-    return lines, result.exit_code
+    if not writes_baseline and any(kept.violation.severity.fails(settings.strict) for kept in new):
+        return lines, ExitCode.VIOLATION
+    return lines, ExitCode.OK if gap is None else ExitCode.NOTHING
+
+
+def _as_known(kept: KeptRace) -> KnownFinding:
+    """Return a race as an entry of the baseline."""
+    race = kept.race
+    return KnownFinding(race.fingerprint, str(race.severity), tuple(sorted(race.tables)), race.test)
+
+
+def _describe_findings(races: Sequence[KeptRace], verbose: bool) -> Iterator[str]:
+    """Yield the reports of the first findings and, unless those are all, a line for each of the first."""
+    serious = [kept for kept in races if kept.violation.severity is not Severity.NOTE]
+    notes = [kept for kept in races if kept.violation.severity is Severity.NOTE]
+    for kept in races if verbose else serious[:MAX_REPORTS]:
+        yield from (*_describe_race(kept), "")
+    is_long = len(serious) > MAX_REPORTS
+    listed = (serious if verbose else serious[:MAX_LISTED]) if is_long else []
+    for kept in listed:
+        violation = kept.violation
+        number = f"{kept.match.finding.id:>3}" if kept.match else "  -"
+        text = (
+            f"{number}  {cost_of(violation.detail).label:<14}  {violation.group.partition('/')[2]}"
+        )
+        yield from layout(Line(violation.severity.label, text, wrap=False))
+    shown = [] if verbose or is_long else notes[:MAX_NOTES]
+    for kept in shown:
+        text = f"{kept.violation.group}: {kept.violation.detail.text} ({_view_command(kept)})"
+        yield from _labelled(Severity.NOTE.label, text)
+    left = (len(serious) - len(listed)) * is_long, len(notes) - len(shown)
+    if not verbose and (is_long or any(left)):
+        rest = " and ".join(
+            plural(n, noun) for n, noun in zip(left, ("finding", "note"), strict=True) if n
+        )
+        yield from _labelled(
+            "more", f"{rest or 'details'}: pass -v, or run `demi findings` and `demi view NUMBER`"
+        )
 
 
 def _grade(kept: KeptRace) -> str:

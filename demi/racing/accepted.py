@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from demi.core.errors import UsageError, nearest
 from demi.core.invariant import Detail
@@ -33,10 +33,14 @@ class AcceptedEntry:
 
     def covers(self, difference: Difference, operations: Sequence[str]) -> bool:
         """Return whether this entry accepts a difference between concurrent requests of some operations."""
+        # An entry for a URL covers all its procedures, which are named as in `POST /graphql#pay`.
+        whole = replace(difference, part=_without_procedure(difference.part))
+        places = {difference.place, difference.part, whole.place, whole.part}
+        names = {*operations, *map(_without_procedure, operations)}
         return (
             difference.grade <= self.grade
-            and (difference.place in self.places or difference.part in self.places)
-            and all(operation in operations for operation in self.operations)
+            and not places.isdisjoint(self.places)
+            and names.issuperset(self.operations)
         )
 
 
@@ -84,6 +88,11 @@ class AcceptedList:
             for entry in self.entries
             if entry.location not in used_locations
         ]
+
+
+def _without_procedure(name: str) -> str:
+    """Return an operation, or a place that ends with one, without what it calls at its URL."""
+    return name.partition("#")[0]
 
 
 def format_entry(anomaly: Anomaly) -> str:

@@ -271,7 +271,7 @@ class _RunGrader:
         state = [
             difference
             for name in comparison.differing(stored)
-            for difference in self._describe_state(name, comparison, expected)
+            for difference in describe_state(name, comparison, self._seen, expected)
         ]
         names = [response_name(self._scenario, position) for position in order]
         unlike = comparison.differing(names, stored)
@@ -310,37 +310,6 @@ class _RunGrader:
             durations,
             {name for name, total in other.items() if own.get(name, 0) < total},
         )
-
-    def _describe_state(
-        self, name: str, comparison: Comparison, expected: ServiceRun
-    ) -> list[Difference]:
-        """Describe how one table, variable or outgoing channel differs from the sequential run."""
-        # The keys of a variable are often data, which would make its place too narrow to accept.
-        fields = [] if name.startswith(MEMORY) else comparison.differing_fields(name)
-        if name.startswith(MEMORY):
-            first, second = (_content(run, name) for run in (self._seen, expected))
-            values = describe_value(first) or "nothing", describe_value(second) or "nothing"
-        else:
-            seen, other = comparison.unmatched_rows(name)
-            if name.startswith(OUTGOING) or not (seen or other) or not fields:
-                seen, other = comparison.changed_rows(name)
-            values = describe_rows(name, seen, fields), describe_rows(name, other, fields)
-            fields = _key_patterns(comparison.unmatched_rows(name)) or fields
-        if name.startswith(OUTGOING):
-            text = (
-                f"The concurrent requests send other messages ({name}) than any sequential order."
-            )
-        else:
-            what = {
-                TABLE: name,
-                MEMORY: f"the variable {name.removeprefix(MEMORY)}",
-                FILES: "the files",
-            }
-            subject = next(text for prefix, text in what.items() if name.startswith(prefix))
-            text = f"The concurrent requests leave {subject} in a state that no sequential order gives."
-        return [
-            Difference(Grade.STATE, name, text, field, None, values) for field in fields or [""]
-        ]
 
     def _compare_reads(
         self, comparison: Comparison, expected: ServiceRun, stored: Sequence[str]
@@ -454,6 +423,34 @@ class _RunGrader:
                     part = f"response of {self._operations[first]}"
                     found.append(Difference(Grade.SUCCESSES, part, text, field, first))
         return found
+
+
+def describe_state(
+    name: str, comparison: Comparison, run: ServiceRun, expected: ServiceRun
+) -> list[Difference]:
+    """Describe how one table, variable or outgoing channel differs from the sequential run."""
+    # The keys of a variable are often data, which would make its place too narrow to accept.
+    fields = [] if name.startswith(MEMORY) else comparison.differing_fields(name)
+    if name.startswith(MEMORY):
+        first, second = (_content(entry, name) for entry in (run, expected))
+        values = describe_value(first) or "nothing", describe_value(second) or "nothing"
+    else:
+        seen, other = comparison.unmatched_rows(name)
+        if name.startswith(OUTGOING) or not (seen or other) or not fields:
+            seen, other = comparison.changed_rows(name)
+        values = describe_rows(name, seen, fields), describe_rows(name, other, fields)
+        fields = _key_patterns(comparison.unmatched_rows(name)) or fields
+    if name.startswith(OUTGOING):
+        text = f"The concurrent requests send other messages ({name}) than any sequential order."
+    else:
+        what = {
+            TABLE: name,
+            MEMORY: f"the variable {name.removeprefix(MEMORY)}",
+            FILES: "the files",
+        }
+        subject = next(text for prefix, text in what.items() if name.startswith(prefix))
+        text = f"The concurrent requests leave {subject} in a state that no sequential order gives."
+    return [Difference(Grade.STATE, name, text, field, None, values) for field in fields or [""]]
 
 
 def _key_patterns(sides: Sequence[Sequence[Any]]) -> list[str]:

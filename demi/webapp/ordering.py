@@ -2,7 +2,7 @@
 
 1. Each operation is probed and raced against itself, which is where most races are. A large
    application gets one scenario for each operation before any gets a second. Races with the background
-   jobs of the operations so far come at the same time.
+   jobs of the operations so far come at the same time, and so do the runs that lose a response.
 2. The pairs whose statements conflict twice follow, those on rarely used tables first.
 3. From then on, these pairs come again with other values, and every fourth scenario is one of the other
    pairs. None is dropped, because requests may also share memory or files.
@@ -21,7 +21,9 @@ from itertools import count, islice
 
 from demi.core.errors import TargetError
 from demi.history.serial import Scenario
+from demi.racing.faults import LOST_RESPONSES_MAX
 from demi.webapp.accesses import Access, count_conflicts
+from demi.webapp.config import LOSE
 from demi.webapp.probing import Outcome, Prober
 from demi.webapp.requests.operations import ApiOperation
 from demi.webapp.scenarios import JOB_RELATIONS, Pair, Relation, build_scenario
@@ -44,12 +46,15 @@ class Visit:
     variant: int
     schedules: int
     """How many runs it gets where each run is one schedule."""
+    lost_call: str = ""
+    """If given, the first request runs alone, and the response to this outgoing call is lost."""
 
 
 class Ordering:
     """The endless sequence of the scenarios of one application, computed as far as it is needed."""
 
-    def __init__(self, prober: Prober) -> None:
+    def __init__(self, prober: Prober, loses_responses: bool = False) -> None:
+        self._loses_responses = loses_responses
         self.prober, self.catalog = prober, prober.catalog
         self.pass_length = 0
         """The visits after which every pair has been tested; 0 until the sequence has come that far."""
@@ -74,7 +79,7 @@ class Ordering:
             last = self._visits[-1].schedules if self._visits else 0
             self._first_runs.append(sum(self._first_runs[-1:]) + last)
             self._earlier_runs.append(self._runs_by_pair[visit.pair])
-            self._runs_by_pair[visit.pair] += visit.schedules
+            self._runs_by_pair[visit.pair] += 0 if visit.lost_call else visit.schedules
             self._visits.append(visit)
         return self._visits[index]
 
@@ -83,7 +88,10 @@ class Ordering:
         values.
         """
         visit = self.visit(index)
-        return build_scenario(self.catalog, visit.pair, visit.variant, draws)
+        scenario = build_scenario(self.catalog, visit.pair, visit.variant, draws)
+        if visit.lost_call:
+            return Scenario(scenario.first, ({**scenario.at_once[0], LOSE: visit.lost_call},))
+        return scenario
 
     def index_of_run(self, number: int) -> int:
         """Return the position in the test sequence of the scenario that run `number` tests; each scenario
@@ -141,6 +149,9 @@ class Ordering:
                 visits, postponed = visits[:urgent], postponed + visits[urgent:]
             # At least one run, so that the search reports progress and checks its time between probes.
             yield from visits or [Visit(pair, probe.variant, 1)]
+            if self._loses_responses and probe.outcome != Outcome.FAILED:
+                calls = probe.calls[-LOST_RESPONSES_MAX:]
+                yield from (Visit(pair, probe.variant, 1, call) for call in calls)
         yield from postponed
         for operation in [
             pair.first

@@ -23,6 +23,7 @@ from demi.webapp.requests.feedback import correct_style
 from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
 from demi.webapp.requests.operations import ApiOperation, properties_of
 from demi.webapp.requests.values import Optionals
+from demi.webapp.results import outgoing_calls
 from demi.webapp.scenarios import Pair, build_login, build_repetition, build_scenario, build_single
 
 ATTEMPTS_MAX = 8
@@ -56,6 +57,8 @@ class Probe:
     """Of the scenario; see `build_scenario`."""
     can_run: bool = True
     """False if a run with this request would end in an error."""
+    calls: tuple[str, ...] = ()
+    """The names of the outgoing calls that it and its setup requests made."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,6 +281,7 @@ class Prober:
             observation.exception,
             variant,
             not observation.is_refused,
+            outgoing_calls(observation.run),
         )
 
     def has_other_effect(self, operation: ApiOperation) -> bool:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from demi.trace.codec import load
+
 pytestmark = pytest.mark.slow
 needs_processes = pytest.mark.needs("ptrace")
 needs_redis = pytest.mark.needs("redis")
@@ -134,6 +136,10 @@ def test_a_worker_runs_and_a_crash_between_two_writes_loses_its_job(fault, exit_
     assert result[0] == exit_code, result
     if exit_code:
         assert_found_and_replays(tmp_path, result, "target.py")
+        trace = load(next(tmp_path.glob("traces/*.jsonl")))
+        story = "api crashed after INCRBY ordered at shop.py:8, before RPUSH jobs at shop.py:9"
+        assert story in trace.violation.detail.text
+        assert trace.chosen[0].startswith("ext:ask") and len(trace.chosen) < 10
 
 
 SERVER = """

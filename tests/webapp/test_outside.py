@@ -93,6 +93,40 @@ def test_an_idempotency_key_fixes_it_and_an_unused_response_is_named(project):
     assert "stubs.toml:1 matched no" not in done.text
 
 
+RETRY = """
+import urllib.request, uuid
+from fastapi import FastAPI
+app = FastAPI()
+@app.post("/pay")
+def pay():
+    charge = urllib.request.Request("https://pay.example/charges", b"{}", HEADERS)
+    for _ in range(3):
+        try:
+            return {"id": len(urllib.request.urlopen(charge).read())}
+        except CAUGHT:
+            continue
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("headers", "caught", "is_doubled"),
+    [
+        ("{}", "OSError", True),
+        ('{"Idempotency-Key": "bill-1"}', "OSError", False),
+        ('{"Idempotency-Key": uuid.uuid4().hex}', "KeyError", True),  # Here the client retries.
+    ],
+)
+def test_a_retry_after_a_lost_response_needs_a_stable_key(project, headers, caught, is_doubled):
+    project.use_source(RETRY.replace("HEADERS", headers).replace("CAUGHT", caught))
+    done = project.fuzz("-n", 10)
+    found = [(line["severity"], line["group"].rpartition(":")[0]) for line in findings(done)]
+    assert (
+        found == [("possible", "Serial/sent twice: POST pay.example/charges in pay")] * is_doubled
+    )
+    assert done.code == 0, done.text
+
+
 @pytest.mark.slow
 def test_as_processes_calls_and_sqlite_files_are_compared(project):
     needs("redis-server")

@@ -235,8 +235,9 @@ def _run_behind_proxies(
     from demi.webapp.wire.search import CommandSearch
 
     session.settings("", settings)  # A mistake in them is reported before any test runs.
+    arguments = {f"demi_races_{name}": given[name] for name in ("runs", "exhaustive")}
     race_options = RaceOptions.from_arguments(
-        options.folder, given["runs"], given["exhaustive"], [*options.hosts]
+        options.folder, arguments | {"demi_races_host": [*options.hosts]}
     )
     # The command prints too, so the line is not redrawn in place.
     progress = ProgressLine(session.quiet, session.color)

@@ -6,7 +6,7 @@ The functions `ask`, `read` and `hurry` are inputs: their names and parameters a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -23,12 +23,14 @@ from demi.history.serial import (
 from demi.history.serial_invariant import Serial
 from demi.importers.http_session import HttpSession
 from demi.interpose.asyncio.host import Host
+from demi.interpose.asyncio.request_scope import REQUEST_HEADER
 from demi.interpose.asyncio.serving import PORT
 from demi.racing.checker import RaceChecker
 from demi.racing.recheck import why_not_exercised
 from demi.webapp.accepted import load_accepted
-from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, THEN
+from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, LOSE, THEN
 from demi.webapp.inprocess.effects import graded_run, request_headers, with_state, with_statements
+from demi.webapp.inprocess.faults import RetryChecker
 from demi.webapp.results import describe_request, positions_of, with_location
 
 
@@ -88,6 +90,8 @@ async def ask(host: Host, part: str, at: int, request: Any) -> None:
     result = HttpResult(request["operation"], 0, None, log.next_moment(), 0, text)
     log.exchanges.append(Exchange(part, at, request, result, host.name))
     headers |= request_headers(host, part, at)
+    if LOSE in request and (run := graded_run(host)):
+        run.stub.to_lose = headers[REQUEST_HEADER], request[LOSE]
     status, fields, data = await _send(host, log, method, path, headers, body)
     content = log.session.record_response(
         request, status, fields, data, at if part == FIRST else None
@@ -96,6 +100,8 @@ async def ask(host: Host, part: str, at: int, request: Any) -> None:
         content = with_location(content, fields)
     result = replace(result, status=status, body=content, answered=log.next_moment())
     log.exchanges[index] = log.exchanges[index]._replace(result=result)
+    if LOSE in request and not result.succeeded:
+        await ask(host, part, at + 1, {name: request[name] for name in request if name != LOSE})
 
 
 async def read(host: Host, requests: Any) -> None:
@@ -179,6 +185,11 @@ class ClientAnswers:
         """Add a notice to the world of this client."""
         self._host.loop.notices.add(text)
 
+    def lost_at(self) -> Sequence[str] | None:
+        """Return the lines that made the call whose response was lost, or None if none was."""
+        run = graded_run(self._host)
+        return run.stub.lost_at if run else None
+
     def told(self) -> tuple[Scenario, ServiceRun] | None:
         """Return the requests of the run and their outcome.
 
@@ -239,12 +250,14 @@ def observed_run(view: View) -> tuple[Scenario, ServiceRun] | None:
 
 def serial_invariant(backend: SerialRun, rules: int) -> Serial:
     """Return the invariant that checks an in-process application against its sequential runs."""
-    checker = RaceChecker(backend, rules, load_accepted(Path.cwd()), seeded=True)
+    accepted = load_accepted(Path.cwd())
+    checker = RetryChecker(backend, rules, accepted, seeded=True)
+    checker.accepted = accepted
 
     def observe(view: View) -> tuple[Scenario, ServiceRun] | None:
         """Return the run's requests and outcome once it is complete, else None."""
         if client := view[CLIENTS[0]]:
-            checker.notify = client.notify
+            checker.notify, checker.lost_at = client.notify, client.lost_at()
         return observed_run(view)
 
     return Serial(checker, observe)

@@ -19,10 +19,11 @@ from demi.interpose.asyncio.outside import OutsidePeer
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER
 from demi.racing.rules import COMMON_RULES
 from demi.webapp.config import AT_ONCE
+from demi.webapp.inprocess.faults import LosingStub
 from demi.webapp.inprocess.memory import VALUES_MAX, read_variables
 from demi.webapp.outside.notices import describe_calls
 from demi.webapp.outside.peers import open_peer
-from demi.webapp.outside.stub import Stub, StubRule
+from demi.webapp.outside.stub import StubRule
 from demi.webapp.results import file_results, outgoing_results, table_results
 
 API_INDEX = 0
@@ -42,7 +43,7 @@ class GradedRun:
     """
 
     api: Host
-    stub: Stub
+    stub: LosingStub
     started: float
     """The virtual time at which the application started."""
     rules: int
@@ -57,7 +58,7 @@ def begin_graded_run(api: Host, stubs: Sequence[StubRule], rules: int) -> None:
     """Connect the application to a new stub. A restarted application keeps that of its run."""
     run = graded_run(api)
     if run is None:
-        api.loop.outside = GradedRun(api, Stub(stubs), api.seconds(), rules)
+        api.loop.outside = GradedRun(api, LosingStub(stubs), api.seconds(), rules)
     else:
         run.api = api
 

@@ -35,6 +35,7 @@ from demi.webapp.config import (
     API,
     AT_ONCE,
     CLIENTS,
+    LOSE,
     OPTIONAL_SETTINGS,
     RULES,
     SETTINGS,
@@ -167,7 +168,8 @@ class ApplicationBuilder(TargetBuilder):
             if not self._worlds:
                 backend.close()
             self._orderings[key] = Ordering(
-                Prober(read_catalog(config, document or inferred), backend)
+                Prober(read_catalog(config, document or inferred), backend),
+                loses_responses=True,
             )
         return self._orderings[key]
 
@@ -178,6 +180,8 @@ class ApplicationBuilder(TargetBuilder):
         def program(seed: int) -> Program:
             """Return the inputs for a seed: its scenario and preemption points."""
             plan, nth = ordering.scenario_for_seed(seed)
+            if LOSE in plan.at_once[0]:
+                return as_program(plan)
             if mixed:  # the others are not judged by serial runs
                 nth //= 2
             return as_program(plan, choose_preemption_points(nth, self._calls(config, plan), seed))

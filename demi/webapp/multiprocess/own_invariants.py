@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from demi.core.target import Config, Target
 from demi.history.serial import Scenario, ServiceRun
@@ -17,6 +18,7 @@ from demi.trace.model import Trace
 from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
+from demi.webapp.multiprocess.crash_story import tell_crash
 from demi.webapp.multiprocess.racer import ProcessRacer, recurs
 from demi.webapp.multiprocess.recorded import ORDERS
 
@@ -74,11 +76,19 @@ class InvariantSearch:
                 trace = self._record(single, run)
                 if trace and trace.violation and trace.violation.invariant not in self._reported:
                     self._reported.add(trace.violation.invariant)
-                    yield trace
+                    later, _ = self._run(single, partial(run, writes=writes + 1))
+                    yield tell_crash(trace, node, later)
                     return
 
     def _record(self, scenario: Scenario, run: Callable[[ProcessBackend], object]) -> Trace | None:
         """Make a run from a fresh start; return its trace if it violates an invariant and replays exactly."""
+        trace, is_confirmed = self._run(scenario, run, confirms=True)
+        return trace if is_confirmed else None
+
+    def _run(
+        self, scenario: Scenario, run: Callable[[ProcessBackend], object], confirms: bool = False
+    ) -> tuple[Trace, bool]:
+        """Make a run from a fresh start. Return its trace and, if asked, whether a violation recurs."""
         stores = self.system.rows
         recorded = {
             "program": scenario.as_data(),
@@ -93,9 +103,6 @@ class InvariantSearch:
             with suppress(NoAnswerError):
                 run(fresh)
             violation = fresh.session.violation
-            if violation is None:
-                return None
-            trace = recording.trace(
-                Outcome(ExitReason.VIOLATION, fresh.session.steps, violation), 0, Switch.name
-            )
-            return trace if recurs(subject, trace) else None
+            reason = ExitReason.VIOLATION if violation else ExitReason.STOPPED
+            trace = recording.trace(Outcome(reason, fresh.session.steps, violation), 0, Switch.name)
+            return trace, confirms and violation is not None and recurs(subject, trace)

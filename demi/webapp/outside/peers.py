@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from demi.webapp.outside.stub import Stub
+from demi.webapp.outside.stub import LostResponseError, Stub
 
 SMTP_PORTS = 25, 465, 587, 1025, 2525
 OTHER_PROTOCOL_PORTS = 22, 389, 1433, 1883, 3306, 4222, 5432, 5671, 5672, 6379, 9092, 11211, 27017
@@ -44,6 +44,9 @@ class HttpPeer:
             return b""
         try:
             return self._answer(head.decode("latin1").split("\r\n"), rest)
+        except LostResponseError:
+            self.closed = True
+            return b""
         except ValueError:
             self.closed = True
             return b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"

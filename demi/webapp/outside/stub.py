@@ -21,7 +21,9 @@ MAIL = "mail"
 ID_PLACEHOLDER = "{id}"
 """In a configured response, this stands for an id that is different for each call."""
 _IDEMPOTENCY_HEADER = re.compile(r"idempoten(cy|ce)[-_]?(key|token)|paypal-request-id")
+_IDEMPOTENCY_FIELD = re.compile(r"idempoten(cy|ce)_?(key|token)|client_?(request_?)?token", re.I)
 _TOKEN_ENDPOINT = re.compile(r"oauth.*/(access_)?token$|^(/connect)?/token$")
+_ID_SEGMENT = re.compile(r"(?<=/)(?!v\d+(?:/|$))[^/]*\d[^/]*|(?<=/)[^/]{24,}")
 _ID_FIELDS = (
     "id",
     "reference",
@@ -41,6 +43,21 @@ class Response(NamedTuple):
     status: int
     headers: Mapping[str, str]
     body: bytes
+
+
+class Call(NamedTuple):
+    """An outgoing request that changes something at its receiver."""
+
+    destination: str
+    """The method and the host."""
+    name: str
+    """The same with the path, in which ids are masked."""
+    key: str
+    """What makes its receiver carry it out only once, or ""."""
+
+
+class LostResponseError(Exception):
+    """The stub has carried out a call, whose response must not reach the caller."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +113,7 @@ class Stub:
     def respond(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, label: str = ""
     ) -> Response:
-        """Answer one HTTP request.
+        """Answer one HTTP request. Raises LostResponseError if `before_call` asks for that.
 
         Args:
             method: The method in upper case.
@@ -111,17 +128,21 @@ class Stub:
         key = next(
             (value for name, value in headers.items() if _IDEMPOTENCY_HEADER.search(name)), ""
         )
-        if key and (host, path, key) in self._replies:
-            return self._replies[host, path, key]  # as a provider does, without a second effect
         rule = next((rule for rule in self._rules if rule.matches(method, host, path)), None)
         content = _decode_body(headers.get("content-type", ""), body)
         destination = f"{method} {host}"
         is_effect = method not in SAFE_METHODS and not _TOKEN_ENDPOINT.search(path)
-        if is_effect if rule is None or rule.is_effect is None else rule.is_effect:
-            query = {"query": dict(parse_qsl(parts.query))} if parts.query else {}
-            self.messages.setdefault(destination, []).append(
-                {"path": path, **query, "body": content}
-            )
+        is_recorded = is_effect if rule is None or rule.is_effect is None else rule.is_effect
+        query = {"query": dict(parse_qsl(parts.query))} if parts.query else {}
+        message = {"path": path, **query, "body": content}
+        call = call_of(destination, message)
+        is_lost = is_recorded and self.before_call(call._replace(key=key or call.key))
+        if (
+            key and (host, path, key) in self._replies
+        ):  # as a provider does, without a second effect
+            return _deliver(self._replies[host, path, key], is_lost)
+        if is_recorded:
+            self.record(call._replace(key=key), message)
         # A read gives the same result each time, and so does a call with an idempotency key.
         new_id = self._make_id(url + key) if key or not is_effect else self._next_id(label)
         if rule is None:
@@ -136,7 +157,15 @@ class Stub:
             response = Response(rule.status, fields, text.encode())
         if key:
             self._replies[host, path, key] = response
-        return response
+        return _deliver(response, is_lost)
+
+    def before_call(self, call: Call) -> bool:
+        """Take notice of a call that is about to be carried out, and return whether to lose its response."""
+        return False
+
+    def record(self, call: Call, message: dict[str, Any]) -> None:
+        """Record a call as an effect."""
+        self.messages.setdefault(call.destination, []).append(message)
 
     def deliver_mail(self, sender: str, recipients: Sequence[str], data: bytes) -> None:
         """Record one mail. Its date, message id and MIME boundaries are left out."""
@@ -164,6 +193,22 @@ class Stub:
     def _make_id(self, source: str) -> str:
         """Return an id such as `stub_3f2a...`, derived from `source` and the run's salt."""
         return "stub_" + sha256(f"{self._salt}/{source}".encode()).hexdigest()[:16]
+
+
+def _deliver(response: Response, is_lost: bool) -> Response:
+    """Return a response, or raise LostResponseError."""
+    if is_lost:
+        raise LostResponseError
+    return response
+
+
+def call_of(destination: str, message: Mapping[str, Any]) -> Call:
+    """Describe a recorded call. A field can make it harmless to repeat, and so do PUT and DELETE."""
+    path, content = message["path"], message["body"]
+    fields = content.items() if isinstance(content, dict) else ()
+    keys = [str(value) for name, value in fields if _IDEMPOTENCY_FIELD.fullmatch(name) and value]
+    keys += [path] * destination.startswith(("PUT ", "DELETE "))
+    return Call(destination, destination + _ID_SEGMENT.sub("{id}", path), "".join(keys[:1]))
 
 
 def _default_response(path: str, content: object, new_id: str) -> Response:

@@ -35,8 +35,7 @@ def debug_request(
     event = rehearsal.choices[-1] if rehearsal.divergence is None else None
     if not isinstance(event, tuple):
         return rehearsal
-    access = world.access_of(event)
-    world.breakpoint = Breakpoint(access.request, access.call.number, terminal, commands)
+    world.breakpoint = Breakpoint(*world.call_of(event), terminal, commands)
     try:
         return replay(subject, trace)
     except SceneError as error:

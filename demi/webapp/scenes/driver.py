@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
+from demi.core.invariant import Detail, Violation
 from demi.core.target import Config
 from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
 from demi.history.report_rows import CONCURRENT
+from demi.racing.checker import INVARIANT, is_same_anomaly
+from demi.racing.faults import OPERATION, FaultKind
 from demi.racing.recheck import recheck
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
 from demi.webapp.scenes.backend import SceneBackend
+from demi.webapp.scenes.fault_runs import FaultRuns
+from demi.webapp.scenes.fault_world import make_trial, read_fault
 from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.replay import load_pair
+from demi.webapp.scenes.retries import RetryTrial
 
 CANDIDATES_MAX = 4
 """So many requests of the recorded operation are raced. Each of them costs a run of the test."""
@@ -33,13 +40,18 @@ class SceneDriver(DefaultDriver):
         recorded = trace.violation
         rows = recorded.detail.rows if recorded else ()
         operations = [left.partition(": ")[2] for label, left, _ in rows if label == CONCURRENT]
+        operations += [left for label, left, _ in rows if label == OPERATION] * 2
         if recorded is None or not operations:
             return RecheckResult(None, 0, "the trace does not say which operations have raced")
         results = []
         for settings in [*_find_requests(load_pair(subject.config), subject.config, operations)]:
             pair = load_pair(settings)
             if [request.operation for request in pair.requests] == operations:
-                results.append(recheck(SceneBackend(pair), pair.scenario, recorded.detail))
+                results.append(
+                    _recheck_fault(pair, read_fault(settings).kind, recorded.detail)
+                    if settings["fault"]
+                    else recheck(SceneBackend(pair), pair.scenario, recorded.detail)
+                )
                 if is_same_violation(recorded, results[-1].violation):
                     return results[-1]
         tried = sum(result.attempts for result in results)
@@ -49,6 +61,24 @@ class SceneDriver(DefaultDriver):
             )
         missing = f"its test no longer sends {' and '.join(dict.fromkeys(operations))}"
         return RecheckResult(None, tried, results[0].rejected if results else missing)
+
+
+def _recheck_fault(pair: Pair, kind: FaultKind, recorded: Detail) -> RecheckResult:
+    """Inject every fault of a kind into a request, and look for a recorded finding."""
+    runs, observed = FaultRuns(pair), pair.scene.observed
+    if not observed.has_effects or runs.sequential((0,)).responses[0].status != observed.status:
+        return RecheckResult(
+            None, 0, f"{observed.request.operation} no longer succeeds with an effect"
+        )
+    trial = make_trial(runs, kind)
+    faults = trial.plan()
+    for tried, fault in enumerate(faults, 1):
+        detail = trial.check(fault, trial.run(fault))
+        if detail is not None and is_same_anomaly(recorded, detail):
+            return RecheckResult(Violation(INVARIANT, replace(detail, key=recorded.key), 0), tried)
+    if isinstance(trial, RetryTrial) and not trial.is_complete:
+        return RecheckResult(None, len(faults), "it has more points of failure than demi tries")
+    return RecheckResult(None, len(faults))
 
 
 def _find_requests(pair: Pair, settings: Config, operations: Sequence[str]) -> Iterator[Config]:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property, partial
 
 from demi.databases.model import SceneError
 from demi.databases.statements import ANY_TABLE
-from demi.webapp.scenes.messages import Request, Response, StartWorker
+from demi.racing.faults import FaultKind
+from demi.webapp.scenes.messages import OutsideEffect, Proceed, Request, Response, StartWorker
 from demi.webapp.scenes.racing_request import Access, RacingRequest
 from demi.webapp.scenes.scene import Scene, StartState, Tables
 
@@ -24,6 +27,20 @@ class Breakpoint:
     commands: list[str] | None = None
 
 
+@dataclass(frozen=True, eq=False)
+class Mark:
+    """Something that happens between statements: a call, a mail, a job or a fault."""
+
+    position: int
+    """How many statements precede it."""
+    request: int
+    label: str
+    frames: Sequence[str] = ()
+    call: int = 0
+    """The number of the `DatabaseCall` at which a debugger can open."""
+    effect: OutsideEffect | None = None
+
+
 @dataclass(frozen=True)
 class RunRecord:
     """What a finished run has done. Requests that were not sent have no response."""
@@ -32,6 +49,34 @@ class RunRecord:
     accesses: list[Access]
     tables: dict[str, Tables] = field(repr=False)
     """For each database, the rows of the tables that may have changed."""
+    marks: Sequence[Mark] = ()
+
+    def timeline(self) -> Iterator[Access | Mark]:
+        """Yield the statements and the marks in their order."""
+        done = 0
+        for mark in self.marks:
+            yield from self.accesses[done : mark.position]
+            done = max(done, mark.position)
+            yield mark
+        yield from self.accesses[done:]
+
+    @cached_property
+    def _helper_lines(self) -> set[str]:
+        """The lines that send different statements for different callers, as a common `execute` does."""
+        uses = defaultdict[str, set[tuple[str, str]]](set)
+        for access in self.accesses:
+            if len(frames := access.call.frames) > 1:
+                uses[frames[0]].add((access.statement.text, frames[1]))
+        return {
+            line
+            for line, pairs in uses.items()
+            if all(len({*column}) > 1 for column in zip(*pairs, strict=True))
+        }
+
+    def frames_of(self, access: Access) -> Sequence[str]:
+        """Return the stack of a statement, without a helper through which many of them pass."""
+        frames = access.call.frames
+        return frames[1:] if frames[1:] and frames[0] in self._helper_lines else frames
 
     def accesses_of(self, request: int) -> list[Access]:
         """Return the statements of one request."""
@@ -67,19 +112,53 @@ class Execution:
         self.workers: dict[int, RacingRequest] = {}
         self.accesses: list[Access] = []
         """The statements in the order in which the databases have executed them."""
+        self.marks: list[Mark] = []
+        self.reports_effects = False
+        """Calls, mails and jobs become marks, and no job runs inside its request."""
+        self.fault: tuple[FaultKind, int] | None = None
+        """What happens at the call, mail or job with this index."""
+        self.breakpoint: Breakpoint | None = None
         scene.runs += 1
         scene.restore(start.snapshots)
 
-    def start(self, index: int, breakpoint: Breakpoint | None = None) -> None:
+    def start(self, index: int) -> None:
         """Start a request, and let it run to its first statement on a focus table."""
         message = StartWorker(self._requests[index], f"{self._variant}/{index}")
+        message.reports_effects, breakpoint = self.reports_effects, self.breakpoint
         terminal: tuple[int, ...] = ()
         if breakpoint is not None and breakpoint.request == index:
             message.break_at, message.debugger_commands = breakpoint.call, breakpoint.commands
             terminal = breakpoint.terminal
         begin = self._scene.start_request or RacingRequest
         worker = self.workers[index] = begin(self._scene, index, message, terminal)
+        worker.on_effect = partial(self._decide, index)
         self._advance(worker)
+
+    def _decide(self, index: int, effect: OutsideEffect) -> Proceed | None:
+        """Let an effect happen, lose its response, or return None to crash its request before it."""
+        number = sum(mark.effect is not None for mark in self.marks)
+        kind = self.fault[0] if self.fault and self.fault[1] == number and not index else None
+        place = len(self.accesses), index
+        if kind is FaultKind.CRASH:
+            self.marks.append(Mark(*place, "crash", effect.frames, effect.call))
+            return None
+        label = "".join(c for c in effect.name if c.isprintable() and c != "#")
+        self.marks.append(Mark(*place, label, effect.frames, effect.call, effect))
+        if kind is FaultKind.LOST_RESPONSE:
+            self.marks.append(Mark(*place, "response lost", effect.frames, effect.call))
+        return Proceed(loses_response=kind is FaultKind.LOST_RESPONSE)
+
+    def mark(self, index: int, label: str) -> None:
+        """Record something that demi itself has done."""
+        self.marks.append(Mark(len(self.accesses), index, label))
+
+    def crash(self, index: int) -> None:
+        """Kill a request before its pending statement."""
+        worker = self.workers[index]
+        assert worker.pending is not None
+        call = worker.pending.call
+        self.marks.append(Mark(len(self.accesses), index, "crash", call.frames, call.number))
+        worker.crash()
 
     def can_proceed(self, index: int) -> bool:
         """Return whether a request has a statement that is not waiting for a lock."""
@@ -154,7 +233,7 @@ class Execution:
         tables = {
             name: copy.read(copy.changed_tables()) for name, copy in self._scene.databases.items()
         }
-        return RunRecord(responses, self.accesses, tables)
+        return RunRecord(responses, self.accesses, tables, self.marks)
 
     def close(self) -> None:
         """Stop all requests."""

@@ -4,21 +4,33 @@ from __future__ import annotations
 
 import _socket
 import array
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct, field
 
+from demi.core.errors import UsageError, nearest
 from demi.databases.model import Login, SceneError, Snapshot
+from demi.racing.faults import EffectKind
 from demi.webapp.outside.stub import StubRule
 
 TARGET_NAME = "pytest-races"
 """The target that the traces of races name."""
 FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""
+TASK, COMMAND = "TASK", "COMMAND"
+"""The methods of a `Request` that runs a background task or a management command."""
+LOGIN = "LOGIN"
+"""The method of a `Request` that opens a session of Django for the user whose key is its path."""
+RETURNED = 200
+"""The status of a function or task that returns. One that raises gets 500, like a handler."""
 FIRST_REFUSAL_STATUS, FIRST_ERROR_STATUS = 400, 500
+FAULTS, TASKS, CLIENTS = OPTIONAL_CHECKS = "faults", "tasks", "clients"
+"""What `--demi-races-without` can leave out."""
+ROUTES_ONLY, WITH_EFFECTS = 1, 2
+"""The versions of what is captured in a test. The first knows no tasks, mocks or procedures."""
 DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
 IDEMPOTENCY_KEY = "idempotency key"
 """The field of an outgoing message that a provider would carry out only once."""
@@ -53,6 +65,33 @@ class Request(Struct):
     """The model and primary key of a user that Django REST framework's client authenticates by force."""
     function: int = 0
     """Which of the scene's functions is called, if the method is `FUNCTION`."""
+    protocol: str = ""
+    """GraphQL or JSON-RPC, whose responses report failures in their body."""
+
+    @property
+    def is_task(self) -> bool:
+        """Whether this runs a background task or a management command."""
+        return self.method in (TASK, COMMAND)
+
+    @property
+    def is_http(self) -> bool:
+        """Whether this is a request of a test client."""
+        return not self.is_task and self.method not in (FUNCTION, LOGIN)
+
+    def header(self, name: str) -> str:
+        """Return the value of a header, or ""."""
+        return next((value for other, value in self.headers if other == name), "")
+
+
+class Answer(NamedTuple):
+    """What an application returns for a request."""
+
+    status: int
+    body: Any = None
+    """JSON data. Other bodies are not compared."""
+    location: str = ""
+    cookies: Sequence[str] = ()
+    """The values of the Set-Cookie headers."""
 
 
 class Observation(Struct):
@@ -68,6 +107,15 @@ class Observation(Struct):
     databases: list[str] = []
     atomic_requests: bool | None = None
     """Whether Django's setting of that name is on in the test; None for other frameworks."""
+    sends: set[str] = set()
+    """The jobs that it enqueued, and the hosts to which it sent changes."""
+    answer: bytes = b""
+    """The body of its response as JSON, unless that is long. Later requests may take ids from it."""
+    location: str = ""
+    user: tuple[str, str, str] | None = None
+    """The table, the key column and the key of the user whom Django has authenticated."""
+    is_redelivered: bool = False
+    """It is a task that asks for late acknowledgement."""
 
     @property
     def written_tables(self) -> set[str]:
@@ -78,6 +126,11 @@ class Observation(Struct):
     def is_successful_write(self) -> bool:
         """Whether the request sent a writing statement and was not refused."""
         return bool(self.writes) and 0 < self.status < FIRST_REFUSAL_STATUS
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether the request wrote or sent something, and was not refused."""
+        return bool(self.writes or self.sends) and 0 < self.status < FIRST_REFUSAL_STATUS
 
 
 class RaceOptions(Struct):
@@ -92,14 +145,25 @@ class RaceOptions(Struct):
     """The script that runs the tests, if that is not pytest."""
     spool: str = ""
     """The folder into which each race is written as soon as it is found; see `spool.py`."""
+    without: list[str] = []
+    """Those of `OPTIONAL_CHECKS` that are left out."""
+    since: str = ""
+    """The git reference since which a request's code must have changed for it to be raced."""
 
     @classmethod
-    def from_arguments(
-        cls, root: str, runs: int | None, exhaustive: bool, hosts: list[str] | None
-    ) -> RaceOptions:
-        """Make options of command-line arguments, which are None where they were not given."""
+    def from_arguments(cls, root: str, given: Mapping[str, Any]) -> RaceOptions:
+        """Make options of the parsed `--demi-races-*` arguments. Raises UsageError."""
+        runs, exhaustive = given.get("demi_races_runs"), bool(given.get("demi_races_exhaustive"))
+        if runs is not None and runs < 1:
+            raise UsageError("--demi-races-runs must be at least 1")
+        without = ",".join(given.get("demi_races_without") or ()).replace(",", " ").split()
+        for name in without:
+            if name not in OPTIONAL_CHECKS:
+                problem = f"--demi-races-without does not know {name!r}"
+                raise UsageError(problem, remedy=nearest(name, OPTIONAL_CHECKS))
         default = DEFAULT_EXHAUSTIVE_RUNS if exhaustive else DEFAULT_RUNS
-        return cls(root, runs or default, exhaustive, hosts or [])
+        hosts, since = given.get("demi_races_host") or [], given.get("demi_races_since") or ""
+        return cls(root, runs or default, exhaustive, hosts, without=without, since=since)
 
 
 class Race(Struct):
@@ -145,6 +209,10 @@ class SceneOffer(Struct, tag=True):
     """The other requests of the same test."""
     imported: list[str]
     """The modules that the request imported, which the fork imports once instead of in every run."""
+    is_other_body: bool = False
+    """An earlier scene wrote in the same way with other fields, so only that pair is new."""
+    problem: str = ""
+    """Why a database could not be read. Only a replay is offered such a scene."""
 
 
 class SceneReport(Struct, tag=True):
@@ -163,6 +231,12 @@ class SceneReport(Struct, tag=True):
     unconfirmed: set[str] = set()
     """The fingerprints of failures that were seen, but did not repeat."""
     runs: int = 0
+    faults: int = 0
+    """The number of runs with a fault."""
+    faulted: set[str] = set()
+    """The operations that got one."""
+    unchanged: set[str] = set()
+    """The operations that were left out because they run no changed file."""
     races: list[Race] = []
     skips: set[Skip] = set()
 
@@ -180,6 +254,9 @@ class SceneReport(Struct, tag=True):
         self.skips |= other.skips
         self.pairs += other.pairs
         self.runs += other.runs
+        self.faults += other.faults
+        self.faulted |= other.faulted
+        self.unchanged |= other.unchanged
 
 
 # ---- between the scheduler and the scene's fork
@@ -215,6 +292,8 @@ class StartWorker(Struct, tag=True):
     break_at: int = 0
     """The number of the `DatabaseCall` before which a debugger opens, or 0."""
     debugger_commands: list[str] | None = None
+    reports_effects: bool = False
+    """Each `OutsideEffect` waits for `Proceed`, and no job is run on the spot."""
 
 
 class StopWorker(Struct, tag=True):
@@ -252,10 +331,29 @@ class SqliteStatement(Struct, tag=True):
     sql: str
 
 
+class OutsideEffect(Struct, tag=True):
+    """An outgoing call, a mail or a job that waits for `Proceed`."""
+
+    kind: EffectKind
+    name: str
+    frames: list[str]
+    key: str = ""
+    """Its idempotency key."""
+    task: str = ""
+    """For a job that a worker can run, the operation of its task."""
+    arguments: bytes = b""
+    condition: str = ""
+    """What must hold for a job to start at once."""
+    call: int = 0
+    """Its number among the `DatabaseCall`s, at which a debugger can open."""
+
+
 class Proceed(Struct, tag=True):
-    """Lets an SQLite statement run. Unless `may_wait`, a locked database fails the statement."""
+    """Lets an SQLite statement or an effect happen."""
 
     may_wait: bool = True
+    """If not, a locked database fails the statement."""
+    loses_response: bool = False
 
 
 class SqliteOutcome(Struct, tag=True):
@@ -277,6 +375,10 @@ class Response(Struct, tag=True):
     """What the request sent to the outside, by kind."""
     is_worker_idle: bool = False
     """The worker has closed its SQLite connections, and waits for another request."""
+    effect_count: int = 0
+    """How many calls, mails and jobs it has sent, including those that `effects` leaves out."""
+    location: str = ""
+    cookies: list[str] = []
 
 
 class WorkerFailure(Struct, tag=True):
@@ -294,6 +396,7 @@ Message = (
     | WorkerStarted
     | DatabaseCall
     | SqliteStatement
+    | OutsideEffect
     | Proceed
     | SqliteOutcome
     | Response

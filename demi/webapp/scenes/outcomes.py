@@ -15,7 +15,7 @@ from demi.racing.cause import DATABASE_LOCKED, Cause
 from demi.racing.report import curl_command, request_rows
 from demi.webapp.results import outgoing_results
 from demi.webapp.scenes.execution import RunRecord
-from demi.webapp.scenes.messages import FUNCTION, IDEMPOTENCY_KEY, Request
+from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, Request
 from demi.webapp.scenes.project_settings import find_atomic_requests
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.scene import Scene, StartState
@@ -124,9 +124,20 @@ class PairOutcomes:
                 " request may prevent this race; run the tests with the setting of production."
             )
             yield CAVEAT, remark, ""
-        yield from request_rows(
-            _as_command(request) for request in self._requests if request.method != FUNCTION
-        )
+        protocols = {
+            self._requests[n].protocol for n, r in self._latest.responses.items() if r.status > 400
+        }
+        for protocol in sorted(protocols - {""}):
+            remark = (
+                f"An error that {protocol} reports with status 200 is shown as 422, or as 500 if it"
+                " reads like an exception."
+            )
+            yield CAVEAT, remark, ""
+        yield from request_rows(self.commands())
+
+    def commands(self) -> list[str]:
+        """Return the shell commands that send the requests."""
+        return [_as_command(request) for request in self._requests if request.is_http]
 
 
 def _as_command(request: Request) -> str:

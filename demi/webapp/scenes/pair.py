@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
+from typing import Any
 
 import msgspec
 
 from demi.core.events import Program
-from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.invariant import Detail, Invariant, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
+from demi.history.serial import Scenario, ServiceRun
 from demi.racing.accepted import AcceptedList
-from demi.racing.checker import INVARIANT, CapturedRequests, RaceChecker
+from demi.racing.checker import INVARIANT, CapturedRequests, Finding, RaceChecker
 from demi.racing.rules import COMMON_RULES, GRADED_RULES
 from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
-from demi.webapp.scenes.messages import TARGET_NAME
+from demi.webapp.scenes.messages import COMMAND, ROUTES_ONLY, TARGET_NAME, WITH_EFFECTS, Request
 from demi.webapp.scenes.outcomes import PairOutcomes
 from demi.webapp.scenes.partners import Partner
 from demi.webapp.scenes.scene import Scene, StartState
@@ -23,7 +26,7 @@ from demi.webapp.scenes.world import REQUEST_NODES, SceneWorld
 
 TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
 INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"
-SINCE = {"rules": GRADED_RULES}
+SINCE = {"rules": GRADED_RULES, "capture": ROUTES_ONLY, "second_client": "", "fault": ""}
 """The values of the settings that older traces lack."""
 
 
@@ -48,6 +51,11 @@ class PairConfig(msgspec.Struct):
     finding: str = ""
     """If the run shows several defects, the headline of the one that the trace is about."""
     rules: int = COMMON_RULES
+    capture: int = WITH_EFFECTS
+    second_client: str = ""
+    """If B is A as a second client sends it, whether that has a new `session` or is a new `user`."""
+    fault: str = ""
+    """What is done to A, which then runs alone."""
 
     def as_settings(self) -> dict[str, object]:
         """Return the fields as the settings of a target."""
@@ -77,6 +85,29 @@ def build_start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) ->
     return start
 
 
+def _condition(first: Request, second: Request) -> str:
+    """Return what must be assumed for two requests to overlap. Clients and workers always can."""
+    if first.is_task and first == second:
+        return f"two runs of {first.operation} with the same arguments overlap"
+    commands = [request.operation for request in (first, second) if request.method == COMMAND]
+    return f"{commands[0]} runs while other work is in progress" if commands else ""
+
+
+class _PairChecker(RaceChecker):
+    """A checker whose failures are only possible if there is a `condition`."""
+
+    condition = ""
+
+    def findings(self, scenario: Scenario, seen: ServiceRun) -> list[Finding]:
+        changes: dict[str, Any] = {"severity": Severity.POSSIBLE, "condition": self.condition}
+        return [
+            replace(finding, detail=replace(finding.detail, **changes))
+            if self.condition and finding.detail.severity is Severity.FAILURE
+            else finding
+            for finding in super().findings(scenario, seen)
+        ]
+
+
 class Pair:
     """Two requests to race from one database state: A, which was captured from a test, and its partner B."""
 
@@ -91,7 +122,7 @@ class Pair:
         """Adapt the partner's request to the scene, and build the checker and the target that race the
         two requests.
         """
-        self.scene, self.start, self.partner = scene, start, partner
+        self.scene, self.start, self.partner, self.accepted = scene, start, partner, accepted
         self.requests = scene.observed.request, partner.request_in(scene)
         self.is_symmetric = self.requests[0] == self.requests[1]
         self.config = msgspec.structs.replace(
@@ -105,7 +136,8 @@ class Pair:
         self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
         self.scenario = self.outcomes.scenario
         captured = CapturedRequests(REQUEST_NODES, self.outcomes.remarks)
-        self.checker = RaceChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
+        self.checker = _PairChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
+        self.checker.condition = _condition(*self.requests)
         self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}
         self.target = Target(
             TARGET_NAME,

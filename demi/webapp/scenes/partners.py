@@ -9,10 +9,10 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from demi.webapp.scenes.messages import FUNCTION, Observation, Request
+from demi.webapp.scenes.messages import FIRST_REFUSAL_STATUS, FUNCTION, Observation, Request
 from demi.webapp.scenes.scene import Scene, Tables
 
-_CREDENTIAL_HEADER = re.compile("cookie|authoriz|csrf|xsrf|api-?key|token|user")
+CREDENTIAL_HEADER = re.compile("cookie|authoriz|csrf|xsrf|api-?key|token|user")
 _WORD = re.compile(r"[\w-]{12,}")
 Cell = tuple[str, str, int, str]
 """A database, a table, the index of a row, and a column."""
@@ -45,7 +45,7 @@ class Partner:
         for other in (scene.observed, *scene.neighbours):
             if other.number == self.credentials:
                 kept = [
-                    header for header in request.headers if not _CREDENTIAL_HEADER.search(header[0])
+                    header for header in request.headers if not CREDENTIAL_HEADER.search(header[0])
                 ]
                 headers = kept + _credential_headers(other.request)
                 return replace(request, headers=headers, forced_user=other.request.forced_user)
@@ -99,7 +99,7 @@ def _translate(donor: Donor, rows: Mapping[str, Tables]) -> Request:
 def _credential_headers(request: Request) -> list[tuple[str, str]]:
     """Return the non-empty headers of a request that carry credentials."""
     return [
-        header for header in request.headers if _CREDENTIAL_HEADER.search(header[0]) and header[1]
+        header for header in request.headers if CREDENTIAL_HEADER.search(header[0]) and header[1]
     ]
 
 
@@ -118,12 +118,16 @@ def _overlap(own: Observation, other: Observation) -> int:
 
 
 def find_partners_in_test(scene: Scene) -> Iterator[Partner]:
-    """Yield later requests of the same test, and then the scene's own request as another user."""
+    """Yield the later requests and the tasks of the same test, then the scene's request as another user."""
     own = scene.observed
+    has_client = own.request.is_http or any(
+        other.request.is_http and other.number < own.number for other in scene.neighbours
+    )
     later = [
         other
         for other in scene.neighbours
-        if other.number > own.number
+        if (other.number > own.number or (other.request.is_task and own.request.is_http))
+        and (has_client or not other.request.is_http)
         and other.is_successful_write
         and other.request != own.request
         and (other.request.method == FUNCTION) == (own.request.method == FUNCTION)
@@ -137,6 +141,19 @@ def find_partners_in_test(scene: Scene) -> Iterator[Partner]:
         if (user := _credentials(other.request)) and user not in users:
             users.append(user)
             yield Partner(Donor(own), other.number)
+
+
+def find_readers(scene: Scene) -> Iterator[Partner]:
+    """Yield the requests of the test that only read, and read what the scene's request changes."""
+    changed = {table for verb, table in scene.observed.writes if verb != "INSERT"}
+    readers = [
+        other
+        for other in scene.neighbours
+        if other.request.is_http and scene.observed.request.is_http
+        if not other.writes and other.reads & changed and 0 < other.status < FIRST_REFUSAL_STATUS
+    ]
+    for other in sorted(readers, key=lambda other: -len(other.reads & changed)):
+        yield Partner(Donor(other))
 
 
 def find_partners_in_other_tests(scene: Scene, donors: Sequence[Donor]) -> Iterator[list[Partner]]:

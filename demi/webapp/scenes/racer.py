@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,15 +18,23 @@ from demi.history.serial import OTHERS
 from demi.racing.checker import INVARIANT
 from demi.racing.confirm import confirm
 from demi.racing.excuses import is_session_table
+from demi.racing.faults import Fault
 from demi.racing.search import RaceSearch, Suspect
 from demi.trace.codec import encode
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.backend import SceneBackend
 from demi.webapp.scenes.execution import Execution, RunRecord
+from demi.webapp.scenes.fault_runs import FaultRuns, FaultTrial
+from demi.webapp.scenes.fault_world import record_fault
+from demi.webapp.scenes.increments import IncrementTrial
+from demi.webapp.scenes.jobs import EarlyJobTrial, SecondDeliveryTrial
 from demi.webapp.scenes.messages import (
+    CLIENTS,
+    FAULTS,
     FIRST_REFUSAL_STATUS,
     FUNCTION,
+    TASKS,
     Race,
     RaceOptions,
     SceneReport,
@@ -38,10 +47,13 @@ from demi.webapp.scenes.partners import (
     Partner,
     find_partners_in_other_tests,
     find_partners_in_test,
+    find_readers,
     make_donor,
 )
 from demi.webapp.scenes.racing_request import Access, check_repetition
+from demi.webapp.scenes.retries import RetryTrial
 from demi.webapp.scenes.scene import Scene
+from demi.webapp.scenes.second_client import build_second_client, kinds_of_client
 from demi.webapp.scenes.spool import spool_race
 
 MAX_WARM_UPS = 3
@@ -51,6 +63,7 @@ MAX_REPEATS = 12
 """The highest limit that is looked for."""
 PARTNERS_IN_TEST = 2
 DONORS_TRIED = 2
+READERS_TRIED = 1
 PAIRS_IN_BUDGET = 4
 """One pair may use this share of a scene's runs."""
 _COUNTS = re.compile(
@@ -75,7 +88,7 @@ class Racer:
     def race(self, scene: Scene, report: SceneReport) -> None:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
         self._scene, self._report = scene, report
-        pairs_before = report.pairs
+        before = report.pairs, report.faults
         workers = scene.workers
         for _ in range(MAX_CACHES + 1):
             try:
@@ -84,7 +97,7 @@ class Racer:
             except DemiError as error:
                 if not workers.has_reused:
                     raise
-                report.pairs = pairs_before
+                report.pairs, report.faults = before
                 cached = error.cached_tables if isinstance(error, StaleWorkerError) else frozenset()
             if not cached:
                 break
@@ -99,8 +112,17 @@ class Racer:
         own = self._pair(
             Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
         )
+        self._reached: set[str] = set()
+        """The tables that a second request of the same operation has written too."""
+        if scene.is_other_body:
+            self._race_partners(own)
+            self._donors.append(make_donor(scene))
+            return
         twice = own.sequential((0, 1))
         self._check_copy(twice)
+        if not scene.observed.writes:
+            self._inject_faults(own)
+            return
         if self._donors and _only_renews_session(twice):
             reason = "it writes only a session, and is answered the same when it is repeated"
             report.skips.add(Skip(reason, scene.observed.request.operation))
@@ -113,10 +135,27 @@ class Racer:
         if warmed := self._race_itself(own, twice):
             self._race_at_limit(warmed)
             self._race_partners(warmed)
+            if self._checks(CLIENTS):
+                self._race_second_clients(warmed)
+            self._inject_faults(warmed)
             self._donors.append(make_donor(scene))
         elif not report.raced:
             reason = "it only creates a row whose race is reported for another operation"
             report.skips.add(Skip(reason, scene.observed.request.operation))
+
+    def _checks(self, name: str) -> bool:
+        """Return whether to make one of the optional checks, all of which need forks of the test."""
+        return name not in self._options.without and self._scene.start_request is None
+
+    @contextmanager
+    def _skipping(self, what: str) -> Iterator[None]:
+        """Return a context for a part of the scene's work, whose failure is listed and ends only that."""
+        try:
+            yield
+        except StaleWorkerError:
+            raise
+        except SceneError as error:
+            self._skip(f"{what}, because {error}")
 
     def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
         """Return the pair of the scene's request and a partner, with the start state of `like` if given."""
@@ -143,7 +182,7 @@ class Racer:
             raise SceneError(
                 f"on the database copy, its status is {response.status} instead of {expected}{cause}"
             )
-        if not record.writes_of(0):
+        if self._scene.observed.writes and not record.writes_of(0):
             raise SceneError("on the copy it writes nothing")
 
     def _race_itself(self, pair: Pair, twice: RunRecord) -> Pair | None:
@@ -212,19 +251,88 @@ class Racer:
         """Race the request against requests of its own test, and then against those of earlier tests."""
         in_test = [[partner] for partner in find_partners_in_test(self._scene)]
         operation = self._scene.observed.request.operation
-        is_first_scene = all(
-            donor.observed.request.operation != operation for donor in self._donors
-        )
-        from_others = list(
-            find_partners_in_other_tests(self._scene, self._donors if is_first_scene else ())
-        )
-        for candidates, attempts in ((in_test, PARTNERS_IN_TEST), (from_others, DONORS_TRIED)):
+        alike = [donor for donor in self._donors if donor.observed.request.operation == operation]
+        donors = (alike if self._checks(CLIENTS) else []) if alike else self._donors
+        from_others = list(find_partners_in_other_tests(self._scene, donors))
+        readers = [[partner] for partner in find_readers(self._scene) if self._checks(CLIENTS)]
+        groups = (in_test, PARTNERS_IN_TEST), (from_others, DONORS_TRIED), (readers, READERS_TRIED)
+        for candidates, attempts in groups[1:2] if self._scene.is_other_body else groups:
             fresh = (ways for ways in candidates if self._pair_key(ways[0]) not in self._paired)
             for _, ways in zip(range(attempts), fresh, strict=False):
                 for partner in ways:
                     if self._race_partner(own, partner):
                         self._paired.add(self._pair_key(ways[0]))
                         break
+            if next(fresh, None) is not None:
+                self._skip("it was raced only against the likeliest of its related requests")
+
+    def _race_second_clients(self, own: Pair) -> None:
+        """Race the request against itself as other clients send it, if its own copy cannot stand for them."""
+        twice = own.sequential((0, 1))
+        own_writes = twice.writes_of(0)
+        # A lock on one's own row, or a guard on it, holds up a copy but not another client.
+        locks = any(access.statement.locks - access.statement.writes for access in twice.accesses)
+        if _succeeds(twice, 1) and twice.writes_of(1) >= own_writes and not locks:
+            return
+        for kind in kinds_of_client(self._scene, own.start):
+            with self._skipping("it was not raced against a second client"):
+                with self._scene.workers.reusing(False):
+                    start, partner = build_second_client(self._scene, own.start, kind)
+                config = msgspec.structs.replace(own.config, second_client=kind)
+                pair = Pair(self._scene, start, partner, config, self._accepted)
+                if pair.is_symmetric:
+                    continue
+                for index in (1, 0):
+                    record = pair.sequential((index, 1 - index))
+                    if not _succeeds(record, index):
+                        status = record.responses[index].status
+                        raise SceneError(
+                            f"client {index + 1} then got status {status} and no write"
+                        )
+                self._runs_left = max(self._runs_left, self._options.runs // PAIRS_IN_BUDGET)
+                self._search(pair)
+
+    def _inject_faults(self, own: Pair) -> None:
+        """Make the checks that need only the request itself."""
+        runs, request = FaultRuns(own), own.requests[0]
+        trials: list[FaultTrial] = []
+        with self._skipping("it got no faults"):
+            if self._checks(CLIENTS) and request.is_http:
+                trials.append(IncrementTrial(runs, self._reached))
+            if (self._checks(TASKS) or self._checks(FAULTS)) and own.sequential((0, 1)).responses[
+                0
+            ].effect_count:
+                response = runs.sequential((0,)).responses[0]
+                if response.status != self._scene.observed.status:
+                    raise SceneError(
+                        f"its status is {response.status} unless its jobs run inside it"
+                    )
+            if self._checks(TASKS):
+                trials += [EarlyJobTrial(runs), SecondDeliveryTrial(runs)]
+            if self._checks(FAULTS):
+                trials.append(retries := RetryTrial(runs))
+                if not retries.is_complete:
+                    self._skip("only the likeliest of its points of failure were tried")
+            for trial in trials:
+                for fault in trial.plan():
+                    self._try_fault(runs, trial, fault)
+
+    def _try_fault(self, runs: FaultRuns, trial: FaultTrial, fault: Fault) -> None:
+        """Inject a fault. If it shows something new, record it on new workers and report it."""
+        detail, pair = trial.check(fault, trial.run(fault)), runs.pair
+        self._report.faults += 1
+        self._report.faulted.add(pair.requests[0].operation)
+        if detail is None:
+            return
+        race = Race(f"{INVARIANT}/{detail.key}", detail.severity, pair.config.test, b"")
+        if any(known.covers(race) for known in self._reported):
+            return
+        with self._scene.workers.reusing(False):
+            is_proved = detail.severity in (Severity.FAILURE, Severity.POSSIBLE)
+            trace = record_fault(FaultRuns(self._renew(pair)) if is_proved else runs, fault)
+        seen = trace.violation
+        is_same = seen and (seen.fingerprint, seen.severity) == (race.fingerprint, race.severity)
+        self._keep(race, trace if is_same else None, pair.outcomes.commands()[:1])
 
     def _pair_key(self, partner: Partner) -> frozenset[str]:
         """Return what identifies a pair across scenes, so that it is raced only once."""
@@ -234,6 +342,8 @@ class Racer:
             if own.request.method == FUNCTION
             else f"as another user: {bool(partner.credentials)}"
         )
+        if self._scene.is_other_body:
+            scope = f"{own.test} and {other.test}"
         return frozenset((own.request.operation, other.request.operation, scope))
 
     def _race_partner(self, own: Pair, partner: Partner) -> bool:
@@ -243,6 +353,9 @@ class Racer:
         pair = self._pair(partner, own.config, like=own)
         if pair.is_symmetric:
             return True
+        is_reader = not partner.donor.observed.writes
+        if is_reader:
+            self._runs_left = max(self._runs_left, self._options.runs // PAIRS_IN_BUDGET)
         if self._runs_left <= 0:
             self._skip("the budget ended before all partners were tried; raise --demi-races-runs")
             return False
@@ -253,7 +366,13 @@ class Racer:
         except SceneError as error:  # It may need something that this scene does not have.
             self._skip(f"it was not raced against {pair.requests[1].operation}, because {error}")
             return False
-        if not _succeeds(record, 1) or record.responses[1].status != partner.donor.observed.status:
+        if record.responses[1].status != partner.donor.observed.status:
+            return False
+        if is_reader:  # A single query sees the state before or after each commit.
+            written = own.sequential((0, 1)).writes_of(0)
+            if sum(bool(entry.statement.reads & written) for entry in record.accesses_of(1)) < 2:
+                return True
+        elif not _succeeds(record, 1):
             return False
         self._search(pair)
         return True
@@ -281,11 +400,14 @@ class Racer:
             self._report.pairs += 1
             self._report.pair_names.add((pair.requests[0].operation, pair.requests[1].operation))
             self._report.raced.add(self._scene.observed.request.operation)
+        if pair.requests[0].operation == pair.requests[1].operation:
+            self._reached |= pair.sequential((0, 1)).writes_of(1)
         suspects = search.suspects
         serious = [
             entry for entry in suspects if entry.finding.detail.severity is not Severity.NOTE
         ]
-        for suspect in serious or suspects:
+        # A page that shows half of another request's work is too common even for a note.
+        for suspect in (serious or suspects) if pair.partner.donor.observed.writes else serious:
             self._report_race(backend, pair, suspect)
         return {table for suspect in suspects for table in suspect.finding.tables}
 
@@ -307,13 +429,16 @@ class Racer:
         trace = confirm(backend, suspect)
         if trace is None and not backend.is_fresh:
             raise StaleWorkerError
+        self._keep(race, trace, [command for label, command, _ in detail.rows if label == REQUEST])
+
+    def _keep(self, race: Race, trace: Trace | None, commands: list[str]) -> None:
+        """Add a finding to the report with its trace, or list it as unconfirmed if it has none."""
         if trace is None:
-            self._skip(f"{fingerprint} appeared once and did not repeat")
-            if detail.severity.fails():
-                self._report.unconfirmed.add(fingerprint)
+            self._skip(f"{race.fingerprint} appeared once and did not repeat")
+            if Severity(race.severity).fails():
+                self._report.unconfirmed.add(race.fingerprint)
             return
         self._reported.append(race)
-        commands = [command for label, command, _ in detail.rows if label == REQUEST]
         race = msgspec.structs.replace(
             race, trace=encode(_without_requests(trace)), commands=commands
         )
@@ -341,7 +466,9 @@ def _only_renews_session(twice: RunRecord) -> bool:
     A request that is refused when it is repeated, like one that uses up a code, may get in twice.
     """
     written = twice.writes_of(0) | twice.writes_of(1)
-    has_effects = any(response.effects for response in twice.responses.values())
+    has_effects = any(
+        response.effects or response.effect_count for response in twice.responses.values()
+    )
     return all(map(is_session_table, written)) and len({*_statuses(twice)}) == 1 and not has_effects
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
@@ -15,6 +15,8 @@ from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.sqlite import SqliteLink
 from demi.webapp.scenes.messages import (
     DatabaseCall,
+    OutsideEffect,
+    Proceed,
     Response,
     SqliteOutcome,
     SqliteStatement,
@@ -68,6 +70,9 @@ class RacingRequest:
 
     Whenever it is not running, it has a `pending` statement or a `response`.
     """
+
+    on_effect: Callable[[OutsideEffect], Proceed | None]
+    """If the worker reports its effects, this decides on each. None crashes the worker before it."""
 
     def __init__(
         self, scene: Scene, index: int, start: StartWorker, terminal: tuple[int, ...] = ()
@@ -179,12 +184,22 @@ class RacingRequest:
                 link.statement = link.database.describe(sql)
             case SqliteOutcome() as outcome:
                 next(link for link in self._sqlite.values() if link.is_running).finish(outcome)
+            case OutsideEffect() as effect:
+                if (permission := self.on_effect(effect)) is None:
+                    self.response = Response(0)
+                else:
+                    self._channel.send(permission)
             case Response() as response:
                 self.response = response
             case WorkerFailure(reason):
                 raise SceneError(reason)
             case _:
                 raise SceneError("the process of a request has died")
+
+    def crash(self) -> None:
+        """Kill the worker before its pending statement. Its open transactions are rolled back."""
+        self.response, self.pending = Response(0), None
+        self.stop()
 
     def stop(self) -> None:
         """Give up the worker. When this returns, the databases have released the request's locks."""

@@ -20,6 +20,8 @@ from demi.core.target import Config, Target
 from demi.databases.model import SceneError
 from demi.racing.rules import COMMON_RULES
 from demi.webapp.accepted import load_accepted
+from demi.webapp.scenes.fault_runs import FaultRuns
+from demi.webapp.scenes.fault_world import FaultWorld, fault_invariants, read_fault
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
     TARGET_NAME,
@@ -37,6 +39,7 @@ from demi.webapp.scenes.pair import (
 )
 from demi.webapp.scenes.partners import Donor, Partner, make_donor
 from demi.webapp.scenes.scene import Copies, Scene
+from demi.webapp.scenes.second_client import build_second_client
 from demi.webapp.scenes.world import SceneWorld
 
 DJANGO_RUNNER = "demi.django_runner.RaceRunner"
@@ -62,7 +65,8 @@ class PausedTest:
             wanted.append((config.partner_test, config.partner_request))
         self._process = subprocess.Popen(
             command,
-            env=os.environ | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted])},
+            env=os.environ
+            | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted, config.capture])},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,
             stdout=self._output,
@@ -75,7 +79,7 @@ class PausedTest:
         """Return the recorded pair, or None if the tests end without having sent its requests."""
         config, donors = self._config, []
         while isinstance(offer := self._channel.receive(), SceneOffer):
-            if not offer.snapshots:
+            if offer.problem or not (offer.snapshots or offer.observed.sends):
                 Channel(self._channel.descriptors[0]).close()
                 return None
             scene = Scene(offer, Channel(self._channel.descriptors[0]), self._copies)
@@ -88,13 +92,10 @@ class PausedTest:
                         config.partner_request,
                     ):
                         start = build_start_state(scene, config.warm_tables, config.repeats)
-                        return Pair(
-                            scene,
-                            start,
-                            Partner(donor, config.partner_credentials),
-                            config,
-                            load_accepted(Path.cwd()),
-                        )
+                        partner = Partner(donor, config.partner_credentials)
+                        if config.second_client:
+                            start, partner = build_second_client(scene, start, config.second_client)
+                        return Pair(scene, start, partner, config, load_accepted(Path.cwd()))
                 return None
             donors.append(make_donor(scene))
             scene.close()
@@ -171,7 +172,7 @@ _paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}
 
 def load_pair(settings: Config) -> Pair:
     """Return the pair that the settings of a trace name. Its test is run once for all its worlds."""
-    config = msgspec.convert({**settings, "tables": [], "finding": ""}, PairConfig)
+    config = msgspec.convert({**settings, "tables": [], "finding": "", "fault": ""}, PairConfig)
     if not config.test:
         raise TargetError(
             "this target only replays what the tests of a project have found",
@@ -214,11 +215,16 @@ def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
 
 def _make_world(settings: Config) -> SceneWorld:
     """Load the pair of requests that the settings name, and build its world."""
+    if settings["fault"]:
+        fault = read_fault(settings)
+        return FaultWorld(FaultRuns(load_pair(settings)), fault)
     return load_pair(settings).make_world(settings)
 
 
 def _invariants(settings: Config) -> Sequence[Invariant]:
     """Load the pair of requests that the settings name, and return its invariants."""
+    if settings["fault"]:
+        return fault_invariants(settings)
     return load_pair(settings).invariants(settings)
 
 

@@ -92,12 +92,14 @@ class Scene:
 
     start_request: Callable[..., Any] | None = None
     """Takes the place of `RacingRequest` where requests go to a running server, and not to forks."""
+    is_other_body = False
 
     def __init__(self, offer: SceneOffer, fork: Channel, copies: Copies) -> None:
         """Restore the offered snapshots into database copies, open a proxy port for each server copy, and
         tell the fork where they are.
         """
         self.observed, self.neighbours = offer.observed, offer.neighbours
+        self.is_other_body = offer.is_other_body
         self.runs = 0
         self.workers = Workers(fork)
         self._copies = copies

@@ -11,17 +11,27 @@ from typing import Any
 from demi.confinement.scratch import ScratchFolder
 from demi.databases.sql_parser import load_parser
 from demi.webapp.accepted import load_accepted
+from demi.webapp.baseline import Baseline
 from demi.webapp.outside.rules import load_rules
-from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
+from demi.webapp.scenes.capture import django_hooks, mocks, sqlalchemy_hooks, sqlite_hooks
+from demi.webapp.scenes.capture.changes import affects_all, changed_files
 from demi.webapp.scenes.capture.clients import ClientHooks
+from demi.webapp.scenes.capture.effects import hook_mail
 from demi.webapp.scenes.capture.recorder import Recorder
-from demi.webapp.scenes.capture.tracking import ImportHooks
-from demi.webapp.scenes.messages import REPLAY_VARIABLE, Channel, RaceOptions, SceneReport
+from demi.webapp.scenes.capture.task_queues import QueueHooks
+from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
+from demi.webapp.scenes.messages import (
+    REPLAY_VARIABLE,
+    WITH_EFFECTS,
+    Channel,
+    RaceOptions,
+    SceneReport,
+)
 from demi.webapp.scenes.service import SchedulerProcess
 from demi.webapp.scenes.spool import spooled_races
 
 
-def _install_hooks(recorder: Recorder) -> None:
+def _install_hooks(recorder: Recorder, root: str) -> None:
     """Install the hooks on `sqlite3`, and those on clients and ORMs for when they are imported."""
 
     def hook_redis(module: object) -> None:
@@ -39,6 +49,9 @@ def _install_hooks(recorder: Recorder) -> None:
         "redis.connection": hook_redis,
         "redis.asyncio.connection": hook_redis,
     }
+    if recorder.version >= WITH_EFFECTS:
+        hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module()
+        hooks["django.core.mail.backends.locmem"] = hook_mail
     ImportHooks(hooks).install()
 
 
@@ -52,17 +65,22 @@ class RaceSession:
         self._options = options
         load_rules(Path(options.root))
         load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
+        Baseline.load(Path(options.root))
         self._scheduler: SchedulerProcess | None = None
         self._spool: ScratchFolder | None = None
         replay = os.environ.pop(REPLAY_VARIABLE, "")
         self.is_replay = bool(replay)
         self.recorder = Recorder(options)
         if replay:
-            descriptor, wanted = json.loads(replay)
+            descriptor, wanted, self.recorder.version = json.loads(replay)
             os.set_inheritable(descriptor, False)
             self.recorder.scheduler = Channel(descriptor)
             self.recorder.wanted = [(test, number) for test, number in wanted]
-        _install_hooks(self.recorder)
+        if options.since and not replay:
+            files = changed_files(options.root, options.since)
+            self.recorder.changed_files = None if affects_all(files) else frozenset(files)
+        TRACKER.root = options.root
+        _install_hooks(self.recorder, options.root)
 
     def spool_folder(self) -> str:
         """Return the folder whose races `finish` adds to the report, making it if necessary."""

@@ -72,8 +72,9 @@ class SceneWorld(View):
         self.close()
         self._execution = Execution(self._scene, self._start, self._requests, self._focus)
         self._events, self._enabled = {}, {}
+        self._execution.breakpoint = self.breakpoint
         for index in range(len(REQUEST_NODES)):
-            self._execution.start(index, self.breakpoint)
+            self._execution.start(index)
         return Step((int(Kind.START), -1, 0, 0), sent=self._new_events())
 
     def _new_events(self) -> list[Event]:
@@ -96,6 +97,11 @@ class SceneWorld(View):
     def access_of(self, event: Event) -> Access:
         """Return the statement that an event delivers."""
         return self._events[event][0]
+
+    def call_of(self, event: Event) -> tuple[int, int]:
+        """Return the request of an event, and the number of the `DatabaseCall` that leads to it."""
+        access = self.access_of(event)
+        return access.request, access.call.number
 
     def enabled(self) -> list[Event]:
         """Return the next database access of each request that can proceed."""

@@ -50,6 +50,19 @@ def _classify(filename: str, root: str) -> tuple[Origin, str]:
     return Origin.TEST if _TEST_FILE.search(name) else Origin.APPLICATION, name
 
 
+def is_project_file(filename: str, root: str) -> bool:
+    """Return whether a file belongs to the application or to its tests."""
+    return _classify(filename, root)[0] <= Origin.TEST
+
+
+def project_files_on_stack(root: str) -> Iterator[str]:
+    """Yield the application's files among the callers, as paths from `root`."""
+    for frame in current_stack():
+        origin, name = _classify(frame.f_code.co_filename, root)
+        if origin is Origin.APPLICATION:
+            yield name
+
+
 def current_stack() -> Iterator[FrameType]:
     """Yield the calling frames from the innermost, also across the greenlet of an async ORM call."""
     frame: FrameType | None = sys._getframe(1)

@@ -7,18 +7,23 @@ import copy
 import io
 import json
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
+from demi.webapp.scenes.capture.django_hooks import authenticated_user
 from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.procedures import MalformedDocumentError, find_procedure, status_of
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import TRACKER
-from demi.webapp.scenes.capture.worker import Answer
-from demi.webapp.scenes.messages import Request
+from demi.webapp.scenes.messages import ROUTES_ONLY, Answer, Observation, Request
 
+ANSWER_BYTES_MAX = 20_000
+"""A longer response is not searched for the ids that later requests of its test use."""
+
+Headers = Sequence[tuple[str, str]]
 _UNPREFIXED_HEADERS = ("CONTENT_TYPE", "CONTENT_LENGTH")
 
 
@@ -67,16 +72,17 @@ class ClientHooks:
                 elif hasattr(handler, "_force_user"):
                     handler._force_user = None if request.forced_user else user
                 response = real(handler, _environ_of(again, environ))
-                body = b"" if response.streaming else response.content
-                return _answer(response.status_code, response.items(), body)
+                return _django_answer(again, response)
 
-            with self._recorder.observing(request, send) as observation:
+            problem = self._name_procedure(request)
+            with self._recorder.observing(request, send, problem) as observation:
                 databases = sys.modules["django.db"].connections.settings.values()
                 observation.atomic_requests = any(
                     entry.get("ATOMIC_REQUESTS") for entry in databases
                 )
                 response = real(handler, environ)
-                observation.status = response.status_code
+                _note_answer(observation, _django_answer(request, response))
+                observation.user = authenticated_user(getattr(response, "wsgi_request", None))
             return response
 
         module.ClientHandler.__call__ = call
@@ -154,6 +160,17 @@ class ClientHooks:
                 request.environ[name] = value
         return request
 
+    def _name_procedure(self, request: Request) -> str:
+        """Add to a request's operation what it calls at its URL. Return why it cannot be raced, if so."""
+        if self._recorder.version == ROUTES_ONLY:
+            return ""
+        try:
+            request.protocol, name = find_procedure(request)
+        except MalformedDocumentError as error:
+            return f"its GraphQL document is malformed: {error}"
+        request.operation += f"#{name}" * bool(name)
+        return ""
+
     def _observe_wsgi(self, app: Any) -> object:
         """Return a WSGI application that reports each request to the recorder and then calls `app`."""
 
@@ -162,16 +179,23 @@ class ClientHooks:
             if not self._recorder.is_listening:
                 return app(environ, start_response)
             request, original = self._read_environ(environ, app), dict(environ)
+            problem, headers = self._name_procedure(request), list[tuple[str, str]]()
             with self._recorder.observing(
-                request, lambda again: _send_wsgi(app, again, original)
+                request, lambda again: _send_wsgi(app, again, original), problem
             ) as seen:
 
-                def note_status(status: str, *rest: Any, **options: object) -> object:
+                def note_status(status: str, fields: Any, *rest: Any, **options: object) -> object:
                     """Record the response status, then call the real `start_response`."""
-                    seen.status = int(status[:3])
-                    return start_response(status, *rest, **options)
+                    seen.status, headers[:] = int(status[:3]), fields
+                    return start_response(status, fields, *rest, **options)
 
-                return app(environ, note_status)
+                chunks = app(environ, note_status)
+                # A response without a length may be a stream, which the test must read by itself.
+                if _is_json(headers) and _header(headers, "content-length"):
+                    chunks = _ReadResponse(chunks)
+                body = b"".join(chunks) if isinstance(chunks, list) else b""
+                _note_answer(seen, _answer(request, seen.status, headers, body))
+                return chunks
 
         return observed
 
@@ -199,6 +223,7 @@ class ClientHooks:
                 b"".join(message.get("body", b"") for message in messages),
             )
             original = {name: copy.copy(value) for name, value in scope.items()}
+            problem, response = self._name_procedure(request), _AsgiResponse()
 
             async def receive_again() -> object:
                 """Return the request's messages that were already read, and then any further ones."""
@@ -207,16 +232,50 @@ class ClientHooks:
             async def note_status(message: dict[str, Any]) -> None:
                 """Record the response status, then send the ASGI message."""
                 seen.status = message.get("status", seen.status)
+                await response.add(message)
                 await send(message)
 
             with self._recorder.observing(
-                request, lambda again: _send_asgi(app, again, original)
+                request, lambda again: _send_asgi(app, again, original), problem
             ) as seen:
                 await app(scope, receive_again, note_status)
+                _note_answer(seen, response.as_answer(request))
                 if "path_params" in scope:
                     request.operation = self._routes.learn(method, path, scope["path_params"])
+                    self._name_procedure(request)
 
         return observed
+
+
+class _ReadResponse(list[bytes]):
+    """The body of a WSGI response that has been read, and that its client still has to close."""
+
+    def __init__(self, chunks: Any) -> None:
+        super().__init__(chunks)
+        self.close = getattr(chunks, "close", lambda: None)
+
+
+class _AsgiResponse:
+    """Collects the status, the headers and the JSON body of an ASGI response."""
+
+    def __init__(self) -> None:
+        self._status, self._body = 500, bytearray()
+        self._headers: list[tuple[str, str]] = []
+
+    async def add(self, message: dict[str, Any]) -> None:
+        """Take a message of the application."""
+        if message["type"] == "http.response.start":
+            self._status = message["status"]
+            fields = message["headers"] = list(message.get("headers", ()))
+            self._headers = [
+                (name.decode("latin-1"), text.decode("latin-1")) for name, text in fields
+            ]
+        elif _is_json(self._headers):
+            self._body.extend(message.get("body", b""))
+
+    def as_answer(self, request: Request) -> Answer:
+        """Return the response so far."""
+        return _answer(request, self._status, self._headers, bytes(self._body))
 
 
 def _is_encodable(text: str) -> bool:
@@ -238,14 +297,40 @@ def _wrap_app(transport: object, observe: Callable[[Any], Any]) -> None:
     setattr(transport, name, handle)
 
 
-def _answer(status: int, headers: Iterable[tuple[str, str]], body: bytes) -> Answer:
-    """Return a response's status and its decoded JSON body, or None for a body that is not JSON."""
-    if any(name.lower() == "content-type" and "json" in value for name, value in headers):
-        with suppress(ValueError):
-            return status, json.loads(
-                body, parse_int=lambda text: int(text) if len(text) < 19 else text
-            )
-    return status, None
+def _header(headers: Headers, name: str) -> str:
+    """Return the value of a response's header, or ""."""
+    return next((str(value) for other, value in headers if other.lower() == name), "")
+
+
+def _is_json(headers: Headers) -> bool:
+    """Return whether a response declares its body as JSON."""
+    return "json" in _header(headers, "content-type")
+
+
+def _answer(request: Request, status: int, headers: Headers, body: bytes) -> Answer:
+    """Return a response with its decoded JSON body, and with the status that this body stands for."""
+    data = None
+    if _is_json(headers):
+        with suppress(ValueError, RecursionError):
+            data = json.loads(body, parse_int=lambda text: int(text) if len(text) < 19 else text)
+    cookies = [value for name, value in headers if name.lower() == "set-cookie"]
+    status = status_of(request.protocol, status, data)
+    return Answer(status, data, _header(headers, "location"), cookies)
+
+
+def _django_answer(request: Request, response: Any) -> Answer:
+    """Convert a response of Django, which keeps its cookies apart from its headers."""
+    cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
+    body = b"" if response.streaming else response.content
+    return _answer(request, response.status_code, [*response.items(), *cookies], body)
+
+
+def _note_answer(observation: Observation, answer: Answer) -> None:
+    """Record the response that a request got in its test."""
+    text = json.dumps(answer.body).encode()
+    observation.status = answer.status
+    observation.location = answer.location if answer.location.isascii() else ""
+    observation.answer = text if len(text) <= ANSWER_BYTES_MAX else b""
 
 
 def _environ_of(request: Request, original: dict[str, object]) -> dict[str, object]:
@@ -298,7 +383,7 @@ def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
     body = b"".join([*chunks, *written])
     if hasattr(chunks, "close"):
         chunks.close()
-    return _answer(*started[-1], body)
+    return _answer(request, *started[-1], body)
 
 
 async def _send_asgi(app: Any, request: Request, original: dict[str, object]) -> Answer:
@@ -313,22 +398,11 @@ async def _send_asgi(app: Any, request: Request, original: dict[str, object]) ->
         "headers": [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers],
     }
     incoming = [{"type": "http.request", "body": request.body}]
-    start: dict[str, Any] = {"status": 500}
-    body = bytearray()
+    response = _AsgiResponse()
 
     async def receive() -> object:
         """Return the request body once, and then wait forever, like a client that stays connected."""
         return incoming.pop() if incoming else await asyncio.Future()
 
-    async def send(message: dict[str, Any]) -> None:
-        """Collect the status, headers and body of the ASGI response."""
-        if message["type"] == "http.response.start":
-            start.update(message)
-        body.extend(message.get("body", b""))
-
-    await app(scope, receive, send)
-    sent = [
-        (name.decode("latin-1"), value.decode("latin-1"))
-        for name, value in start.get("headers", ())
-    ]
-    return _answer(start["status"], sent, bytes(body))
+    await app(scope, receive, response.add)
+    return response.as_answer(request)

@@ -8,8 +8,11 @@ from typing import Any
 from demi.databases.model import MYSQL, POSTGRES, Address, SceneError, Snapshot
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
+from demi.webapp.scenes.messages import RETURNED, Answer
 
 _ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306)}
+_FAILED_TRANSACTION = 3
+"""libpq's PQTRANS_INERROR."""
 _PLACE_OPTIONS: tuple[str, ...] = (
     *("pool", "sslmode", "ssl", "ssl_mode", "unix_socket", "host", "hostaddr", "port"),
 )
@@ -27,7 +30,12 @@ class DjangoSource(Source):
     def snapshot(self) -> Snapshot:
         """Dump the database as the test sees it. Raise SceneError if its transaction has failed."""
         database = self._database
-        if database.needs_rollback:
+        connections = sys.modules["django.db"].connections
+        if primary := database.settings_dict.get("TEST", {}).get("MIRROR"):
+            database = connections[primary]  # A replica does not see the test's open transaction.
+        status = getattr(getattr(database.connection, "info", None), "transaction_status", None)
+        # Django's own flag stays set on the object that some projects put in a replica's place.
+        if database.needs_rollback if status is None else status == _FAILED_TRANSACTION:
             raise SceneError("the transaction of its test has failed")
         is_open = database.connection is not None and not database.autocommit
         return snapshot_server(self.address, database.connection if is_open else None)
@@ -76,6 +84,9 @@ def _set_up_worker(gate: Gate) -> None:
     The request runs in a new thread, for which Django opens new connections by itself.
     """
     wrapper = sys.modules["django.db.backends.base.base"].BaseDatabaseWrapper
+    connections = sys.modules["django.db"].connections
+    for alias in connections:  # A test may have put another connection in a replica's place.
+        connections.settings[alias] = connections[alias].settings_dict
 
     def redirect(database: Any) -> None:
         """Change a connection's settings so that it connects to the proxy of the database copy."""
@@ -108,6 +119,25 @@ def _set_up_worker(gate: Gate) -> None:
         gate.error = gate.error or sys.exception()
 
     sys.modules["django.core.signals"].got_request_exception.connect(note_error, weak=False)
+
+
+def authenticated_user(request: object) -> tuple[str, str, str] | None:
+    """Return the table, the key column and the key of the user whom a request has loaded, if any."""
+    attributes = getattr(request, "__dict__", {})
+    for user in map(attributes.get, ("user", "_cached_user")):
+        # Asking the lazy `request.user` for anything but its type would run a query.
+        meta = getattr(type(user), "_meta", None)
+        if meta is not None and (key := vars(user).get(meta.pk.attname)) is not None:
+            return meta.db_table, meta.pk.column, str(key)
+    return None
+
+
+def log_in(key: str) -> Answer:
+    """In a worker, open a session for a user as `force_login` does, and return its cookie."""
+    client = sys.modules["django.test.client"].Client()
+    model = sys.modules["django.contrib.auth"].get_user_model()
+    client.force_login(model._base_manager.get(pk=key))
+    return Answer(RETURNED, cookies=[cookie.OutputString() for cookie in client.cookies.values()])
 
 
 def _call_before(owner: type, method: str, action: Any) -> None:

@@ -10,14 +10,11 @@ import json
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from demi.webapp.scenes.messages import FUNCTION, Request
+from demi.webapp.scenes.messages import FUNCTION, RETURNED, Answer, Request
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.capture.recorder import Recorder
-    from demi.webapp.scenes.capture.worker import Answer
 
-RETURNED = 200
-"""The status of a function that returns. One that raises gets 500, like a handler."""
 Function = Callable[[], Any]
 
 
@@ -96,6 +93,6 @@ def _sender(functions: Sequence[Function]) -> Callable[[Request], object]:
 def _answer(result: object) -> Answer:
     """Convert a function's result to a status and a JSON body, which is None if it cannot be serialized."""
     try:
-        return RETURNED, json.loads(json.dumps(result))
+        return Answer(RETURNED, json.loads(json.dumps(result)))
     except (TypeError, ValueError):
-        return RETURNED, None
+        return Answer(RETURNED)

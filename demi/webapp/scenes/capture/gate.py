@@ -24,6 +24,7 @@ from demi.webapp.scenes.messages import (
     Channel,
     DatabaseCall,
     Message,
+    OutsideEffect,
     PrepareScene,
     Proceed,
     Response,
@@ -52,6 +53,7 @@ class Gate:
         """Forget what is known about the last request."""
         self._start = start
         self._calls = 0
+        self.reports_effects, self.operation = start.reports_effects, start.request.operation
         self.asks_row_lock = self.has_slept = False
         self.process_lock = ""
         """An in-process lock that cannot be seen on the stack."""
@@ -86,7 +88,10 @@ class Gate:
     def port_of(self, address: Address) -> int:
         """Return the loopback port at which the copy of a database server is."""
         if address.key not in self._scene.ports:
-            self.fail(f"a request uses a {address.engine} database that was not copied")
+            self.fail(
+                f"a request uses the {address.engine} database {address.database!r}, which was not"
+                " copied because the test's own request did not use it"
+            )
         return self._scene.ports[address.key]
 
     def login_of(self, address: Address) -> Login | None:
@@ -110,6 +115,23 @@ class Gate:
         self.asks_row_lock = self.has_slept = False
         if self._calls == self._start.break_at:
             self._open_debugger(frames[0])
+
+    def caller_frames(self) -> list[str]:
+        """Return the application's lines on this thread's stack, if effects are reported."""
+        stack = current_stack() if self.reports_effects else ()
+        return describe_frames(select_frames(stack, self._root), self._root)
+
+    def announce_effect(self, effect: OutsideEffect) -> bool:
+        """If effects are reported, wait until one may happen. Return whether its response is to be lost."""
+        if not self.reports_effects:
+            return False
+        with self._executing:
+            self.announce_call()
+            self.send(replace(effect, call=self._calls))
+            permission = self._channel.receive()
+        if not isinstance(permission, Proceed):
+            os._exit(0)
+        return permission.loses_response
 
     def execute_sqlite(
         self,

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import contextvars
+import os
 import signal
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
 from demi.databases.model import SceneError, Snapshot
+from demi.webapp.scenes.bodies import fields_of
+from demi.webapp.scenes.capture.django_hooks import log_in
 from demi.webapp.scenes.capture.fork import SceneFork
+from demi.webapp.scenes.capture.tasks import run_task
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, is_local
 from demi.webapp.scenes.capture.worker import Sender
 from demi.webapp.scenes.messages import (
+    CLIENTS,
+    FAULTS,
     FUNCTION,
+    LOGIN,
+    TASKS,
+    WITH_EFFECTS,
     Channel,
     Observation,
     RaceOptions,
@@ -27,6 +37,8 @@ from demi.webapp.scenes.messages import (
 
 SCENES_PER_OPERATION = 3
 """An operation is raced again if it writes other tables, or writes them in another way."""
+BODIES_PER_OPERATION = 3
+"""So many sets of fields of an update are raced against each other."""
 FRUITLESS_READS = 4
 FRUITLESS_WRITES = 25
 """After so many scenes that brought nothing new, an operation gets no more until it does something new."""
@@ -44,6 +56,7 @@ class _Scene:
     problem: str = ""
     """Why a database could not be read."""
     imported: list[str] = field(default_factory=list)
+    is_other_body: bool = False
 
 
 class Recorder:
@@ -62,15 +75,30 @@ class Recorder:
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._failed_once: set[str] = set()
         self._fruitless: Counter[str] = Counter()
+        self._bodies: defaultdict[str, set[frozenset[str]]] = defaultdict(set)
+        self._latest_client: Sender | None = None
+        """Sends HTTP requests in the scene of a task, which has no client of its own."""
+        self.version = WITH_EFFECTS
+        self.before_test: Callable[[], None] = lambda: None
+        self.changed_files: Collection[str] | None = None
+        """If given, only the requests that run one of these files, or whose test is in one, are raced."""
+        self._test_file = ""
+
+    @property
+    def takes_tasks(self) -> bool:
+        """Whether tasks count as requests. They keep their numbers even if they are not raced."""
+        return self.version >= WITH_EFFECTS
 
     @property
     def is_listening(self) -> bool:
         """Whether a test is running and no other request is being observed."""
         return bool(self._test) and TRACKER.observation is None and not TRACKER.is_paused
 
-    def begin_test(self, test: str) -> None:
-        """Begin to observe the requests of a test."""
+    def begin_test(self, test: str, file: str) -> None:
+        """Begin to observe the requests of a test, which is defined in `file`."""
         self._test, self._observations = test, []
+        self._test_file = os.path.relpath(file or ".", self._options.root)
+        self.before_test()
 
     def end_test(self, has_passed: bool) -> None:
         """Race the scenes of a test that has passed. Call this before its teardown removes their files."""
@@ -80,14 +108,23 @@ class Recorder:
                 self._offer(scenes.pop(0))
         finally:
             for scene in scenes:
-                self._shapes[scene.observed.request.operation].discard(_shape(scene.observed))
+                self._forget(scene)
                 self._skip(scene.observed, "the test did not pass")
                 scene.fork.close()
+
+    def _forget(self, scene: _Scene) -> None:
+        """Let a later request that behaves like that of a scene get a scene again."""
+        operation = scene.observed.request.operation
+        self._bodies[operation].discard(_updated_fields(scene.observed))
+        if not scene.is_other_body:
+            self._shapes[operation].discard(_shape(scene.observed))
 
     def _wants_scene(self, request: Request) -> bool:
         """Return whether to fork before this request, given how its operation has behaved so far."""
         if self.wanted is not None:
             return (self._test, len(self._observations) + 1) in self.wanted
+        if request.is_task and TASKS in self._options.without:
+            return False
         shapes = self._shapes[request.operation]
         patience = (
             FRUITLESS_READS if request.method in SAFE_METHODS and not shapes else FRUITLESS_WRITES
@@ -118,16 +155,28 @@ class Recorder:
             TRACKER.is_paused = False
 
     @contextmanager
-    def observing(self, request: Request, send: Sender) -> Iterator[Observation]:
-        """Return a context that observes the test's own request. The caller sets the observation's status."""
+    def observing(
+        self, request: Request, send: Sender | None, problem: str = ""
+    ) -> Iterator[Observation]:
+        """Return a context that observes the test's own request. The caller sets the observation's status.
+
+        Args:
+            request: The request.
+            send: Sends it again in a worker. A task needs no such function.
+            problem: Why it cannot be raced, if that is known already.
+        """
         observed = Observation(self._test, len(self._observations) + 1, request)
         if not self.is_listening:  # Another request has begun since the caller asked.
             yield observed
             return
         scene = None
-        if self._wants_scene(request):
-            scene = _Scene(observed, SceneFork(send, self._options.root))
+        if request.is_http:
+            self._latest_client = send
+        if not problem and self._wants_scene(request):
+            sender = partial(_send, send or self._latest_client, contextvars.copy_context())
+            scene = _Scene(observed, SceneFork(sender, self._options.root))
         self._observations.append(observed)
+        TRACKER.files = None if self.changed_files is None else set()
         TRACKER.on_first_use = partial(self._take_snapshot, scene)
         module_count = len(sys.modules)
         TRACKER.observation = observed
@@ -135,11 +184,30 @@ class Recorder:
             yield observed
         finally:
             TRACKER.observation = None
-            if self._should_keep(observed, scene) and scene is not None:
+            if problem:
+                self._refuse(observed, problem)
+            elif self._should_keep(observed, scene) and scene is not None:
                 scene.imported = list(sys.modules)[module_count:]
                 self._scenes.append(scene)
             elif scene is not None:
                 scene.fork.close()
+
+    def _refuse(self, observed: Observation, problem: str) -> None:
+        """List a request that cannot be sent again, and keep it from being a partner."""
+        self.report.requests += 1
+        self.report.database_requests += bool(observed.databases)
+        if observed.is_successful_write:
+            self.report.writing.add(observed.request.operation)
+        if observed.has_effects or observed.request.is_http:
+            self._skip(observed, problem)
+        observed.status = 0
+
+    def _is_unchanged(self) -> bool:
+        """Return whether the finished request is known to have run no changed file."""
+        changed, files = self.changed_files, TRACKER.files
+        if changed is None or not files:
+            return False
+        return self._test_file not in changed and files.isdisjoint(changed)
 
     def _should_keep(self, observed: Observation, scene: _Scene | None) -> bool:
         """Count a finished request, and return whether to race it, which is usually so if it made a new
@@ -152,26 +220,49 @@ class Recorder:
             return True
         shapes, shape = self._shapes[operation], _shape(observed)
         is_explicit = observed.request.method == FUNCTION
-        if observed.is_successful_write:
+        without = self._options.without
+        is_wanted = observed.is_successful_write or (observed.has_effects and FAULTS not in without)
+        if observed.request.is_task and TASKS in without:
+            return False
+        if is_wanted and self._is_unchanged():
+            report.unchanged.add(operation)
+            is_wanted = False
+        elif observed.is_successful_write:
             report.writing.add(operation)
-        if not observed.is_successful_write or (shape in shapes and not is_explicit):
+        bodies, fields = self._bodies[operation], _updated_fields(observed)
+        is_known = shape in shapes and not is_explicit
+        is_other_body = bool(fields) and fields not in bodies and CLIENTS not in without
+        if not is_wanted or (is_known and not is_other_body):
             self._fruitless[operation] += 1
             return False
         if len(shapes) >= SCENES_PER_OPERATION and not is_explicit:
+            reason = f"only its first {SCENES_PER_OPERATION} ways of writing were raced"
+            self._skip(observed, "" if is_known else reason, is_partial=True)
+            return False
+        if is_known and len(bodies) >= BODIES_PER_OPERATION:
+            self._fruitless[operation] += 1
+            reason = (
+                f"only {BODIES_PER_OPERATION} of its sets of fields were raced against each other"
+            )
+            self._skip(observed, reason, is_partial=True)
             return False
         self._fruitless[operation] = 0
         if scene is None:
-            self._skip(observed, "it was seen to write only once, when no scene had been taken")
+            reason = "it wrote in a new way when no scene had been taken, and never again"
+            self._skip(observed, reason)
             return False
         if scene.problem:
             self._skip(observed, scene.problem)
             return False
         shapes.add(shape)
+        bodies.update([fields] if fields else ())
+        scene.is_other_body = is_known
         return True
 
-    def _skip(self, observed: Observation, reason: str) -> None:
-        """Record in the report that a request was not raced, and why."""
-        self.report.skips.add(Skip(reason, observed.request.operation))
+    def _skip(self, observed: Observation, reason: str, is_partial: bool = False) -> None:
+        """Record in the report that a request was not raced, if there is a reason."""
+        if reason:
+            self.report.skips.add(Skip(reason, observed.request.operation, is_partial))
 
     def _offer(self, scene: _Scene) -> None:
         """Send a captured request with its process fork and database snapshots to the scheduler, and wait
@@ -184,6 +275,8 @@ class Recorder:
             [] if scene.problem else scene.snapshots,
             sorted(nearest[1 : MAX_NEIGHBOURS + 1], key=lambda other: other.number),
             scene.imported,
+            scene.is_other_body,
+            scene.problem,
         )
         report = None
         assert self.scheduler is not None
@@ -201,16 +294,38 @@ class Recorder:
         if isinstance(report, SceneReport):
             self.report.add(report)
             operation = observed.request.operation
-            if (
-                not report.raced and operation not in self._failed_once
-            ):  # Another test may do better.
+            is_done = report.raced or report.faulted or scene.is_other_body
+            if not is_done and operation not in self._failed_once:  # Another test may do better.
                 self._failed_once.add(operation)
-                self._shapes[operation].discard(_shape(observed))
+                self._forget(scene)
         else:
             reason = "demi's scheduling process has ended"
             self.report.skips.add(Skip(reason, observed.request.operation, True, is_failure=True))
 
 
 def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
-    """Return the verbs and tables of a request's writes, by which its scenes are told apart."""
-    return frozenset(observed.writes)
+    """Return what a request writes and sends, by which the scenes of its operation are told apart."""
+    return frozenset([*observed.writes, *(("send", name) for name in observed.sends)])
+
+
+def _updated_fields(observed: Observation) -> frozenset[str]:
+    """Return the fields of a request that only updates rows. Two such requests may undo each other."""
+    is_update = observed.request.is_http and {verb for verb, _ in observed.writes} == {"UPDATE"}
+    return frozenset(_field_paths(fields_of(observed.request), 3) if is_update else ())
+
+
+def _field_paths(data: object, depth: int) -> Iterator[str]:
+    """Yield the names in nested dictionaries, down to some depth."""
+    for name, value in data.items() if isinstance(data, dict) and depth else ():
+        yield name
+        yield from (f"{name}.{inner}" for inner in _field_paths(value, depth - 1))
+
+
+def _send(own: Sender | None, context: contextvars.Context, request: Request) -> object:
+    """In a worker, send a request of any kind. `own` sends those of the scene's client or functions."""
+    if request.is_task:
+        return run_task(request, context)
+    if request.method == LOGIN:
+        return log_in(request.path)
+    assert own is not None, "a request is a partner only after it was sent"
+    return own(request)

@@ -120,6 +120,8 @@ def _before_execute(
         source = _sources.get(connection.engine) or SqlalchemySource(connection)
         _sources[connection.engine] = source
         TRACKER.note(source, sql)
+    else:  # An async driver executes it on a thread, whose stack does not show the application.
+        TRACKER.note_files()
     transaction = connection.get_transaction() if TRACKER.gate is None else None
     if transaction is not None and _may_write(sql):
         _writers[connection] = weakref.ref(transaction)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from demi.databases.catalog import Catalog
 from demi.databases.model import POSTGRES, Address, Snapshot
 from demi.databases.statements import Statement, parse_sql
+from demi.webapp.scenes.capture.call_sites import project_files_on_stack
 from demi.webapp.scenes.messages import Observation
 
 if TYPE_CHECKING:
@@ -41,6 +42,9 @@ class Tracker:
     def __init__(self) -> None:
         self.observation: Observation | None = None
         self.gate: Gate | None = None
+        self.files: set[str] | None = None
+        """If they are wanted, the project's files on the stacks of the request's statements and effects."""
+        self.root = "."
         self.is_paused = False
         """demi itself is using a database, or this is a scene's fork."""
         self.worker_setups: list[Callable[[Gate], None]] = []
@@ -61,11 +65,23 @@ class Tracker:
         if source.address.key not in observation.databases:
             observation.databases.append(source.address.key)
             self.on_first_use(source)
+        self.note_files()
         parsed = parse_sql(statement) if isinstance(statement, str) else statement
         if catalog := self.catalogs.get(source.address.key):
             parsed = catalog.resolve(parsed)
         observation.reads |= parsed.reads
         observation.writes |= {(parsed.verb, table) for table in parsed.writes}
+
+    def note_effect(self, name: str) -> None:
+        """Record that a call or a job is about to be sent in the test process."""
+        if not self.is_paused and self.observation is not None:
+            self.observation.sends.add(name)
+            self.note_files()
+
+    def note_files(self) -> None:
+        """Record which of the project's files the observed request is running."""
+        if self.files is not None and self.observation is not None:
+            self.files.update(project_files_on_stack(self.root))
 
 
 TRACKER = Tracker()

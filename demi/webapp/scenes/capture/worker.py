@@ -23,6 +23,7 @@ from demi.webapp.scenes.capture.sqlite_hooks import close_own_connections
 from demi.webapp.scenes.capture.tracking import TRACKER
 from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
+    Answer,
     Channel,
     PrepareScene,
     Request,
@@ -31,8 +32,6 @@ from demi.webapp.scenes.messages import (
 )
 
 MAX_SLEEP_SECONDS = 0.002
-Answer = tuple[int, Any]
-"""A status and a JSON body. Other bodies are not compared."""
 Sender = Callable[[Request], Any]
 """Sends a request inside a worker and returns an `Answer`, or an awaitable of one."""
 
@@ -71,8 +70,10 @@ def run_worker(
     def serve(request: Request) -> None:
         """Run one request, send its response to the scheduler, and start the next if there is one."""
         try:
-            status, body = _answer(gate, send, request)
+            status, body, location, cookies = _answer(gate, send, request)
             response = Response(status, body, *gate.describe_error(status), stub.effects())
+            response.effect_count, response.location = stub.count, location
+            response.cookies = [*cookies]
             if isinstance(following := gate.respond(response, close_own_connections), StartWorker):
                 start_request(following)
         except Exception as error:
@@ -81,7 +82,7 @@ def run_worker(
     try:
         for set_up in TRACKER.worker_setups:
             set_up(gate)
-        stub = WorkerStub(scene.stub_rules)
+        stub = WorkerStub.current = WorkerStub(scene.stub_rules, gate)
         start_request(start)
         hang_up = select.poll()
         hang_up.register(channel.fileno(), select.POLLHUP)
@@ -110,10 +111,10 @@ def _answer(gate: Gate, send: Sender, request: Request) -> Answer:
         for end in TRACKER.request_endings if answer[0] < FIRST_REFUSAL_STATUS else ():
             if inspect.iscoroutine(ending := end()):
                 asyncio.run(ending)
-        return answer[0], answer[1]
+        return Answer(*answer)
     except BaseException as error:
         gate.error = gate.error or error
-        return 500, None
+        return Answer(500)
 
 
 def _revive_thread_pools() -> None:

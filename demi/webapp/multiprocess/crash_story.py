@@ -1,0 +1,81 @@
+"""Tell between which writes a node has crashed, and mark the steps that show this."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from demi.core.events import Kind
+from demi.core.locations import SENT
+from demi.databases.statements import parse_sql
+from demi.history.report_rows import RACE
+from demi.racing.faults import Effect, EffectKind, describe_crash
+from demi.trace.locations import locations_in
+from demi.trace.model import CHOSEN, Entry, Trace
+from demi.webapp.multiprocess.traffic import is_write
+
+
+def _request_until_crash(trace: Trace) -> Sequence[Entry]:
+    """Return the steps from the last request to the crash, or none if nothing has crashed."""
+    entries = trace.entries
+    end = next((n for n, entry in enumerate(entries) if entry.id.startswith("ext:crash")), -1)
+    starts = [n for n, entry in enumerate(entries[: end + 1]) if entry.id.startswith("ext:ask(")]
+    return entries[starts[-1] : end + 1] if starts else ()
+
+
+def _writes_of(node: str, entries: Sequence[Entry]) -> list[Effect]:
+    """Return the writes and commits that a node has sent in some steps."""
+    found = []
+    for entry in entries:
+        message = entry.msg if isinstance(entry.msg, dict) else {"data": entry.msg}
+        if entry.name.peer == node and is_write({**message, "to_server": True}):
+            words, sql = message.get("data"), str(message.get("sql", ""))
+            name = (
+                " ".join(map(str, words[:2])) if isinstance(words, list) else parse_sql(sql).label
+            )
+            stacks = [place.frames for place in locations_in(entry.extra) if place.kind == SENT]
+            own = [frame for stack in stacks[:1] for frame in stack if not frame.external]
+            frames = [f"{frame.file}:{frame.line} {frame.function}" for frame in own]
+            found.append(Effect(EffectKind.COMMIT, name[:80], frames))
+    return found
+
+
+def tell_crash(trace: Trace, node: str, longer: Trace) -> Trace:
+    """Add to the violation of a trace the story of its crash, and let views begin with its request.
+
+    `longer` is the same run with the crash one write later, which shows what the node was about to do.
+    """
+    steps, violation = _request_until_crash(trace), trace.violation
+    if not steps or violation is None or trace.footer is None:
+        return trace
+    done, all_writes = _writes_of(node, steps), _writes_of(node, _request_until_crash(longer))
+    following = next(iter(all_writes[len(done) :]), None)
+    story = (
+        describe_crash(node, done[-1], following)
+        if done
+        else f"{node} crashed before its first write"
+    )
+    sites = [(node, effect.frames, effect.name) for effect in done[-1:]]
+    sites += [(node, following.frames, f"{following.name} (never sent)")] if following else []
+    shared = (
+        set.intersection(*({*frames[:1]} for _, frames, _ in sites)) if len(sites) > 1 else set()
+    )
+    rows = [
+        (RACE, f"{who}: {' < '.join([line for line in frames if line not in shared][:2])}", name)
+        for who, frames, name in sites
+    ]
+    detail = violation.detail
+    detail = replace(detail, text=f"{detail.text.rstrip('.')}: {story}", rows=(*detail.rows, *rows))
+    shown = [
+        entry.id
+        for entry in steps
+        if entry.is_external
+        or (entry.name.kind == Kind.DELIVER and isinstance(entry.msg, dict | list))
+        if entry.name.label not in ("connect", "accepted", "close")
+    ]
+    footer = replace(
+        trace.footer,
+        violation=replace(violation, detail=detail),
+        extra={**trace.footer.extra, CHOSEN: shown},
+    )
+    return replace(trace, footer=footer)
