@@ -7,6 +7,7 @@ therefore sees the same as all later ones.
 
 from __future__ import annotations
 
+import json
 import os
 import py_compile
 import re
@@ -20,8 +21,18 @@ from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process
 
 _BYTECODE = re.compile(r"(/.*-packages/(?:.*/)?)__pycache__/([^/]+)\.(cpython-\d+)\.pyc")
-_COMPILE = "import py_compile as c, sys; c.compile(*sys.argv[1:], doraise=True)"
-_COMPILE_SECONDS = 120
+_COMPILER = """
+import json, py_compile, select, sys
+while select.select([0], [], [], 2)[0]:
+    line = sys.stdin.readline() or sys.exit()
+    try:
+        py_compile.compile(*json.loads(line), doraise=True)
+    except Exception:
+        pass
+    print(flush=True)
+"""
+"""Serves another release of Python for all the imports of a start, and exits when it is idle."""
+_compilers: dict[tuple[int, str], subprocess.Popen[bytes]] = {}
 
 
 def cached_bytecode(node: ProcessNode, process: Process, path: str) -> str | None:
@@ -49,7 +60,23 @@ def _compile(source: str, cached: str, tag: str, process: Process) -> None:
         return
     python = os.readlink(f"/proc/{process.pid}/exe")
     if os.path.basename(python).startswith("python"):  # Not a server that embeds it, such as uWSGI.
-        command = [python, "-I", "-S", "-B", "-c", _COMPILE, source, cached]
-        subprocess.run(command, check=True, capture_output=True, timeout=_COMPILE_SECONDS)
-    else:
+        if not _ask_compiler(python, source, cached):
+            _ask_compiler(python, source, cached)
+    if not os.path.exists(cached):
         raise FileNotFoundError(cached)
+
+
+def _ask_compiler(python: str, source: str, cached: str) -> bool:
+    """Have another Python compile a file. Return False if the one that was running has exited."""
+    key = os.getpid(), python  # A forked worker needs one of its own.
+    if key not in _compilers:
+        command, pipe = [python, "-I", "-S", "-B", "-c", _COMPILER], subprocess.PIPE
+        _compilers[key] = subprocess.Popen(command, 0, None, pipe, pipe, subprocess.DEVNULL)
+    compiler = _compilers[key]
+    assert compiler.stdin is not None and compiler.stdout is not None
+    with suppress(BrokenPipeError):
+        compiler.stdin.write(json.dumps([source, cached]).encode() + b"\n")
+        if compiler.stdout.readline():
+            return True
+    _compilers.pop(key).communicate()
+    return False
