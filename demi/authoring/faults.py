@@ -228,6 +228,28 @@ def stall(node: str, function: str = "", *, seconds: float) -> External:
     return External(Kind.INJECT, _nodes("stall", node), "interrupt", args)
 
 
+def hold(node: str, line: str, *, visit: int = 1, seconds: float = 0) -> External:
+    """Make a thread or goroutine of a compiled program wait before a source line, as `demi test` does.
+
+    The rest of the process continues. The program needs debug information.
+
+    Args:
+        node: The node whose program is held.
+        line: The end of the file's path and the line, as in `raft/log.go:120`.
+        visit: At which visit of the line, counted from this event on.
+        seconds: For how many virtual seconds. With 0, until nothing else can run.
+    """
+    file, _, number = str(line).rpartition(":")
+    example = 'as in demi.hold("n1", "log.go:120", visit=2, seconds=0.5)'
+    if not (file and number.isdecimal() and int(number)):
+        raise _argument_error("hold", "line", "FILE:LINE", line, example)
+    if type(visit) is not int or visit < 1:
+        raise _argument_error("hold", "visit", "a number from 1", visit, example)
+    args = {"file": file, "line": int(number), "visit": visit}
+    args["seconds"] = _check_seconds("hold", seconds, 0)
+    return External(Kind.INJECT, _nodes("hold", node), "hold", args)
+
+
 def _nodes(word: str, *names: object) -> tuple[str, ...]:
     """Return the node names as a tuple. Raises UsageError for an invalid one."""
     for name in names:

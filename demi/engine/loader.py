@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -245,12 +246,15 @@ def _find_application(module: TargetModule) -> tuple[Target, str] | None:
     if module.attribute and contents.applications:
         remedy = f"its application is {module.location}:{contents.applications[0]}"
         raise TargetError(error.what, where=error.where, remedy=remedy)
-    if contents.is_complete and not (module.attribute or source.imports_demi):
-        remedy = (
-            f"name a web application, as in {_find_nearby_application(module)}, or {error.remedy}"
-        )
-        raise TargetError(error.what, where=error.where, remedy=remedy)
-    raise error
+    if module.attribute or source.imports_demi:
+        raise error
+    remedy = error.remedy
+    if contents.is_complete:
+        remedy = f"name a web application, as in {_find_nearby_application(module)}, or {remedy}"
+    if module.location.endswith(".py"):
+        command = f"demi test -- python {shlex.quote(module.location)}"
+        remedy = f"{remedy}; a script needs no target: {command}".removeprefix("; ")
+    raise type(error)(error.what, where=error.where, remedy=remedy)
 
 
 def _find_nearby_application(module: TargetModule) -> str:

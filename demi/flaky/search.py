@@ -33,6 +33,8 @@ _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
 _SURVEY_EVERY = 8
+_HANG_CALLS = 40_000
+"""A test that polls may make this many system calls before a hang is reported."""
 _NO_NETWORK = re.compile(
     r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
@@ -281,13 +283,14 @@ class Search:
             self._world.project,
         )
         best = reduction.reduce(self._visits)
-        limits = self._limits
+        limits, cpu_limit = self._limits, self._cpu_limit
         if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.
             self._limits = msgspec.structs.replace(
-                limits, seconds=5 * limits.seconds, calls=2 * limits.calls
+                limits, seconds=5 * limits.seconds, calls=max(2 * limits.calls, _HANG_CALLS)
             )
+            self._cpu_limit += FIRST_RUN_CPU_SECONDS
         recorded = self._run(best.schedule, records=True)
-        self._limits = limits
+        self._limits, self._cpu_limit = limits, cpu_limit
         if recorded.outcome.is_failure:
             self._keep(recorded, self._result.runs, reduction.is_complete)
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:

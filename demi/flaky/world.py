@@ -45,6 +45,7 @@ WORLD_SEED = 1
 """Every run has this seed, so that all share one start. With an odd one, reads return whole messages."""
 AFTER_THE_END = "the program goes on after its last test"
 _START_SECONDS = 600
+_FOR_EVER_SECONDS = 24 * 3600
 _SHOWN_LINES = 8
 _HARNESS = AGENT_FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
 
@@ -325,8 +326,14 @@ class SuiteWorld(ProcessWorld):
         self._note_obstacles()
         stacks = self.stacks()
         first = next((stack for _, stack in stacks if stack), ())
-        is_ticking = 0 in self._clocks and self._due[0] < self.now + 3600
-        message = "it does not end" if is_ticking else "all its threads wait for ever"
+        message = "all its threads wait for ever"
+        if (
+            self._run is not None
+            and 0 in self._clocks
+            and self._due[0] < self.now + _FOR_EVER_SECONDS
+        ):
+            seconds = min(self._due[0] - self._began, self._run.seconds)
+            message = f"it has not ended after {seconds:.0f} virtual seconds"
         return Outcome(Ending.HANG, "hang", message, innermost_own(first, self.project), (*stacks,))
 
     def _handle_exit(self, node: int) -> None:

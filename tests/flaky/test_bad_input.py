@@ -62,6 +62,14 @@ def test_a_program_without_debug_information_does_not_pass(project: Project) -> 
     assert (answer.code, test["status"], "-g" in test["reason"]) == (5, "untested", True)
 
 
+@pytest.mark.slow
+def test_fuzz_points_here_for_a_script(project: Project) -> None:
+    project.add("repro.py", "print(6 * 7)\n")
+    assert (
+        "demi test -- python repro.py" in project.demi("fuzz", "repro.py").of("error")[0]["remedy"]
+    )
+
+
 NEEDY = """
 import socket, threading, unittest
 

@@ -59,9 +59,9 @@ def _compile(source: str, cached: str, tag: str, process: Process) -> None:
             py_compile.compile(source, cached, doraise=True, optimize=0)
         return
     python = os.readlink(f"/proc/{process.pid}/exe")
-    if os.path.basename(python).startswith("python"):  # Not a server that embeds it, such as uWSGI.
-        if not _ask_compiler(python, source, cached):
-            _ask_compiler(python, source, cached)
+    # Not a server that embeds it, such as uWSGI.
+    if os.path.basename(python).startswith("python") and not _ask_compiler(python, source, cached):
+        _ask_compiler(python, source, cached)
     if not os.path.exists(cached):
         raise FileNotFoundError(cached)
 

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterable
 
 from demi.core.locations import CodePoint
-from demi.interpose.processes.holds.model import TakenHold, Visit
+from demi.interpose.processes.holds.model import Place, TakenHold, Visit
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.holds.requests import send_to_gate
@@ -81,6 +81,10 @@ class ThreadTraps:
         self.plant(addresses[place] for place in self.holds.armed if place in addresses)
         if survey is not None:
             self.plant(at for place, at in addresses.items() if place not in survey.known)
+
+    def visits_of(self, place: Place) -> int:
+        """Return how many visits of a place have been counted."""
+        return self._visits.get(self.program.addresses.get(place, 0), 0)
 
     def owns(self, thread: Thread) -> bool:
         """Return whether a thread has stopped at one of these breakpoints."""
