@@ -228,11 +228,13 @@ class FaultChecker:
         if not 0 <= index < len(once.effects):
             return None
         effect, is_retried = once.effects[index], len(seen.statuses) > 1
+        crash_line = None
         if fault.kind is FaultKind.CRASH:
             earlier = [entry for entry in once.effects[:index] if not _is_bookkeeping(entry)]
             if not earlier or seen.statuses[0]:
                 return None
             story = describe_crash(self._operation, earlier[-1], effect)
+            crash_line = lines_of(earlier[-1].frames, effect.frames)[1]
             condition = "the process dies at that point, and the request is then sent again"
         else:
             story = f"The response to {effect.name}{at(''.join(effect.frames[:1]))} was lost"
@@ -241,7 +243,7 @@ class FaultChecker:
         story += ". After the retry" if is_retried else ". In the end"
         found = [*self._doubled(story, once, seen)]
         if is_retried:
-            found += self._unfinished(story, once, seen, sweep, fault.kind is FaultKind.CRASH)
+            found += self._unfinished(story, once, seen, sweep, crash_line)
         details = (
             self.describe(replace(entry, condition=condition), seen, once) for entry in found
         )
@@ -271,16 +273,19 @@ class FaultChecker:
         once: Attempts,
         seen: Attempts,
         sweep: Callable[[], Sweep],
-        has_crashed: bool,
+        crash_line: str | None,
     ) -> Iterator[FaultFinding]:
-        """Yield what the first attempt has begun and the retry has not completed."""
+        """Yield what the first attempt has begun and the retry has not completed.
+
+        `crash_line` is the frame before which it has crashed, or None if it has lost a response.
+        """
         from_once = self.differences(seen.state, (0,))
         from_twice = self.differences(seen.state, (0, 1)) if from_once else []
         # A request that is not idempotent does its work again. Each of the two must then be complete.
         is_repeated = bool(from_once) and not from_twice
         expected = count_sent((self._run((0, 1), PLAIN) if is_repeated else once).effects)
         missing = expected - count_sent(seen.effects)
-        is_half_done = bool(from_once and from_twice) and has_crashed
+        is_half_done = bool(from_once and from_twice) and crash_line is not None
         if not missing and not is_half_done:
             return
         costly = [
@@ -288,7 +293,8 @@ class FaultChecker:
             for entry in (*from_once, *from_twice)
             if entry.field and cost_of_name(entry.field) >= Cost.STOCK
         ]
-        is_stuck = not 0 < seen.statuses[-1] < 400
+        is_refused = not 0 < seen.statuses[-1] < 400
+        is_stuck = is_refused and any(cost_of_name(entry.place) > Cost.DATA for entry in from_once)
         lost = [entry for entry in once.effects if entry.name in missing]
         stored = {table for entry in seen.effects if not entry.request for table in entry.tables}
         # The client has then got a complete second one, and never heard of the first.
@@ -315,10 +321,10 @@ class FaultChecker:
             )
         if is_half_done:
             first = (costly or from_once)[0]
-            refusal = f", which got status {seen.statuses[-1]}," * is_stuck
+            refusal = f", which got status {seen.statuses[-1]}," * is_refused
             is_possible = bool(costly or is_stuck) and not outbox
             yield FaultFinding(
-                f"half done: {self._operation}",
+                f"half done: {first.part}{within(crash_line or '')}",
                 f"{story}{refusal} {first.place} was as after neither one nor two complete requests.{excuse}",
                 Severity.POSSIBLE if is_possible else Severity.NOTE,
                 [*dict.fromkeys([first, *from_once])],

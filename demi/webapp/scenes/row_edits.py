@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import closing
 
 from demi.databases.copies import DatabaseCopy
+from demi.databases.drivers import QueryError
 from demi.databases.model import MYSQL, Row, SceneError, quote_name
 from demi.databases.mysql.copy import MysqlCopy
 from demi.databases.postgres.copy import PostgresCopy
@@ -84,7 +85,10 @@ def _literal(value: object) -> str:
 def _execute(copy: DatabaseCopy, sql: str) -> None:
     """Execute and commit one statement, without waiting for SQLite's lock. Raises SceneError."""
     if isinstance(copy, PostgresCopy | MysqlCopy):
-        copy.query(sql)
+        try:
+            copy.query(sql)
+        except QueryError as error:
+            raise SceneError(f"{copy.address.engine} answered: {error.message}") from None
     elif isinstance(copy, SqliteCopy):
         try:
             with closing(sqlite3.connect(copy.path, timeout=0, isolation_level=None)) as connection:

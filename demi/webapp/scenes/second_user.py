@@ -9,7 +9,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
-from demi.databases.model import Row, statement_name
+from demi.databases.model import Row, SceneError, statement_name
 from demi.webapp.scenes.bodies import rewrite_fields
 from demi.webapp.scenes.messages import Observation, Request
 from demi.webapp.scenes.partners import CREDENTIAL_HEADER
@@ -129,6 +129,8 @@ def add_second_user(scene: Scene, start: StartState, user: User) -> tuple[Row, d
         ):
             for row in (row for row in rows if row.get(column) == user.row[key]):
                 changes = other_values(row)
-                clone_row(copy, table, row, {**changes, column: twin[key]})
-                renamed |= {row[name]: value for name, value in changes.items()}
+                # Another column may be unique too. If the row is needed, a request will say so.
+                with suppress(SceneError):
+                    clone_row(copy, table, row, {**changes, column: twin[key]})
+                    renamed |= {row[name]: value for name, value in changes.items()}
     return twin, renamed

@@ -49,9 +49,9 @@ def test_each_defect_of_the_market_is_found_and_the_costliest_comes_first(tmp_pa
         "wrong state: table prize": "failure",
         "wrong state: outgoing POST pay.invalid": "failure",
         "sent twice: POST pay.invalid/charges": "possible",
-        "half done: POST /transfer": "possible",
-        "half done: POST /prize": "possible",
-        "half done: POST /basket/<key>/checkout": "possible",
+        "half done: table account": "possible",
+        "half done: table prize": "possible",
+        "half done: table stock": "possible",
     }
     assert "POST /graphql: its GraphQL document is malformed" in words(done)
     summary = done.stdout.rpartition("\n\n")[2].splitlines()
