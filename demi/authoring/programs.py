@@ -401,9 +401,9 @@ class _ProcessBuilder(TargetBuilder):
             # Episodes ignore `items`, with which a target may rule out more faults than its system bears.
             has_faults = any(choice.name in self._adapter.faults for choice in profile.choices)
             if has_faults and "items" not in options and self._adapter.is_cluster(servers):
-                profile = replace(
-                    profile, strategy=EPISODES, steps=options.get("steps", EPISODE_STEPS)
-                )
+                profile = replace(profile, strategy=EPISODES)
+        if profile.strategy == EPISODES and profile.has_default_steps:
+            profile = replace(profile, steps=EPISODE_STEPS)
         if self._adapter.announces_setup({**self._settings, **config}):
             wait = Wait(condition=SETUP_COMPLETE, seconds=MAX_SETUP_SECONDS)
             profile = replace(profile, prefix=(wait, *profile.prefix))

@@ -1,12 +1,13 @@
 """Let a run of processes go beyond a step limit that nobody has chosen, until its work is done.
 
 A run that is cut off before its scripts have ended, or before its final reads, cannot show what they
-would report. And an idle server that wakes ten times a second would use up any limit.
+would report, and one that is cut off while a cluster recovers cannot show that it never does.
+And an idle server that wakes ten times a second would use up any limit.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from demi.core.events import FIRST_EXTERNAL, Event, Kind, Program
 from demi.core.target import Profile
@@ -25,8 +26,15 @@ GRANT_STEPS = 25
 class Overtime:
     """An observer of one run, whose `grant` is the `overtime` of `execute`."""
 
-    def __init__(self, world: World, profile: Profile, program: Program, step_limit: int) -> None:
-        self._world = world
+    def __init__(
+        self,
+        world: World,
+        profile: Profile,
+        program: Program,
+        step_limit: int,
+        is_recovering: Callable[[], bool] = bool,
+    ) -> None:
+        self._world, self._is_recovering = world, is_recovering
         self._unread = final_reads_of(profile, program)
         self._readers: set[int] = set()
         self._active_steps_left, self._ticks_left = MAX_LENGTH_FACTOR * step_limit, MAX_SILENT_TICKS
@@ -58,15 +66,18 @@ class Overtime:
         self._reads_at_last_grant = self._reads
         is_unfinished = (
             is_reading
+            or self._is_recovering()
             or any(awaits_response(self._world, node) for node in self._readers)
             or diagnostics_of(self._world).unfinished_programs
         )
         return GRANT_STEPS if is_unfinished else 0
 
 
-def overtime_for(world: World, plan: FuzzPlan, program: Program) -> Overtime | None:
+def overtime_for(
+    world: World, plan: FuzzPlan, program: Program, is_recovering: Callable[[], bool] = bool
+) -> Overtime | None:
     """Return the overtime of a run of processes whose step limit nobody has chosen, or else None."""
     has_processes = supports(world, SupportsSharedClock)
     if plan.profile.has_default_steps and has_processes:
-        return Overtime(world, plan.profile, program, plan.steps)
+        return Overtime(world, plan.profile, program, plan.steps, is_recovering)
     return None

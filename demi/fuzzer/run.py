@@ -482,7 +482,10 @@ def execute_recipe(
     awaits_scripts = ends_with_scripts(subject, plan.profile)
     if awaits_scripts:
         strategy = ScriptAwaiter(strategy, plan.profile.scripts)
-    overtime = overtime_for(subject.world, plan, program)
+    in_episodes = runs_in_episodes(subject, plan, number)  # Only they repair all faults in the end.
+    overtime = overtime_for(
+        subject.world, plan, program, lambda: in_episodes and has_open_obligation(session)
+    )
     watching = _combine_observers(observer, overtime)
     outcome = execute_from_start(
         subject,

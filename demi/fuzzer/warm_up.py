@@ -34,7 +34,7 @@ from demi.core.errors import DemiError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
 from demi.core.exercise import ANY_INPUT
 from demi.core.phase import in_phase
-from demi.core.target import Profile
+from demi.core.target import EPISODES, Profile
 from demi.core.world import Step, World, batched_steps, diagnostics_of, now_of, supports
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import is_hang_check
@@ -125,7 +125,9 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
         start, calls = Start(), 0  # Such a target draws even its first inputs.
     elif stated:
         # A step limit that nobody has chosen is meant for the work, not for the start of a server.
-        is_free = profile.has_default_steps and bool(profile.scripts)
+        is_free = profile.has_default_steps and (
+            bool(profile.scripts) or profile.strategy == EPISODES
+        )
         is_ready = trial.follow(stated, MAX_WARM_UP_STEPS if is_free else profile.steps)
         start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
         # Nothing may disturb scripts before they are ready, so their start is shared however cheap it is.

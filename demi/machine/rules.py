@@ -42,6 +42,8 @@ class Rules:
     """Processes get no TMPDIR."""
     reads_only_sdk_output: bool = False
     """Processes get no ANTITHESIS_OUTPUT_DIR, and an assertion counts only once a line feed follows."""
+    changes_rights_of_placeholders: bool = False
+    """`fchmod` and `fchown` of a socket or pipe go to the kernel, which may refuse them."""
     journals_via: bool = False
     """An input's argument `via` is part of the value of its operation in a client's history."""
     lacks_native_aio: bool = False
@@ -151,6 +153,7 @@ NEWEST = Rules()
 _VERSION_3 = Rules(
     machine=3,
     all_threads_nap=True,
+    changes_rights_of_placeholders=True,
     journals_via=True,
     lacks_native_aio=True,
     lists_no_sockets=True,

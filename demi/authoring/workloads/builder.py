@@ -137,7 +137,7 @@ def replicated_in(
     nodes = {**servers, CLIENT: with_parameters(settings, partial(_make_client, plan, file.parent))}
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
     # Episodes suit any number of servers here, since the client keeps the system busy.
-    options = {"strategy": "episodes", "steps": 3000, **options, "faults": ()}
+    options = {"strategy": "episodes", **options, "faults": ()}
     target = processes_in(file.parent, name, nodes, framing, DEFAULT_TIMERS, options)
     for word, (places, weight) in faults.items():
         among = [*(places or names)]

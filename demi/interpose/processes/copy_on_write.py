@@ -21,6 +21,7 @@ from demi.confinement.shadow import Access, Shadow, is_device
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import (
+    CHANGES_RIGHTS,
     KERNEL,
     NAMES,
     NR,
@@ -93,7 +94,7 @@ _PATHS: dict[str, Sequence[_Path]] = {
 }
 _METADATA = frozenset(NUMBERS[name] for name in seccomp.METADATA_CALLS if name in _PATHS)
 UNCOUNTED = frozenset(NUMBERS[name] for name in _PATHS if name in KERNEL)
-"""The calls that stop without counting toward a turn; except for `READS_LINK`, only with a shadow."""
+"""The calls that stop without counting toward a turn; most of them only with a shadow."""
 
 
 def confined(command: Command, run_folder: str) -> Command:
@@ -127,6 +128,9 @@ def pass_uncounted(thread: Thread) -> int:
     """
     machine, shadow = thread.machine, node_of(thread).shadow
     name, arguments = NAMES[machine.regs[NR]], [machine.regs[register] for register in _REGISTERS]
+    is_simulated = name in CHANGES_RIGHTS and number(arguments[0]) in thread.process.files
+    if is_simulated and not node_of(thread).network.rules.changes_rights_of_placeholders:
+        return machine.answer(0)
     answer: Answer = read_link if name in READS_LINK else _pass
     result = (
         answer(thread, *arguments)

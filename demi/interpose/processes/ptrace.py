@@ -104,6 +104,8 @@ KERNEL = _FILES_AND_MEMORY.split()
 """The calls left to the kernel, because their results depend only on the program's files and memory."""
 READS_LINK = "readlink", "readlinkat"
 """These of them stop nevertheless, since `/proc/self` links to the real process id."""
+CHANGES_RIGHTS = "fchmod", "fchown"
+"""So do these, since the real descriptor of a simulated socket or pipe only reserves its number."""
 _SHARED = "read write close lseek ioctl readv writev dup fcntl"
 BY_DESCRIPTOR = _SHARED.split()
 """The calls that trap only for simulated descriptors and the standard three."""
@@ -148,7 +150,7 @@ def filter_program() -> bytes:
         _bpf(_LOAD, 0),
     ]
     for name in KERNEL:
-        action = _TRACE if name in READS_LINK else _ALLOW
+        action = _TRACE if name in (*READS_LINK, *CHANGES_RIGHTS) else _ALLOW
         made += [_bpf(_EQUAL, NUMBERS[name], 0, 1), _bpf(_RETURN, action)]
     for name in BY_DESCRIPTOR:
         made += [

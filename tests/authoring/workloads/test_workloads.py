@@ -48,6 +48,12 @@ def test_a_planted_defect_is_found(name, defect, fingerprint):
 
 
 @pytest.mark.slow
+def test_a_recovery_is_judged_although_it_outlasts_the_default_step_limit():
+    (found,) = fuzz("chatty", "wedges", runs=1).violations
+    assert found.violation.fingerprint == "available/hang" and found.violation.step > 3000
+
+
+@pytest.mark.slow
 @pytest.mark.sweep_after(len(WORKLOADS))
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("runs", [2, 34])

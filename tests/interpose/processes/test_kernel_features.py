@@ -78,3 +78,12 @@ def test_ss_names_the_process_that_listens() -> None:
     """Galera's state transfer waits until `ss` shows its own rsync at the port."""
     (row,) = [row for row in listed_by("ss -ltnp sport = :47311") if row[0] == "LISTEN"]
     assert row[-1].endswith(",pid=100,fd=3))")
+
+
+def test_the_rights_of_a_socket_can_be_set_before_it_is_bound() -> None:
+    """Open vSwitch does so for its control socket, and gives up if that fails."""
+    script = "import os, socket; s = socket.socket(1); os.fchmod(s.fileno(), 0o700); s.bind('s'); print(1)"
+    with closing(
+        ProcessWorld({"n1": Server([sys.executable, "-S", "-c", script], ends=True)})
+    ) as world:
+        assert output_of(world)[0] == "1"
