@@ -15,22 +15,25 @@ from typing import TypeVar
 _Item = TypeVar("_Item")
 
 
-def deal(name: str, weights: Mapping[_Item, int], index: int) -> tuple[_Item, int]:
+def deal(
+    name: str, weights: Mapping[_Item, int], index: int, *, opens: bool = False
+) -> tuple[_Item, int]:
     """Return the card at an index of a deck, and how often that card was dealt before.
 
-    Decks with different names are independent. The count can be the index into a further deck.
+    Decks with different names are independent. The count can be the index into a further deck. With
+    `opens`, the first card is dealt as early as its share allows in the first pass.
     """
     counts = tuple(weights.values())
     passes, position = divmod(index, sum(counts))
-    which, earlier = _shuffle(name, counts, passes)[position]
+    which, earlier = _shuffle(name, counts, passes, opens and not passes)[position]
     return [*weights][which], passes * counts[which] + earlier
 
 
 @lru_cache(maxsize=64)
-def _shuffle(name: str, counts: tuple[int, ...], passes: int) -> list[tuple[int, int]]:
+def _shuffle(name: str, counts: tuple[int, ...], passes: int, opens: bool) -> list[tuple[int, int]]:
     """Return one pass, as the kind of each card and its rank among those of that kind."""
     unit = Random(f"{name} {passes}").random
-    offsets = [unit() for _ in counts]
+    offsets = [0.99 * bool(which) if opens else unit() for which in range(len(counts))]
     cards = [(which, rank) for which, count in enumerate(counts) for rank in range(count)]
     return sorted(cards, key=lambda card: (card[1] + offsets[card[0]]) / counts[card[0]])
 

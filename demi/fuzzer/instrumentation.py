@@ -171,7 +171,8 @@ def drawn(
 def _deal(plan: FuzzPlan, seed: int, *variants: tactics.Tactic) -> FuzzPlan:
     """Return the plan of a run with the variant that is dealt to its seed."""
     weights = {one.name: one.weight for one in variants if is_allowed(plan, one)}
-    name, turn = deal("variant", weights or {tactics.PLAIN.name: 1}, seed)
+    # The lowest seeds run the target as it is: they are the ones that people try alone.
+    name, turn = deal("variant", weights or {tactics.PLAIN.name: 1}, seed, opens=True)
     return replace(plan, variant=name, turn=turn)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -181,6 +182,7 @@ def test_a_check_in_front_of_a_lock_is_found_though_no_module_is_named(tmp_path:
     subject = Subject(shared.target, {})
     try:
         plan = FuzzPlan(shared.target.profile({"timers": "ordered"}), "mixed")
+        plan = replace(plan, tactics=("plain",))
         found = next(n for n in range(300) if one_run(subject, plan, n).violation)
         small = minimize(subject, record_run(subject, plan, found)).trace
         assert sum(entry.id.startswith("ext:interrupt(client)") for entry in small) == 1
