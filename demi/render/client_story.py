@@ -86,7 +86,7 @@ def _describe(entries: Sequence[Entry], step: int) -> str:
     if word == INTERRUPT and seconds and "function" not in arguments:
         if "turns" in arguments:
             return f"the event loop of {name.node} stalls for {seconds} s"
-        return f"what {name.node} would handle next comes up to {seconds} s late"
+        return f"the next message or thread of {name.node} is held back for up to {seconds} s"
     template = (_ON_LINK if len(name.nodes) == 2 else _AT_NODE).get(word, "")
     sentence = template.format(*name.nodes, seconds=seconds)
     for later, other in enumerate(entries[step:] if sentence and entry.group else (), step + 1):

@@ -177,6 +177,12 @@ class ProcessInspection(ProcessLifecycle):
             ]
         elif _runs_event_loop(thread):
             stacks = [*read_tasks(thread.process).values()]
+        # Of `await call().catch(...)`, the inner promise says all.
+        stacks = [
+            one
+            for one in stacks
+            if not any(one[-1:] == other[-1:] and len(one) == 1 < len(other) for other in stacks)
+        ]
         tasks = [self._locate(WAITING, thread, stack, "a task") for stack in stacks]
         # The deepest stacks are the waits that the others wait for.
         return sorted(tasks, key=lambda task: (-len(task.stack), task.stack)) or [

@@ -670,6 +670,7 @@ class ProcessWorld(ProcessInspection):
         """
         if (
             self._clocks.keys() - {node}
+            or self.starts_later  # The time limit of a script is to come.
             or self._servers[node].ends
             or not self._servers[node].command
         ):
