@@ -26,6 +26,10 @@ def starved_actions(states: Sequence[Iterable[Duty]], taken: Iterable[Duty]) -> 
     return set(states[0]).intersection(*states[1:]).difference(taken)
 
 
+def _has_repair_to_come(view: View) -> bool:
+    return any(not fault.is_final for fault in view.faults)
+
+
 class Past:
     """The states of a run since an obligation became open.
 
@@ -120,6 +124,9 @@ class Obligation(PropertyInvariant):
     is_limit_deferred: bool = False
     """Exceeding the limit is reported by `deferred_verdict` instead of `check`."""
 
+    awaits_repairs: bool = False
+    """Quiescence is no deadlock while a fault is still to be repaired, even if the world cannot tell."""
+
     def with_assumed_limit(self, seconds: float) -> Obligation:
         """Return this obligation with a time limit, unless it has a limit of its own."""
         if self.limit_seconds or self.limit_events:
@@ -145,7 +152,7 @@ class Obligation(PropertyInvariant):
         owed = self.judge.outstanding(view)
         if owed is None:
             return None, None
-        if view.quiescent():
+        if view.quiescent() and not (self.awaits_repairs and _has_repair_to_come(view)):
             moment = view.moment(whole=False)
             if moment is None or not moment.due:
                 return memory, self._verdict(view, owed, DEADLOCK, "nothing more can happen")

@@ -148,7 +148,7 @@ class Roles:
         judge = Property(SCRIPTS_END, "every script ends", partial(_running, [*self.scripts]), "")
         limit = max(one.within for one in self.scripts.values())
         # The state of a process is its whole history, so it never repeats and no loop can be seen.
-        return [Obligation(judge, loops=False, limit_seconds=limit)]
+        return [Obligation(judge, loops=False, limit_seconds=limit, awaits_repairs=True)]
 
 
 def _unready(patterns: Mapping[str, str], view: View) -> str | None:

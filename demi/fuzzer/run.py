@@ -482,7 +482,7 @@ def execute_recipe(
     awaits_scripts = ends_with_scripts(subject, plan.profile)
     if awaits_scripts:
         strategy = ScriptAwaiter(strategy, plan.profile.scripts)
-    in_episodes = runs_in_episodes(subject, plan, number)  # Only they repair all faults in the end.
+    in_episodes = recipe.is_episode  # Only they repair all faults in the end.
     overtime = overtime_for(
         subject.world, plan, program, lambda: in_episodes and has_open_obligation(session)
     )

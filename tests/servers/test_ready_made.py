@@ -66,6 +66,13 @@ def test_a_script_needs_no_invariant(tmp_path: Path, pause: int, status: str, fo
 
 @pytest.mark.slow
 @pytest.mark.needs("redis", "ptrace")
+def test_waiting_for_a_paused_server_is_no_deadlock(tmp_path: Path) -> None:
+    target = target_in(tmp_path, CLIENT + "call(b'PING'); call(b'PING')", "{pause = ['redis']}")
+    assert demi.fuzz(target, seed=1, runs=8, minimize=False).exit_code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.needs("redis", "ptrace")
 @pytest.mark.parametrize(
     ("source", "what"),
     [
