@@ -32,6 +32,9 @@ SITES_MAX = 8
 OPERATION, FAULTY, NORMAL = "operation", "with fault", "without"
 """The labels of a report's rows."""
 _OUTBOX = re.compile(r"outbox|(^|_)(pending|unsent|queued?|deliver(y|ies))(_|$)|eventdelivery")
+_LOCK = re.compile(r"(?<![a-z])(locks?|mutex(es)?)(?![a-z])")
+_CACHE = re.compile(r"^:n:|cache|throttl|rate_?limit")
+"""Tables and Redis keys whose content can be lost. Django's cache keys begin with their version."""
 _NOTIFICATION = re.compile(
     r"hook|notif|slack|message|mail|search|query|verify|validat|event|track|metric|ping|/logs?\b",
     re.I,
@@ -124,17 +127,21 @@ def plan_faults(effects: Sequence[Effect], is_retried: bool = True) -> tuple[lis
     faults = [
         Fault(FaultKind.LOST_RESPONSE, str(n)) for n in [*calls.values()][:LOST_RESPONSES_MAX]
     ]
-    faults += [Fault(FaultKind.CRASH, str(n)) for n in [*beside_outside, *chosen][:CRASHES_MAX]]
+    # A lock that a crash leaves behind expires only with time, which does not pass here.
+    locks = [n for n, effect in enumerate(effects) if any(map(_LOCK.search, effect.tables))]
+    crashes = [n for n in (*beside_outside, *chosen) if not (locks and locks[0] < n <= locks[-1])]
+    faults += [Fault(FaultKind.CRASH, str(n)) for n in crashes[:CRASHES_MAX]]
     return faults, len(faults) == len(calls) + len(beside_outside) + len(between_commits)
 
 
 def _is_excused(difference: Difference) -> bool:
-    """Return whether a difference concerns only sessions or an audit trail."""
-    return find_excuse(difference, Evidence((), True, ()), EXCUSES) is not None
+    """Return whether a difference concerns only sessions, a cache or an audit trail."""
+    has_excuse = find_excuse(difference, Evidence((), True, ()), EXCUSES) is not None
+    return has_excuse or _CACHE.search(difference.table) is not None
 
 
 def _is_bookkeeping(effect: Effect) -> bool:
-    """Return whether an effect commits only sessions or an audit trail."""
+    """Return whether an effect commits only sessions, a cache or an audit trail."""
     changes = [Difference(Grade.STATE, TABLE + table, "") for table in effect.tables]
     return effect.kind is EffectKind.COMMIT and all(map(_is_excused, changes))
 

@@ -31,9 +31,11 @@ URLS = {
     "redis": "redis://localhost:6379/0",
 }
 """Under `demi fuzz` these are servers of demi's own, inside its simulated network."""
+COMMON = "--demi-races-without=faults,clients"
+"""Leaves out the checks that only a test suite gets."""
 RUNNERS = {
-    "pytest": "-m pytest -q --demi-races -W error::UserWarning check_applications.py",
-    "django": "manage.py test --testrunner demi.django_runner.RaceRunner check_applications",
+    "pytest": f"-m pytest -q --demi-races {COMMON} -W error::UserWarning check_applications.py",
+    "django": f"manage.py test --testrunner demi.django_runner.RaceRunner {COMMON} check_applications",
 }
 ALWAYS_INSIDE_DEMI = {
     *("atomic_increment", "unhandled_conflict", "coupon_used_twice"),

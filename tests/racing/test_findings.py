@@ -92,7 +92,7 @@ class Bank:
     def run(self, command):
         variables = {
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-            "PYTEST_ADDOPTS": "-p demi.pytest_plugin -p xdist.plugin",
+            "PYTEST_ADDOPTS": "-p demi.pytest_plugin -p xdist.plugin --demi-races-without faults",
             "PYTHONDONTWRITEBYTECODE": "1",
             "PATHS": self.paths,
         }

@@ -76,7 +76,8 @@ def test_a_payment_that_is_charged_twice_is_found_without_configuration(project,
     done = project.fuzz("-n", 40)
     place = "outgoing mail" if client == "smtplib" else "outgoing POST api.payments.example"
     assert done.code == 1, done.text
-    assert findings(done)[0]["group"].startswith(f"Serial/wrong state: {place} in pay:")
+    failure = next(line for line in findings(done) if line["type"] == "violation")
+    assert failure["group"].startswith(f"Serial/wrong state: {place} in pay:")
 
 
 @pytest.mark.slow

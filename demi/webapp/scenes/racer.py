@@ -315,7 +315,8 @@ class Racer:
                     self._skip("only the likeliest of its points of failure were tried")
             for trial in trials:
                 for fault in trial.plan():
-                    self._try_fault(runs, trial, fault)
+                    with self._skipping(f"one fault ({fault.kind}) was not checked"):
+                        self._try_fault(runs, trial, fault)
 
     def _try_fault(self, runs: FaultRuns, trial: FaultTrial, fault: Fault) -> None:
         """Inject a fault. If it shows something new, record it on new workers and report it."""

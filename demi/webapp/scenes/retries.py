@@ -14,6 +14,7 @@ from demi.webapp.scenes.fault_runs import FaultRuns, FaultyRun, effects_in
 from demi.webapp.scenes.messages import FIRST_REFUSAL_STATUS, TASK, Request
 from demi.webapp.scenes.racing_request import Access
 
+POLLS_MAX = 30
 _NO_ARGUMENTS = b"[[], {}]"
 _LIST_SWEEPERS = Request(TASK, TASK)
 
@@ -59,7 +60,13 @@ class RetryTrial:
         assert worker.response is not None
         has_failed = worker.response.status >= FIRST_REFUSAL_STATUS and self._runs.request.is_http
         if has_failed or not worker.response.status:
-            execution.run_alone(1)
+            execution.start(1)
+            polls = 0
+            while (access := execution.workers[1].pending) is not None:
+                polls += access.call.has_slept
+                if polls > POLLS_MAX:
+                    raise SceneError("its retry waits for a lock that the first attempt has left")
+                execution.proceed(1)
 
     def _sweep(self, fault: Fault) -> Sweep:
         """Repeat a faulty run, and then run the tasks that a schedule may start."""
