@@ -19,6 +19,8 @@ with db() as c:
         CREATE TABLE IF NOT EXISTS orders(id INTEGER PRIMARY KEY, name, data, created);
         CREATE TABLE IF NOT EXISTS lines(id INTEGER PRIMARY KEY, parent REFERENCES orders, note);
         INSERT OR IGNORE INTO counter VALUES (1, 0, 3, NULL)""")
+def put(name):  # A POST would be charged twice after a lost response, which is no race.
+    return urllib.request.Request("https://pay.example/charges", name.encode(), method="PUT")
 @app.get("/orders")
 def orders():
     with gate, db() as c:
@@ -33,7 +35,7 @@ STEPS = [
     'c.execute("DELETE FROM lines WHERE id = (SELECT min(id) FROM lines)")',
     'out["count"] = c.execute("SELECT count(*) FROM orders").fetchone()[0]',
     'out["etag"] = hashlib.sha1(f"{name}{time.time()}".encode()).hexdigest()',
-    'out["charge"] = json.load(urllib.request.urlopen("https://pay.example/charges", name.encode()))["id"]',
+    'out["charge"] = json.load(urllib.request.urlopen(put(name)))["id"]',
     'events.append({"name": name, "at": time.monotonic(), "id": uuid.uuid4()})',
     "totals[name] = totals.get(name, 0) + 0.1",
     'with open("journal.txt", "a") as file: file.write(f"{name} {time.time()}\\n")',
