@@ -31,9 +31,9 @@ QUESTIONS: dict[str, tuple[tuple[str, ...], str]] = {
         ("Reading a trace",),
         "--to html",
     ),
-    "How do I run it in GitHub Actions?": (("pytest and CI",), "(?i)github"),
+    "How do I run it in GitHub Actions?": (("Tests and CI",), "(?i)github"),
     "Does it work with TLS?": (("Protocols and TLS",), "Certificates are really verified"),
-    "Which Python function replays a trace in a test?": (("pytest and CI",), "demi\\.replay"),
+    "Which Python function replays a trace in a test?": (("Tests and CI",), "demi\\.replay"),
 }
 """For each question, the links to follow from the index and a pattern that the page must contain."""
 

@@ -21,12 +21,16 @@ HELP = """Find the order of messages, timers and faults that breaks a distribute
 the failure to the few events that cause it.
 
 \b
-The everyday loop:
-  demi fuzz app.main:app    find a race, and save it as a finding
+Start from what you have:
+  demi races -- COMMAND     a web application with tests
+  demi test -- COMMAND      concurrent code, or a flaky test
+  demi fuzz TARGET          several servers, or a protocol
+
+\b
+Then:
   demi view                 read the latest finding
   demi debug                stop in a debugger where it fails
   demi again                check whether your fix works
-  demi findings             list everything that has been found
 
 No application at hand? Try `demi demo` or `demi init`.
 """
@@ -43,8 +47,8 @@ ENTRY_POINT = ""
 GROUPS = {
     "Find a failure": {
         "races": ("races:races", "Race the requests of your own tests, in any language."),
-        "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
         "test": ("test:test", "Run your own tests under many schedules."),
+        "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
         "explore": ("explore:explore", "Run every order of events within a bound."),
     },
     "Understand it": {

@@ -27,11 +27,13 @@ STOP_SECONDS = 10.0
 """The time that an interrupted command has to end by itself."""
 MAX_MESSAGES = 1_000
 MAX_LINE_BYTES = 1 << 26
-INSTRUCTIONS = """demi finds the order of messages, timers and faults that breaks a distributed system or
-a web application, and reduces it to a short trace. Start with `hunt`, which takes a name from `targets`, a
-Python file, or an application such as app.main:app. The other tools take the number of a finding or the
-path of a trace. Runs are deterministic, so `watch`, `debug` and `what_if` can examine any step afterwards.
-After changing the code, call `again` to check the fix."""
+INSTRUCTIONS = """demi finds the order of requests, messages, timers and faults that breaks a program, and
+reduces it to a short trace. Start from what the project has. For a web application with tests, give `races`
+the command that runs them. For concurrent code or a flaky test, give that command to `test`. For several
+servers or a protocol, call `hunt` with a name from `targets` or a target file; it also takes an application
+without tests, such as app.main:app. The other tools take the number of a finding or the path of a trace.
+Runs are deterministic, so `watch`, `debug` and `what_if` can examine any step afterwards. After changing
+the code, call `again` to check the fix."""
 
 Messages = list[dict[str, Any]]
 """The lines that a command prints with `--json`. The last one is its summary."""
@@ -44,6 +46,12 @@ Step = Annotated[str, Field(description="The number of a step, or its event id."
 Node = Annotated[str, Field(description="The name of a node.")]
 Settings = Annotated[
     dict[str, str] | None, Field(description="Settings of the target, as `targets` lists them.")
+]
+TestCommand = Annotated[
+    Sequence[str],
+    Field(
+        description='The words of the command that runs the tests, as in ["pytest", "tests/api"].'
+    ),
 ]
 
 _running: set[asyncio.subprocess.Process] = set()
@@ -119,6 +127,29 @@ def _options(**options: object) -> list[str]:
 async def targets(context: Context, name: str = "") -> Result:
     """List the known systems under test, or the settings, known bugs and invariants of one."""
     return await _call(context, "targets", name)
+
+
+async def races(context: Context, command: TestCommand) -> Result:
+    """Run a web application's tests, and race their requests. In Python, also inject retries and crashes."""
+    return await _call(context, "races", "--", *command)
+
+
+async def test(
+    context: Context,
+    command: TestCommand,
+    seconds: Annotated[int, Field(description="The time that all tests share.", ge=1)] = 60,
+    seed: Annotated[int | None, Field(description="The same seed gives the same runs.")] = None,
+    servers: Annotated[
+        Sequence[str], Field(description="Servers to start beside the tests, such as redis.")
+    ] = (),
+) -> Result:
+    """Run tests or a script under many schedules, and name the lines that make one fail or hang."""
+    options = [
+        f"--max-time={seconds}s",
+        *_options(seed=seed),
+        *(f"--with={one}" for one in servers),
+    ]
+    return await _call(context, "test", *options, "--", *command)
 
 
 async def hunt(
@@ -240,6 +271,8 @@ _RUNS_ANY_CODE = ToolAnnotations(read_only_hint=False, destructive_hint=True, op
 
 TOOLS: Mapping[Callable[..., Awaitable[CallToolResult]], ToolAnnotations] = {
     targets: _RUNS_TARGET,  # with a name, it imports the target
+    races: _RUNS_ANY_CODE,  # the agent chooses the command
+    test: _RUNS_ANY_CODE,
     hunt: _RUNS_TARGET,
     findings: _READS,
     again: _RUNS_TARGET,

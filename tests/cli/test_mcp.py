@@ -35,7 +35,7 @@ def talk(folder: Path, asked: Asked) -> None:
         async with Client(how) as client:
             await asked(client)
 
-    asyncio.run(asyncio.wait_for(session(), 100))
+    asyncio.run(asyncio.wait_for(session(), 300))
 
 
 @pytest.mark.slow
@@ -71,6 +71,25 @@ def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
 
     talk(demi.folder, ask)
     assert told
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_an_agent_searches_a_projects_own_tests(demi: Demi) -> None:
+    for name in ("seats_app.py", "test_seats_app.py", "test_poller.py"):
+        demi.write(name, (Path(__file__).parents[2] / "examples" / name).read_text("utf-8"))
+
+    async def ask(client: Client) -> None:
+        for tool, file in (("races", "test_seats_app.py"), ("test", "test_poller.py")):
+            given = await client.call_tool(
+                tool, {"command": [sys.executable, "-m", "pytest", file]}
+            )
+            assert given.structured_content is not None and not given.is_error, given
+            *lines, summary = given.structured_content["result"]
+            assert summary["exit"] == 1
+            assert {"violation", "flaky"} & {line["type"] for line in lines}
+
+    talk(demi.folder, ask)
 
 
 def test_ctrl_c_ends_it(demi: Demi) -> None:

@@ -51,12 +51,13 @@ as_transactions = make("as_transactions", transact=lambda host, steps: ask(host,
 never_set_up = make("never_set_up", setup=lambda: 1 / 0, add=add, read=read_all)
 always_failing = make("always_failing", add="sh -c 'echo read-only >&2; exit 3'", read=read_all)
 wrong_shape = make("wrong_shape", add=add, read=lambda: {"values": []})
-chatty = demi.replicated(
-    "chatty",
+without_limit = demi.replicated(
+    "without_limit",
     dict.fromkeys(("n1", "n2", "n3"), server),
     settings={"defect": ""},
     faults=["crash"],
-    period=0.1,
+    period=2,
+    recovery=15,
     add=add,
     read=read_all,
 )

@@ -48,9 +48,10 @@ def test_a_planted_defect_is_found(name, defect, fingerprint):
 
 
 @pytest.mark.slow
-def test_a_recovery_is_judged_although_it_outlasts_the_default_step_limit():
-    (found,) = fuzz("chatty", "wedges", runs=1).violations
-    assert found.violation.fingerprint == "available/hang" and found.violation.step > 3000
+def test_a_recovery_is_judged_although_it_outlasts_the_default_step_limit(monkeypatch):
+    monkeypatch.setattr("demi.authoring.programs.EPISODE_STEPS", 100)
+    (found,) = fuzz("without_limit", "wedges", runs=5).violations
+    assert found.violation.fingerprint == "available/hang" and found.violation.step > 200
 
 
 @pytest.mark.slow
