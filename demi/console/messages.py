@@ -190,7 +190,8 @@ def violation_message(
         lines.append(Line("original", before_text, hang=2))
     if stack:
         data["stack"] = list(stack)
-        lines.append(Line("stack", " < ".join(stack)))
+        if not (cause.lines and violation.detail.key.startswith("exit ")):  # It only shows `exit`.
+            lines.append(Line("stack", " < ".join(stack)))
     if saved:
         lines.append(Line("saved", str(saved), wrap=False))
     if report is not None:

@@ -63,8 +63,7 @@ class ProcessInspection(ProcessLifecycle):
         """
         host = self.kernel.hosts[event[1]]
         # Watching slows a node down, so servers in C are left alone. An input may start any program.
-        is_watched = event[0] >= FIRST_EXTERNAL or self._has_agent(event[1])
-        if is_watched or any(map(runtime_of, host.processes[:2])):
+        if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
             host.on_send = self._note_sender
         self._waits_before = self._waits_with_timeout(event) if self._may_time_out(event) else None
         if event in self._aside:
@@ -82,10 +81,7 @@ class ProcessInspection(ProcessLifecycle):
             if event[1] == socket.out.dst and event not in self._senders
         ]
         if new:
-            sites = (
-                read_sites(thread.process) if self._has_agent(thread.process.host.index) else None
-            )
-            sender = self._locate(SENT, thread, sites.last_write if sites else None)
+            sender = self._locate(SENT, thread)
             self._senders.update(dict.fromkeys(new, sender))
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
@@ -93,12 +89,25 @@ class ProcessInspection(ProcessLifecycle):
         that the step has preempted.
         """
         self.kernel.hosts[step.event[1]].on_send = None
+        self._note_last_write(step)
         aside = self._aside
         preempted = [aside[event] for event in step.preempted if event in aside]
         return [
             *(self._locate(PREEMPTED, thread) for thread in preempted),
             *self._ended_waits(step.event),
         ]
+
+    def _note_last_write(self, step: Step) -> None:
+        """Take the last write of a Node script for the source of the messages of its step.
+
+        A run in which Node was stopped at each write has been seen not to repeat without that.
+        """
+        main = self.kernel.hosts[step.event[1]].main
+        thread = next(iter(main.threads.values()), None) if main and step.sent else None
+        if thread is not None and (sites := self._sites_of(thread)):
+            self._senders.update(
+                dict.fromkeys(step.sent, self._locate(SENT, thread, sites.last_write))
+            )
 
     def _has_agent(self, node: int) -> bool:
         return AGENT_FILE in self._servers[node].files

@@ -80,12 +80,13 @@ Socket.prototype.write = function (...values) {
 
 // Node exits with 13 when nothing is left that could settle a module's `await`. Its memory is gone by the
 // time that demi learns of it, so the place is printed.
-process.on("exit", (code) => {
-  if (code !== 13 && process.exitCode !== 13) return;
+function reportAwaits() {
+  if (process.exitCode !== 13) return;
   const name = ([file, line]) => `${file.split("/node_modules/").pop().replace(process.cwd() + "/", "")}:${line}`;
   const waiting = stacks.filter((stack, number) => words[PENDING + number] > 0 && stack.some(isOwn));
   for (const stack of waiting.slice(-2)) {
     const frames = stack.slice(0, stack.findIndex(isOwn) + 1);
     require("fs").writeSync(2, `an await never ends, at ${frames.map(name).join(" from ")}\n`);
   }
-});
+}
+process.once("beforeExit", () => process.on("exit", reportAwaits)); // after the listener that sets the 13
