@@ -25,7 +25,7 @@ from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.render.turning_points import find_turning_points
 from demi.render.value_story import has_value_story
 from demi.trace.locations import locations_in
-from demi.trace.model import Entry, Trace
+from demi.trace.model import STORY, Entry, Trace
 
 SHOWN_MAX = 40
 """The steps that fit on one screen."""
@@ -171,6 +171,8 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     last = [min(found.step + 1, len(entries))] if found is not None else []
     needed = [*last, *(steps[chosen_id] for chosen_id in chosen if chosen_id in steps)]
+    if trace.footer is not None and trace.footer.extra.get(STORY) == [*chosen]:
+        return Outline(frozenset(needed))
     quiet = _connection_steps(entries).difference(needed)
     if len(entries) <= SHOWN_MAX:
         whole = _fold_repeated_steps(trace)

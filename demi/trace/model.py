@@ -125,6 +125,9 @@ RECORDING = "recording"
 ALSO = "also"
 """The entry key for the changes that an event made to other nodes than its own."""
 
+STORY = "story"
+"""The footer key that repeats the chosen events if they explain the violation by themselves."""
+
 CHOSEN = "chosen"
 """The footer key for the events that made the run fail, if all others follow the default schedule."""
 

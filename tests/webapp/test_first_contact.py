@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from demi.render.outline import outline
 from demi.trace.codec import load
 
 pytestmark = pytest.mark.slow
@@ -139,7 +140,8 @@ def test_a_worker_runs_and_a_crash_between_two_writes_loses_its_job(fault, exit_
         trace = load(next(tmp_path.glob("traces/*.jsonl")))
         story = "api crashed after INCRBY ordered at shop.py:8, before RPUSH jobs at shop.py:9"
         assert story in trace.violation.detail.text
-        assert trace.chosen[0].startswith("ext:ask") and len(trace.chosen) < 10
+        shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
+        assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 10
 
 
 SERVER = """

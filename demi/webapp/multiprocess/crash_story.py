@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.core.events import Kind
 from demi.core.locations import SENT
 from demi.databases.statements import parse_sql
 from demi.history.report_rows import RACE
 from demi.racing.faults import Effect, EffectKind, describe_crash
 from demi.trace.locations import locations_in
-from demi.trace.model import CHOSEN, Entry, Trace
+from demi.trace.model import CHOSEN, STORY, Entry, Trace
 from demi.webapp.multiprocess.traffic import is_write
 
 
@@ -23,12 +22,27 @@ def _request_until_crash(trace: Trace) -> Sequence[Entry]:
     return entries[starts[-1] : end + 1] if starts else ()
 
 
+def _fields(entry: Entry) -> dict[str, object]:
+    """Return the content of a step's message. A Redis command is under `data`."""
+    return entry.msg if isinstance(entry.msg, dict) else {"data": entry.msg}
+
+
+def _is_write(entry: Entry) -> bool:
+    """Return whether a step delivers a write or a commit. A reply of Redis can be a list as well."""
+    fields = _fields(entry)
+    words = fields.get("data")
+    is_command = "sql" in fields or (
+        isinstance(words, list) and str(words[:1]).upper() == str([entry.name.label])
+    )
+    return is_command and is_write({**fields, "to_server": True})
+
+
 def _writes_of(node: str, entries: Sequence[Entry]) -> list[Effect]:
     """Return the writes and commits that a node has sent in some steps."""
     found = []
     for entry in entries:
-        message = entry.msg if isinstance(entry.msg, dict) else {"data": entry.msg}
-        if entry.name.peer == node and is_write({**message, "to_server": True}):
+        if entry.name.peer == node and _is_write(entry):
+            message = _fields(entry)
             words, sql = message.get("data"), str(message.get("sql", ""))
             name = (
                 " ".join(map(str, words[:2])) if isinstance(words, list) else parse_sql(sql).label
@@ -69,13 +83,11 @@ def tell_crash(trace: Trace, node: str, longer: Trace) -> Trace:
     shown = [
         entry.id
         for entry in steps
-        if entry.is_external
-        or (entry.name.kind == Kind.DELIVER and isinstance(entry.msg, dict | list))
-        if entry.name.label not in ("connect", "accepted", "close")
+        if entry.is_external or "method" in _fields(entry) or _is_write(entry)
     ]
     footer = replace(
         trace.footer,
         violation=replace(violation, detail=detail),
-        extra={**trace.footer.extra, CHOSEN: shown},
+        extra={**trace.footer.extra, CHOSEN: shown, STORY: shown},
     )
     return replace(trace, footer=footer)
