@@ -25,6 +25,7 @@ Item = TypeVar("Item")
 COPY_PREFIX = "demi_scene_"
 COPY_NAME = COPY_PREFIX + "[0-9a-f]{16}"
 """Matches the name of a copy on a server, which is also that of its account."""
+DEFINED_DIFFERENTLY = "the copy's catalog gives it another definition"
 
 
 class DatabaseCopy(ABC):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 
 
 class Janitor:
@@ -14,6 +15,7 @@ class Janitor:
         """Fork a detached child that waits for its pipe from this process to close, and then runs
         `action`.
         """
+        self._action = action
         watched, self._held = os.pipe()
         self._pid = os.fork()
         if self._pid:
@@ -21,7 +23,9 @@ class Janitor:
             return
         try:
             os.setsid()  # A signal to the parent's process group must not reach it.
-            signal.signal(signal.SIGINT, signal.SIG_IGN)
+            # It has its parent's name, so `pkill` reaches it too.
+            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+                signal.signal(number, signal.SIG_IGN)
             os.dup2(watched, 0)
             null = os.open(os.devnull, os.O_WRONLY)
             os.dup2(null, 1)
@@ -35,7 +39,10 @@ class Janitor:
     def clean_up(self) -> None:
         """Run the action now and wait for its end."""
         if self._pid:
-            os.write(self._held, b"!")
+            with suppress(BrokenPipeError):
+                os.write(self._held, b"!")
             os.close(self._held)
-            os.waitpid(self._pid, 0)
-            self._pid = 0
+            pid, self._pid = self._pid, 0
+            if os.waitpid(pid, 0)[1]:  # Somebody has killed it.
+                with suppress(Exception):
+                    self._action()

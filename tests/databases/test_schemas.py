@@ -58,6 +58,7 @@ POSTGRES = {
     "tenant_policy": Case(
         policy("using (id = nullif(current_setting('app.tenant', true), '')::int)"),
         before=("set local app.tenant = 1",),
+        expected="a row-level security policy hides rows",
     ),
     "policy_prevents": Case(
         policy("using (true) with check (n >= 4)"),
@@ -192,8 +193,9 @@ def test_postgres_with_passwords_and_sessions_that_serve_several_runs(
 def test_each_driver_can_copy_and_restore(postgres, monkeypatch, driver):
     pytest.importorskip(driver)
     monkeypatch.setitem(drivers.DRIVERS, model.POSTGRES, (driver,))
-    features = "materialized", "tenant_policy", "in_rule", "set_role"
+    features = "materialized", "policy_prevents", "in_rule", "set_role"
     extras = "".join(POSTGRES[name].schema.removeprefix(TABLE) for name in features)
+    extras += "create sequence s; select setval('s', 40, false);"
     postgres.create("drivers", f"{TABLE} create table orders (n int); {extras}", "admin")
     address = model.Address(model.POSTGRES, "drivers", postgres.socket, 5432, "admin")
     with closing(drivers.OwnConnection(address, "drivers")) as own:
@@ -207,6 +209,19 @@ def test_each_driver_can_copy_and_restore(postgres, monkeypatch, driver):
                 "m": [{"id": 1, "n": 5}],
                 "orders": [],
             }
+            assert copy.capture(snapshot, []).counters == {"public.s": 40}
             copy.query("insert into orders values (1)")
             assert copy.changed_tables() == ["orders"]
     assert not postgres.leftovers()
+
+
+def test_an_object_that_the_copy_defines_differently_counts_as_missing(postgres):
+    postgres.create(
+        "defined", f"{TABLE} create view v as select n from {{t}} where n > 1;", "admin"
+    )
+    address = model.Address(model.POSTGRES, "defined", postgres.socket, 5432, "admin")
+    with closing(drivers.OwnConnection(address, "defined")) as own:
+        snapshot = snapshot_postgres(address, own.query, False)
+    snapshot.schema = [text.replace("> 1", "> 2") for text in snapshot.schema]
+    with closing(PostgresCopy(snapshot)) as copy:
+        assert [(entry.kind, entry.name) for entry in copy.missing] == [("view", "public.v")]

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, suppress
 from msgspec.structs import replace
 
 from demi.databases.catalog import Catalog
-from demi.databases.copies import COPY_NAME, ServerCopy, create_all, make_login
+from demi.databases.copies import COPY_NAME, DEFINED_DIFFERENTLY, ServerCopy, create_all, make_login
 from demi.databases.drivers import OwnConnection, QueryError
 from demi.databases.janitor import Janitor
 from demi.databases.model import Address, Login, Query, Row, SceneError, SchemaObject, Snapshot
@@ -23,7 +23,6 @@ from demi.databases.mysql.snapshot import (
     BINARY_TYPE,
     as_text,
     dump_tables,
-    list_objects,
     next_in_sequence,
     quote,
     read_columns,
@@ -39,6 +38,7 @@ _COUNTERS = """
 select table_name, auto_increment from information_schema.tables where table_schema = database()
 """
 RESTORE_MODE = "set sql_mode = 'NO_AUTO_VALUE_ON_ZERO'"
+_CHARACTER_SET = re.compile(r" CHARACTER SET \w+| COLLATE \w+")
 _OWNER_END_SECONDS = 20
 
 
@@ -135,11 +135,19 @@ class MysqlCopy(ServerCopy):
             elif effect := find_outside_effect(entry.definition, databases, is_definition=True):
                 problems[entry] = f"it {effect}; {self._describe_limit()}"
         problems |= create_all([e for e in snapshot.objects if e not in problems], self._create)
-        present = {entry[:2] for entry in list_objects(self._in_copy)}
+        copied = snapshot_mysql(replace(self.address, database=self.name), self._in_copy).objects
+        present = {(entry.kind, entry.name): entry.definition for entry in copied}
         self.missing = [
             replace(entry, problem=problems.get(entry, "the copy's catalog does not list it"))
             for entry in snapshot.objects
             if (entry.kind, entry.name) not in present
+        ]
+        # The server prints the character set of a column only if it has ever been named.
+        self.missing += [
+            replace(entry, problem=DEFINED_DIFFERENTLY)
+            for entry in snapshot.objects
+            if _CHARACTER_SET.sub("", present.get((entry.kind, entry.name), entry.definition))
+            != _CHARACTER_SET.sub("", entry.definition)
         ]
 
     def _create(self, entry: SchemaObject) -> None:

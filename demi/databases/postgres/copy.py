@@ -15,7 +15,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from msgspec.structs import replace
 
 from demi.databases.catalog import Catalog
-from demi.databases.copies import COPY_NAME, ServerCopy, create_all, make_login
+from demi.databases.copies import COPY_NAME, DEFINED_DIFFERENTLY, ServerCopy, create_all, make_login
 from demi.databases.drivers import OwnConnection, QueryError
 from demi.databases.janitor import Janitor
 from demi.databases.model import (
@@ -30,7 +30,7 @@ from demi.databases.model import (
 )
 from demi.databases.postgres.guard import find_outside_effect
 from demi.databases.postgres.schema import RESTORING, SAVED, SCHEMA_VERSION, TABLES, read_objects
-from demi.databases.postgres.snapshot import COUNTERS, aggregate_rows, dump_tables
+from demi.databases.postgres.snapshot import aggregate_rows, dump_tables, read_counters
 
 _ABANDONED_COPIES = f"""
 select name from (
@@ -70,6 +70,10 @@ and not exists (select from pg_roles other where pg_has_role(r.oid, other.oid, '
   or other.oid in (select datdba from pg_database)))
 """
 """Lists the roles that the copy's grants and policies name, and that have no power over the server."""
+_INCIDENTAL = re.compile(
+    r"""::("[^"]*"|[\w.]+)( varying| precision| with(out)? time zone)?(\([\d,]+\))?"""
+    r"""|("[^"]*"|\w+)\.|\bONLY\b|\bAS ("[^"]*"|\w+)"""
+)
 _OWN_NAME = re.compile(r"\b(CURRENT_USER|SESSION_USER|CURRENT_ROLE)\b", re.IGNORECASE)
 
 
@@ -188,7 +192,7 @@ class PostgresCopy(ServerCopy):
 
     def _compare_catalogs(self, original: list[SchemaObject], problems: Mapping[str, str]) -> None:
         """Note in `missing` each object that the copy lacks or has in another form, with the cause."""
-        present = {(entry.kind, entry.name) for entry in read_objects(self.query)}
+        present = {(entry.kind, entry.name): entry for entry in read_objects(self.query)}
         self.catalog = Catalog(original)
         for entry in original:
             if entry.problem:
@@ -199,6 +203,8 @@ class PostgresCopy(ServerCopy):
                 causes = (problem for text, problem in problems.items() if named.match(text))
                 cause = next(causes, "demi does not copy such objects")
                 self.missing.append(replace(entry, problem=cause))
+            elif _essence(entry.definition) != _essence(present[entry.kind, entry.name].definition):
+                self.missing.append(replace(entry, problem=DEFINED_DIFFERENTLY))
         for statement, problem in problems.items():
             if altered := re.match(r'alter table ((?:"[^"]*"|\S)+) (?!add constraint)', statement):
                 name = statement_name(altered[1].replace('"', ""))
@@ -339,13 +345,21 @@ class PostgresCopy(ServerCopy):
         """Return the snapshot `start` with the present sequences and contents of these tables."""
         with self._seeing_all_rows():
             present = dump_tables(self.query, {table: self._quoted[table] for table in tables})
-        return replace(start, tables=start.tables | present, counters=dict(self.query(COUNTERS)))
+        return replace(start, tables=start.tables | present, counters=read_counters(self.query))
 
     def close(self) -> None:
         """Close the connection, and remove the copy and its role."""
         with suppress(SceneError):
             self._connections.close()
         self._janitor.clean_up()
+
+
+def _essence(definition: str) -> list[str]:
+    """Return the words of a definition that stay the same when the server prints it a second time.
+
+    It then moves casts and parentheses, and names a schema only if the search path lacks it.
+    """
+    return re.findall(r"\w+|[<>=!]+", _INCIDENTAL.sub(" ", definition))
 
 
 def _connect_outside(address: Address) -> OwnConnection:

@@ -194,11 +194,18 @@ select type, identity, coalesce(own.relname, proname, parent.relname, '')::text,
     when 'rule' then pg_get_ruledef(objid)
     when 'policy' then (select concat(pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid))
       from pg_policy where oid = objid)
+    when 'index' then pg_get_indexdef(objid) when 'table constraint' then pg_get_constraintdef(objid)
+    when 'table' then (select string_agg(concat_ws(' ', attname, format_type(atttypid, atttypmod),
+      case when attnotnull then 'not null' end), ', ' order by attnum)
+      from pg_attribute where attrelid = objid and attnum > 0 and not attisdropped)
     else case when prokind in ('f', 'p') then pg_get_functiondef(objid) end end, ''),
   case when own.relkind not in ('r', 'm') then ''
     when not has_table_privilege(own.oid, 'select') then 'the role of the tests may not read it'
-    when row_security_active(own.oid) and not pg_has_role(own.relowner, 'usage')
-      then 'a row-level security policy hides rows from the role of the tests, which does not own it'
+    when row_security_active(own.oid) and not coalesce((
+      select bool_or(polpermissive and is_open and polroles = '{{0}}') and bool_and(polpermissive or is_open)
+      from pg_policy, coalesce(pg_get_expr(polqual, polrelid) = 'true', not polpermissive) is_open
+      where polrelid = own.oid and polcmd in ('r', '*')), false)
+      then 'a row-level security policy hides rows from the role of the tests'
     else '' end
 from objects cross join pg_identify_object(classid, objid, 0)
   left join pg_class own on classid = 'pg_class'::regclass and own.oid = objid

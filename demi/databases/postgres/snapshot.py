@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from demi.databases.model import Address, Query, SceneError, SchemaObject, Snapshot
+from demi.databases.model import Address, Query, SchemaObject, Snapshot
 from demi.databases.postgres.schema import SCHEMA_VERSION, TABLES, read_objects, read_statements
 
-COUNTERS = """
-select format('%I.%I', schemaname, sequencename), coalesce(last_value + increment_by, start_value)
+_COUNTERS = """
+select format('%I.%I', schemaname, sequencename), coalesce(last_value + increment_by, start_value),
+  last_value is null and has_sequence_privilege(format('%I.%I', schemaname, sequencename), 'select')
 from pg_sequences where schemaname !~ '^pg_'
 """
 
@@ -31,27 +32,21 @@ def snapshot_postgres(address: Address, query: Query, in_transaction: bool) -> S
                 query(TABLES),
             )
         _, schema, objects, tables = _last_schema[address]
-        for _, quoted, *_, is_forced in tables:
-            if is_forced:
-                _lift_policies(query, quoted)
         rows = dump_tables(query, {table: quoted for table, quoted, *_ in tables})
-        return Snapshot(address, schema, objects, rows, dict(query(COUNTERS)))
+        return Snapshot(address, schema, objects, rows, read_counters(query))
     finally:
         query("rollback to savepoint demi_snapshot" if in_transaction else "rollback")
         if in_transaction:
             query("release savepoint demi_snapshot")
 
 
-def _lift_policies(query: Query, table: str) -> None:
-    """Let the owner of a table see all its rows, until the snapshot is rolled back."""
-    try:
-        query("set local lock_timeout = '1s'")
-        query("set constraints all immediate")  # A table with pending checks cannot be altered.
-        query(f"alter table {table} no force row level security")
-    except Exception as error:  # The connection may be the test's, with errors of its driver.
-        raise SceneError(
-            f"a row-level security policy hides rows of {table}, and another transaction uses that table"
-        ) from error
+def read_counters(query: Query) -> dict[str, int]:
+    """Return the next value of each sequence."""
+    rows = query(_COUNTERS)
+    # The catalog shows no value for a sequence that was set, as by a restore, and not used since.
+    parts = [f"select {n}, last_value from {row[0]}" for n, row in enumerate(rows) if row[2]]
+    unused = {rows[n][0]: value for n, value in query(" union all ".join(parts))} if parts else {}
+    return {name: value for name, value, _ in rows} | unused
 
 
 def dump_tables(query: Query, tables: Mapping[str, str]) -> dict[str, bytes]:
