@@ -108,7 +108,7 @@ def is_trace_argument(argument: object) -> bool:
     return text.isdigit() or ".jsonl" in text or os.path.isfile(text)
 
 
-REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host"})
+REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host", "env"})
 """Settings of a target whose option may be repeated. The values are joined by newlines."""
 
 

@@ -241,7 +241,7 @@ def setting_options(bug: str, assignments: Sequence[str]) -> list[str]:
 
 
 DEPLOYMENT_SETTINGS = frozenset(
-    {"api", "with", "login", "skip", "header", "setup", "worker", "host", "orders", "rules"}
+    {"api", "with", "login", "skip", "header", "setup", "worker", "host", "env", "orders", "rules"}
 )
 """Settings that say how to run a web application. Their defaults are no fix for a finding."""
 

@@ -14,8 +14,8 @@ LOSE = "lose"
 """The key of a request that names the outgoing call whose response is lost."""
 SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": COMMON_RULES}
 """The settings of every web target, with their defaults."""
-WITH, WORKER, SETUP = "with", "worker", "setup"
-OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER)
+WITH, WORKER, SETUP, ENV = "with", "worker", "setup", "env"
+OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER, ENV)
 """Further settings. A configuration has them only if the user gave them."""
 
 RULES = "rules"

@@ -9,6 +9,7 @@ import pytest
 from imitations import like_docker
 
 from demi.core.errors import TargetError
+from demi.trace.codec import load
 from demi.webapp.setup_files import read_sql_file
 
 from .conftest import findings
@@ -137,3 +138,53 @@ def test_a_nul_in_a_setup_file_is_refused_with_its_line(tmp_path):
     with pytest.raises(TargetError) as raised:
         read_sql_file(tmp_path, "seed.sql")
     assert raised.value.where == "--setup seed.sql, line 3"
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(
+    ("kind", "source", "learned"),
+    [
+        pytest.param(
+            "redis",
+            SERVICE.replace('("redis", 6379)', '("127.0.0.1", 6390)')
+            .replace("sys.argv[1]", 'os.environ["SHOP" + "_NAME"]')
+            .replace("import json,", "import os, json,"),
+            "redis://localhost:6390/0",
+            marks=pytest.mark.needs("redis"),
+            id="redis",
+        ),
+        pytest.param(
+            "postgres",
+            COUPONS.replace(
+                '"postgresql://shop@localhost/shop"',
+                'host="localhost", port=5444, user="bo", dbname="mart"',
+            )
+            % 0
+            + "app.run(port=8000)",
+            "postgres://bo@localhost:5444/mart",
+            marks=[pytest.mark.needs("postgres"), pytest.mark.sweep],
+            id="postgres",
+        ),
+    ],
+)
+def test_a_server_answers_where_the_application_dials(project, kind, source, learned):
+    project.write("app.py", source)
+    done = project(
+        "--json",
+        "fuzz",
+        "python app.py",
+        "--with",
+        kind,
+        "--env",
+        "SHOP_NAME",
+        "-n",
+        1,
+        "-j",
+        1,
+        SHOP_NAME="orders",
+    )
+    assert done.code == 1, done.text
+    assert learned in load(project.folder / findings(done)[0]["saved"]).header.config["with"].split(
+        ","
+    )

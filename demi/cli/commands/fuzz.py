@@ -116,6 +116,7 @@ def fuzz(
       --host NAME            Use only this host's requests of a HAR file.
       --worker COMMAND       Run this background worker too; repeatable.
       --with SERVER          Start this database for it, such as postgres.
+      --env NAME             Pass this variable of your shell on; repeatable.
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize

@@ -42,6 +42,7 @@ from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS
 from demi.webapp.exceptions import exception_in_output
+from demi.webapp.multiprocess.addresses import Logins
 from demi.webapp.multiprocess.deployment import SETUP_NODE, STEPS, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
@@ -136,6 +137,8 @@ class ProcessBackend:
         self._wants_checkpoint = True
         self._prepared = PreparedStatements()
         self._missing_servers: set[str] = set()
+        self.logins = Logins()
+        self.refused_ports: set[int] = set()
         self._jobs = JobGate(self._is_job_statement)
         self._listener: Heard | None = None
         self._heard: Heard | None = None
@@ -262,6 +265,10 @@ class ProcessBackend:
     def find_missing_servers(self) -> set[str]:
         """Return the kinds of database server that a program has dialled in vain, judging by the port."""
         ports = {port for _, port in self.world.net.refused}
+        # A program may dial another one of the application before that listens.
+        self.refused_ports |= ports - {
+            port for name in self.deployment.services for port in self.ports(name)
+        }
         ports -= {
             node.port or database_kind(node.kind).port
             for node in self.deployment.databases.values()
@@ -341,6 +348,8 @@ class ProcessBackend:
         """Record a message between two of the deployment's servers, if somebody is listening."""
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
         database, prepared = self.deployment.databases.get(receiver), None
+        if database is not None and sender in self.deployment.servers:
+            self.logins.note(receiver, database.kind, self.world.packet(event).data)
         if database is not None and database.kind == "postgres":
             prepared = self._prepared.read(
                 (sender, event[3] >> LANE_BITS), self.world.packet(event).data

@@ -17,7 +17,7 @@ from demi.core.errors import TargetError, UnknownTargetError
 from demi.core.target import Config, Target
 from demi.interpose.processes.program import split_command
 from demi.servers.installed import installed
-from demi.webapp.config import SETUP, WITH, WORKER, lines_of_setting
+from demi.webapp.config import ENV, SETUP, WITH, WORKER, lines_of_setting
 from demi.webapp.multiprocess.deployment import Deployment, deployment_target, stack_of
 from demi.webapp.multiprocess.environment import detect_environment
 from demi.webapp.multiprocess.project import server_command
@@ -73,18 +73,23 @@ def own_python(folder: Path) -> str:
 def deployments(
     words: Sequence[str], folder: Path, reason: str = ""
 ) -> Callable[[Config], Deployment]:
-    """Return the function that builds the deployment for the settings `with`, `worker` and `setup`."""
+    """Return the function that builds the deployment for the settings `with`, `worker`, `setup` and `env`."""
 
     @cache
-    def build(servers: str, workers: tuple[str, ...], hooks: tuple[str, ...]) -> Deployment:
-        """Build the deployment for these database servers, worker commands and set-up hooks."""
+    def build(
+        servers: str, workers: tuple[str, ...], hooks: tuple[str, ...], passed: tuple[str, ...]
+    ) -> Deployment:
+        """Build the deployment for these database servers, workers, set-up hooks and variables."""
         wanted = [name for name in re.split(r"[,\s]+", servers) if name]
-        found = detect_environment(folder, wanted)
+        found = detect_environment(folder, wanted, passed)
         deployment = stack_of(
             words, folder, found.addresses, found.variables, workers=workers, hooks=hooks
         )
         return replace(deployment, reason=reason, is_guess=found.is_guess)
 
     return lambda config: build(
-        str(config.get(WITH, "")), lines_of_setting(config, WORKER), lines_of_setting(config, SETUP)
+        str(config.get(WITH, "")),
+        lines_of_setting(config, WORKER),
+        lines_of_setting(config, SETUP),
+        lines_of_setting(config, ENV),
     )

@@ -101,12 +101,29 @@ class AppEnvironment:
     """Whether no address was given anywhere, so that the servers follow only from the drivers."""
 
 
-def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
-    """Find the variables and database addresses in a project; `wanted` names servers to add anyway."""
+def detect_environment(
+    folder: Path, wanted: Sequence[str] = (), passed: Sequence[str] = ()
+) -> AppEnvironment:
+    """Find the variables and database addresses in a project.
+
+    Args:
+        folder: The project.
+        wanted: The kinds of server to add anyway, or the URLs at which the application looks for them.
+        passed: Further variables of the shell to pass on. Raises TargetError for one that is not set.
+    """
+    for name in passed:
+        if name not in os.environ:
+            remedy = "set it in your shell, and give --env only its name"
+            raise TargetError(
+                f"the variable {name.partition('=')[0]} is not set", where="--env", remedy=remedy
+            )
+    urls = [entry for entry in wanted if "://" in entry]
+    wanted = [entry.partition("://")[0].partition("+")[0] for entry in wanted]
     text = texts_of(folder)
     names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - OF_SHELLS
     names |= {"PYTHONPATH"}  # without it, a project with a src layout may not be found
     names |= {"DJANGO_SETTINGS_MODULE"}  # Django reads it, so the project need not mention it
+    names |= {*passed}
     around = {name: value for name, value in os.environ.items() if name in names}
     variables = {**_written(folder), **around}
     if NO_SERVERS in wanted:
@@ -122,7 +139,23 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
             address, usual = _usual(kind.name, text)
             variables = {**usual, **variables}
             found.append(address)
+            there.add(kind.name)
+    # The first address of a kind decides its port, and which database is compared.
+    found = [
+        *urls,
+        *(
+            url
+            for url in found
+            if _port_of(url) in map(_port_of, urls) or not _kinds([url]) & _kinds(urls)
+        ),
+    ]
     return AppEnvironment(variables, [*dict.fromkeys(found)], is_guess and bool(found))
+
+
+def _port_of(url: str) -> int:
+    """Return the port of a database's URL, or 0 if it is none."""
+    address = DatabaseAddress.of(url)
+    return address.port or database_kind(address.kind).port if address else 0
 
 
 def _kinds(addresses: Sequence[str]) -> set[str]:

@@ -54,7 +54,7 @@ def describe_withheld(deployment: Deployment) -> str:
         return ""
     return (
         f"{package} may need the variable {' or '.join(withheld)}, which demi does not pass on from"
-        " your shell: put it into .env"
+        f" your shell: put it into .env, or pass --env {withheld[0]}"
     )
 
 

@@ -114,9 +114,19 @@ def _find_migration(words: Sequence[str], folder: Path) -> str:
         upgrade = f"{beside('alembic')} upgrade head"
         # Unlike a server, Alembic finds a project that is not installed only if it is configured to.
         return f'{upgrade} || PYTHONPATH=".:src:$PYTHONPATH" {upgrade}'
-    if (folder / "manage.py").is_file():
+    if _is_django_project(folder):
         return f"{beside('python')} manage.py migrate --noinput"
     return f"{beside('flask')} db upgrade" if (folder / "migrations/alembic.ini").is_file() else ""
+
+
+def _is_django_project(folder: Path) -> bool:
+    """Return whether a folder has Django's `manage.py`. Other frameworks use that name too."""
+    if not (folder / "manage.py").is_file():
+        return False
+    files = [folder / "manage.py", folder / ".env", *folder.glob("*/[wa]sgi.py")]
+    return "DJANGO_SETTINGS_MODULE" in os.environ or any(
+        b"DJANGO_SETTINGS_MODULE" in file.read_bytes() for file in files if file.is_file()
+    )
 
 
 def after_listening(words: Sequence[str], addresses: Sequence[str]) -> list[str]:

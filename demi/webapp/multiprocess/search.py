@@ -10,7 +10,7 @@ import re
 import shlex
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from demi.core.errors import DemiError, TargetError
@@ -32,6 +32,7 @@ from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
 from demi.webapp.config import RULES, WITH
 from demi.webapp.funnel import FunnelRecorder, describe_start
+from demi.webapp.multiprocess.addresses import AddressLearner, kinds_in
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.deployment import Deployment
@@ -80,6 +81,7 @@ class ServiceHunt:
         self._may_add_servers = WITH in target.defaults and config.get(WITH) != NO_SERVERS
         self._guessed: list[str] = []
         """The kinds of server that the project's drivers suggest, as long as it runs without them."""
+        self._addresses = AddressLearner()
         assert target.started is not None  # only deployments are searched here
         if (deployment := target.started(config)).is_guess:
             self._guessed = [node.kind for node in deployment.databases.values()]
@@ -202,8 +204,15 @@ class ServiceHunt:
         It needs those that it has dialled. If it fails without dialling, it may lack the variable with
         an address, so it gets the servers of its drivers.
         """
-        named = set(re.split(r"[,\s]+", str(self._config.get(WITH, "")))) - {"", NO_SERVERS}
-        missing = self._system.find_missing_servers() - named if self._may_add_servers else set()
+        words = re.split(r"[,\s]+", str(self._config.get(WITH, "")))
+        named = [word for word in words if word not in ("", NO_SERVERS)]
+        missing = (
+            self._system.find_missing_servers() - kinds_in(named)
+            if self._may_add_servers
+            else set()
+        )
+        if self._may_add_servers and not missing and self._move_servers(named):
+            return True
         reason = "connects to"
         if has_failed and not missing:
             missing, reason = {*self._guessed}, "does not start as it is, and has a driver for"
@@ -211,9 +220,26 @@ class ServiceHunt:
             return False
         self._guessed = []
         self._system.close()
-        self._build({**self._config, WITH: ",".join(sorted(named | missing))})
+        self._build({**self._config, WITH: ",".join([*named, *sorted(missing)])})
         kinds = ", ".join(sorted(missing))
         self._system.world.notices.add(f"the application {reason} {kinds}, so demi starts its own")
+        return True
+
+    def _move_servers(self, named: Sequence[str]) -> bool:
+        """Build the system anew if a server is not where the application looks. Return whether it was."""
+        system = self._system
+        revised = self._addresses.revise(
+            named, self._deployment.databases, system.logins, system.refused_ports
+        )
+        if revised is None:
+            return False
+        system.close()
+        self._build({**self._config, WITH: ",".join(revised)})
+        if any("://" in entry for entry in revised):
+            text = (
+                f"the application dials another address, so demi tries --with {','.join(revised)}"
+            )
+            self._system.world.notices.add(text)
         return True
 
     def again(self, scenario: Scenario, recorded: Violation | None) -> RecheckResult:
