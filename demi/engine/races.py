@@ -17,6 +17,7 @@ from demi.engine.findings import save_violation
 from demi.engine.hunt_store import current_commit, timestamp
 from demi.engine.project import Project
 from demi.engine.settings import Settings
+from demi.racing.cause import defect_of
 from demi.store import findings
 from demi.store.database import Purpose, begin, open_store
 from demi.trace.codec import digest, loads
@@ -56,9 +57,14 @@ class RaceResult:
 def keep_races(project: Project, settings: Settings, report: SceneReport) -> RaceResult:
     """Save and store every race that the user has not accepted. A failure to do so is only a warning."""
     kept, warnings = [], []
+    shown: dict[object, frozenset[str]] = {}
     for race in report.races:
         trace = loads(race.trace)
         assert trace.violation is not None
+        defect = race.severity, defect_of(trace.violation.detail)
+        if defect in shown and race.tables <= shown[defect]:
+            continue
+        shown[defect] = race.tables
         entry = KeptRace(race, trace, mask_violation(Masker(), trace.violation))
         if trace.violation.severity is not Severity.ACCEPTED:
             # The search has minimized it, which the store recognizes by a parent.

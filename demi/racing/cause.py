@@ -12,7 +12,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from zlib import crc32
 
+from demi.core.invariant import Detail
 from demi.databases.statements import ANY_TABLE, written_tables
+from demi.history.report_rows import RACE
 from demi.history.serial import MEMORY, TABLE, Raised, Statement
 from demi.racing.anomaly import Anomaly, Difference, Grade
 
@@ -335,6 +337,19 @@ def name_frames(frames: Collection[str]) -> str:
         functions.add(definition[2] if definition else function if is_named else file)
         texts.add(lines[-1].strip() if lines else source)
     return f"{'+'.join(sorted(functions))}:{crc32(repr(sorted(texts)).encode()) & 0xFFFF:04x}"
+
+
+def defect_of(detail: Detail) -> object:
+    """Return what two findings share if they are two lines of one function that write one table."""
+    headline, _, digest = detail.key.rpartition(":")
+    name, places = headline.rpartition(" in ")[2], set()
+    for label, left, _ in detail.rows:
+        for frame in left.partition(": ")[2].split(" < ") if label == RACE else ():
+            start = _function_start(_lines_up_to(source_of(frame)))
+            if frame.endswith(f" {name}") and start is not None:
+                places.add((source_of(frame).rpartition(":")[0], start))
+    is_about_table = f": {TABLE}" in headline and re.fullmatch("[0-9a-f]{4}", digest)
+    return (headline, *places) if is_about_table and len(places) == 1 else detail.key
 
 
 def _lines_up_to(source: str) -> list[str]:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 
-from demi.history.serial import MEMORY
+from demi.history.serial import LOG_FILES, MEMORY
 from demi.racing.anomaly import Difference, Grade
 from demi.racing.rules import COMMON_RULES
 
@@ -110,7 +110,9 @@ def _is_bookkeeping(difference: Difference, evidence: Evidence) -> bool:
 
 
 def is_bookkeeping_variable(part: str) -> bool:
-    """Return whether a piece of state is a variable whose name, apart from its module, suggests a cache."""
+    """Return whether a piece of state is a log, or a variable whose own name suggests a cache."""
+    if part == LOG_FILES:
+        return True
     name = part.partition(".")[2]
     return part.startswith(MEMORY) and BOOKKEEPING_VARIABLE.search(name) is not None
 
@@ -125,7 +127,7 @@ EXCUSES = (
     Excuse("session", "only sessions differ, and no status", _is_session, shows_in_reads=True),
     Excuse("cache flag", "the field only tells of a cache", _is_cache_flag),
     Excuse("duration", "the number looks like a measured time", _is_duration, shows_in_reads=True),
-    Excuse("bookkeeping", "the variable is named like a cache, lock or log", _is_bookkeeping),
+    Excuse("bookkeeping", "it is named like a cache, lock or log", _is_bookkeeping),
 )
 
 

@@ -290,6 +290,12 @@ class Prober:
         That shows in memory, files or outgoing calls, in final reads, or in the response to its repetition.
         """
         probe = self.probe(operation)
+        if any(
+            access.changed_rows and _SESSION_TABLE.match(access.table) for access in probe.accesses
+        ):
+            return (
+                True  # A session is no data, but its races are compared, and so count as searched.
+            )
         twice = build_scenario(self.catalog, Pair(operation, operation), probe.variant)
         before = self._run(replace(twice, at_once=())).run
         first = (*twice.first, twice.at_once[0])

@@ -5,13 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
 
-from demi.history.serial import FILES, OUTGOING, TABLE, HttpResult, ServiceRequest, ServiceRun
+from demi.history.serial import (
+    FILES,
+    LOG_FILES,
+    OUTGOING,
+    TABLE,
+    HttpResult,
+    ServiceRequest,
+    ServiceRun,
+)
 from demi.webapp.outside.stub import MAIL, call_of
 
 FILE_TEXT_MAX = 1 << 20
 """Larger files are compared by their digest."""
-_NOT_STATE = ".log", ".pyc", ".lock", ".pid"
-"""Files with these endings are not compared: a log always shows the order of its writers."""
+_BOOKKEEPING = ".log", ".lock", ".pid"
+"""A difference in files with these endings is only a note, since a log rightly tells of a race."""
 
 
 def positions_of(requests: Sequence[ServiceRequest]) -> list[int]:
@@ -54,14 +62,19 @@ def outgoing_calls(run: ServiceRun) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names))
 
 
-def file_results(files: Mapping[str, bytes]) -> list[HttpResult]:
-    """Return the files that a run has written, by path, as one piece of state."""
-    rows = [
-        {"path": path, "content": _file_content(files[path])}
-        for path in sorted(files)
-        if not path.endswith(_NOT_STATE) and ".log." not in path
-    ]
-    return [HttpResult(FILES, 200, rows)] if rows else []
+def file_results(files: Mapping[str, bytes], with_logs: bool = True) -> list[HttpResult]:
+    """Return the files that a run has written as one piece of state, and its logs and locks as another.
+
+    Older traces were graded without the second.
+    """
+    parts: dict[str, list[object]] = {FILES: [], LOG_FILES: []}
+    for path in sorted(files):
+        is_log = path.endswith(_BOOKKEEPING) or ".log." in path
+        if not path.endswith(".pyc") and (with_logs or not is_log):
+            parts[LOG_FILES if is_log else FILES].append(
+                {"path": path, "content": _file_content(files[path])}
+            )
+    return [HttpResult(name, 200, rows) for name, rows in parts.items() if rows]
 
 
 def _file_content(data: bytes) -> object:

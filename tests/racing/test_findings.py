@@ -10,8 +10,12 @@ import sys
 
 import pytest
 
+from demi.core.invariant import Detail
+from demi.history.report_rows import RACE
+from demi.racing.cause import defect_of
 from demi.racing.report import curl_command
 from demi.trace.codec import load
+from demi.webapp.multiprocess.project import with_preparation
 from demi.webapp.scenes.project_settings import find_atomic_requests
 
 BANK = """
@@ -229,3 +233,136 @@ def test_the_settings_that_turn_on_atomic_requests(tmp_path, file, text, place):
     (tmp_path / file).parent.mkdir(parents=True)
     (tmp_path / file).write_text(text)
     assert find_atomic_requests(tmp_path) == place
+
+
+def test_two_lines_of_one_function_are_one_defect(tmp_path):
+    source = tmp_path / "views.py"
+    source.write_text(
+        "def add():\n    create()\n    update()\nclass B:\n  def add():\n    update()\n"
+    )
+
+    def defect(line, digest):
+        rows = ((RACE, f"A: {source}:{line} add", "UPDATE lines SET n = ?"),)
+        return defect_of(Detail((), "", f"wrong state: table lines in add:{digest}", rows=rows))
+
+    assert defect(2, "2f65") == defect(3, "ebc2") != defect(6, "77aa")
+
+
+@pytest.mark.parametrize(
+    ("source", "migrates"), [("import flask", False), ("DJANGO_SETTINGS_MODULE", True)]
+)
+def test_only_the_manage_py_of_django_is_asked_to_migrate(tmp_path, monkeypatch, source, migrates):
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    (tmp_path / "manage.py").write_text(source)
+    assert (with_preparation(["serve"], tmp_path) != ["serve"]) is migrates
+
+
+ONLY_NOTES = """
+import sqlite3
+from flask import Flask
+
+app = Flask(__name__)
+connect = lambda: sqlite3.connect("shop.db", isolation_level=None)
+connect().execute("CREATE TABLE IF NOT EXISTS flask_sessions AS SELECT 0 AS n")
+
+
+class Shelf:
+    cache = None
+
+
+shelves = [Shelf()]
+
+
+@app.post("/visit")
+def visit():
+    db = connect()
+    db.execute("UPDATE flask_sessions SET n = n + 1")
+    [(n,)] = db.execute("SELECT n FROM flask_sessions")
+    %s
+    return {}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "part"),
+    [
+        ("pass", None),
+        ("print(n, file=open('visits.log', 'a', buffering=1))", "files (logs and locks)"),
+        ("shelves[0].cache = (shelves[0].cache or 0) + n", "app.shelves (caches and locks)"),
+    ],
+)
+def test_sessions_logs_and_nested_caches_are_searched_and_give_no_more_than_a_note(
+    tmp_path, line, part
+):
+    pytest.importorskip("flask")
+    (tmp_path / "app.py").write_text(ONLY_NOTES % line)
+    command = [
+        sys.executable,
+        "-m",
+        "demi",
+        "--json",
+        "fuzz",
+        "app:app",
+        "-n",
+        "16",
+        "-j",
+        "1",
+        "--seed",
+        "1",
+        "--no-minimize",
+    ]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=900, check=False
+    )
+    notes = [
+        entry["group"] for entry in map(json.loads, done.stdout.splitlines()) if "group" in entry
+    ]
+    assert done.returncode == 0, done.stdout
+    assert [part in note for note in notes] == [True] * bool(part)
+
+
+FALCON = """
+import falcon.testing
+from bank import execute, query
+
+
+class Account:
+    def on_post(self, request, response, number):
+        execute("UPDATE account SET balance = ?", query("SELECT balance FROM account") - 1)
+
+
+def test_pay():
+    app = falcon.App()
+    app.add_route("/accounts/{number}", Account())
+    assert falcon.testing.TestClient(app).simulate_post("/accounts/main").status_code == 200
+"""
+
+
+@pytest.mark.needs("install")
+def test_the_requests_of_falcons_client_are_raced(tmp_path):
+    install = [
+        "pip",
+        "install",
+        "--quiet",
+        "--python",
+        sys.executable,
+        "--target",
+        "libraries",
+        "falcon",
+    ]
+    subprocess.run([sys.executable, "-m", "uv", *install], cwd=tmp_path, check=True, timeout=900)
+    (tmp_path / "bank.py").write_text(BANK)
+    (tmp_path / "test_bank.py").write_text(FALCON)
+    command = [sys.executable, "-m", "pytest", "--demi-races", "test_bank.py"]
+    done = subprocess.run(
+        command,
+        cwd=tmp_path,
+        env=os.environ | {"PYTHONPATH": "libraries"},
+        timeout=900,
+        check=False,
+    )
+    [trace] = map(load, tmp_path.glob("traces/*.jsonl"))
+    assert done.returncode == 1 and "A: POST /accounts/{number}" in [
+        row[1] for row in trace.violation.detail.rows
+    ]

@@ -98,7 +98,8 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
     api = run.api
     variables, too_large = read_variables(api.modules, run.rules >= COMMON_RULES)
     state += [HttpResult(MEMORY + name, 200, value) for name, value in variables.items()]
-    state += file_results({_relative(path): data for path, data in api.written_files().items()})
+    files = {_relative(path): data for path, data in api.written_files().items()}
+    state += file_results(files, run.rules >= COMMON_RULES)
     state += outgoing_results(run.stub.messages)
     host.loop.notices.add(
         *describe_calls(run.stub.default_destinations, run.stub.used_rules),

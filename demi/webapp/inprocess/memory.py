@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -51,12 +52,17 @@ def read_variables(
         found += _flatten(prefix, {name: value}, own, visited, None)
     for name, value in found:
         try:
-            data = _Copier(own).copy(value)
+            data = (copier := _Copier(own)).copy(value)
         except _TooLargeError:
             too_large.append(name)
         else:
             if data is not _OPAQUE:
                 variables[name] = data
+            if with_bookkeeping and copier.bookkeeping:
+                with suppress(_TooLargeError):  # It could have been no more than a note.
+                    variables[f"{name} (caches and locks)"] = _Copier(own, True).copy(
+                        copier.bookkeeping
+                    )
     return variables, too_large
 
 
@@ -113,8 +119,10 @@ def _attributes(value: object, own: Collection[str]) -> dict[str, object] | None
 class _Copier:
     """Converts one variable to JSON data."""
 
-    def __init__(self, own: Collection[str]) -> None:
-        self._own = own
+    def __init__(self, own: Collection[str], copies_all: bool = False) -> None:
+        self._own, self._copies_all = own, copies_all
+        self.bookkeeping: list[dict[str, object]] = []
+        """The attributes that were left out because they are named like caches and locks."""
         self._count = 0
         self._enclosing: list[int] = []
 
@@ -155,10 +163,13 @@ class _Copier:
             attributes = _attributes(value, self._own)
             if attributes is None:
                 return _OPAQUE
-            pairs = [
-                pair
-                for pair in attributes.items()
-                if not (pair[0].startswith(_INTERNAL) or BOOKKEEPING_VARIABLE.search(pair[0]))
+            kept = {
+                name: item for name, item in attributes.items() if not name.startswith(_INTERNAL)
+            }
+            named = [
+                name for name in kept if BOOKKEEPING_VARIABLE.search(name) and not self._copies_all
             ]
+            self.bookkeeping += [{name: kept.pop(name)} for name in named]
+            pairs = [*kept.items()]
         copied = ((key, self.copy(item)) for key, item in pairs if key is not _OPAQUE)
         return {str(key): item for key, item in copied if item is not _OPAQUE}
