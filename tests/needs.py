@@ -33,6 +33,7 @@ NEEDS: dict[str, Callable[[], str]] = {
     "redis": _program("redis-server"),
     "cc": _program("cc", "gcc"),
     "go": lambda: "" if shutil.which("go") else "Go is not installed",
+    "node": _program("node"),
     "browser": _program("chromium", "chromium-browser", "chrome"),
     "install": lambda: "",  # A package index; only the installation itself can tell.
 }

@@ -23,15 +23,11 @@ def report_command(
     session: CommandSession,
     report: CommandReport,
     given: Mapping[str, object],
+    writes_baseline: bool,
     is_interrupted: bool,
 ) -> int:
     """Save and print the races of a command, and return the exit code. `given` selects the settings."""
-    texts, code = report_races(
-        report,
-        {k: v for k, v in given.items() if k != "baseline"},
-        session.profile,
-        session.verbose,
-    )
+    texts, code = report_races(report, given, session.profile, session.verbose, writes_baseline)
     # No debugger can be opened in such an application.
     texts = [text for text in texts if not text.strip().startswith("demi debug ")]
     lines = (

@@ -54,9 +54,7 @@ def needs(database):
 
 
 def run(folder, url, names, *arguments):
-    # With that file, `demi fuzz` would take the project for Django's and run its migrations.
-    ignored = None if "manage.py" in arguments else shutil.ignore_patterns("manage.py")
-    shutil.copytree(PROJECT, folder, ignore=ignored, dirs_exist_ok=True)
+    shutil.copytree(PROJECT, folder, dirs_exist_ok=True)
     source = f"from applications import build\n\nURL = {url!r}\napp = build(URL, {names!r})\n"
     (folder / "app.py").write_text(source)
     plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "-p demi.pytest_plugin"}
@@ -120,6 +118,30 @@ def test_in_a_test_suite(tmp_path, runner, database):
         found[name] += (grade_of(trace.violation.group),)
     assert found == {name: () if grade == "clean" else (grade,) for name, grade in expected.items()}
     assert done.returncode == 1 and f"{len(expected)} of {len(expected)} writing" in done.stdout
+
+
+@pytest.mark.parametrize(
+    "database",
+    [
+        pytest.param(name, marks=needs(name) + [pytest.mark.sweep] * (name == "mariadb"))
+        for name in DATABASES[1:]
+    ],
+)
+def test_behind_proxies(tmp_path, database):
+    expected = {name: entry.grade for name, entry in TABLE.items() if database in entry.databases}
+    command = "races", "--with", database, "--", sys.executable, "over_http.py"
+    done = run(tmp_path, URLS[database], [*expected], "-m", "demi", "--json", *command)
+    found = dict.fromkeys(expected, ())
+    for trace in map(load, tmp_path.glob("traces/*.jsonl")):
+        name = trace.header.config["test"].partition("/")[2].split()[0]
+        found[name] += (grade_of(trace.violation.group),)
+    assert found == {name: () if grade == "clean" else (grade,) for name, grade in expected.items()}
+    summary = json.loads(done.stdout.splitlines()[-1])
+    assert (summary["exit"], summary["command_exit"], len(summary["raced"])) == (
+        1,
+        0,
+        len(expected),
+    )
 
 
 def check_search(folder, name, database, *arguments):

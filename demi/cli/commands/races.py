@@ -266,6 +266,4 @@ def _run_behind_proxies(
             search.report.notes.append(
                 f"the command was not stored, so its races cannot be replayed: {error}"
             )
-    return report_command(
-        session, search.report, {**settings, "baseline": given["baseline"]}, is_interrupted
-    )
+    return report_command(session, search.report, settings, given["baseline"], is_interrupted)

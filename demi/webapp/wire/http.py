@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from demi.databases.links import wait_readable
+from demi.webapp.scenes.capture.procedures import status_of
 from demi.webapp.scenes.messages import Request
 
 HOLD_BYTES_MAX = 8 << 20
@@ -92,7 +93,7 @@ def encode_request(request: Request) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """A server's response. The status is 0 if there was none."""
+    """A server's response. The status is 0 if there was none, and is that of `status_of` otherwise."""
 
     status: int = 0
     raw: bytes = b""
@@ -123,7 +124,7 @@ class Sending:
                 ConnectionError
             ):  # A server may refuse a request before it has read it all.
                 server.sendall(encode_request(request))
-            reply = _read_reply(server, request.method)
+            reply = _read_reply(server, request)
             if reply.rest is None:
                 server.close()
         self.reply = reply
@@ -137,10 +138,10 @@ class Sending:
             self._server.close()
 
 
-def _read_reply(server: socket.socket, method: str) -> Reply:
+def _read_reply(server: socket.socket, request: Request) -> Reply:
     """Read a response, or as much of it as may be held."""
     reader = RecordingReader(server)
-    response, status = http.client.HTTPResponse(reader, method=method), 0  # type: ignore[arg-type]
+    response, status = http.client.HTTPResponse(reader, method=request.method), 0  # type: ignore[arg-type]
     try:
         response.begin()
         status = response.status
@@ -153,7 +154,8 @@ def _read_reply(server: socket.socket, method: str) -> Reply:
         return Reply(status, bytes(reader.data), rest=server)
     except (OSError, ValueError, http.client.HTTPException):
         return Reply(0, bytes(reader.data))
-    return Reply(status, bytes(reader.data), _decode_json(response.headers, body))
+    data = _decode_json(response.headers, body)
+    return Reply(status_of(request.protocol, status, data), bytes(reader.data), data)
 
 
 def _decode_json(headers: http.client.HTTPMessage, body: bytes) -> Any:

@@ -9,6 +9,7 @@ from urllib.parse import unquote
 
 from demi.databases.copies import ServerCopy
 from demi.databases.model import SceneError, Snapshot
+from demi.webapp.scenes.capture.procedures import MalformedDocumentError, find_procedure
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.messages import Observation
 from demi.webapp.wire.front import Exchange
@@ -25,6 +26,8 @@ WRAPPED = (
     " place of RefreshDatabase; Spring: no @Transactional on tests; Go: no go-txdb; Node: no BEGIN in"
     " beforeEach)"
 )
+_GENERATED = re.compile(r"(?=.*\d)([\w-]{16,}|[0-9a-f]{8,})")
+"""A segment of a path that is a token, or a slug with a random part."""
 _ROUTES = RouteNames()
 
 
@@ -46,10 +49,21 @@ class ObservedRequest:
         """The requests that were passed on meanwhile."""
         self.problem = ""
         """Why it cannot be raced."""
-        self._segments = exchange.request.path.split("/")
+        self._segments = [
+            "{id}"
+            if (index > 1 and segment in traffic.path_values) or _GENERATED.fullmatch(segment)
+            else segment
+            for index, segment in enumerate(exchange.request.path.split("/"))
+        ]
         self._is_wanted: bool | None = None
         self._sender = Sender()
+        traffic.await_commits()
         self._open_before = [one for one in traffic.connections if one.link.has_open_transaction]
+        self._procedure = ""
+        try:
+            exchange.request.protocol, self._procedure = find_procedure(exchange.request)
+        except MalformedDocumentError as error:
+            self.problem = f"its GraphQL document is malformed: {error}"
         self._name()
         traffic.activate(self._sender)
         try:
@@ -100,14 +114,15 @@ class ObservedRequest:
             self.used[database] = None
             self._find_parameters(data)
         if connection in self._open_before and statement.writes:
-            self.problem = WRAPPED
-        if statement.ends_transaction and connection in self._open_before:
-            self._open_before.remove(connection)
+            self.problem = (
+                WRAPPED if connection.has_lasting_transaction else "a background job was writing"
+            )
         if statement.locks and self._is_wanted is None:
             self._is_wanted = self._wants(self.observed.request.operation)
             if self._is_wanted and self._traffic.command is not None:
                 self._traffic.command.find_processes()
         if statement.locks and self._is_wanted and database not in self.before and not self.problem:
+            self._traffic.preload.extend_timers()
             try:
                 self.before[database] = database.snapshot()
             except SceneError as error:
@@ -129,6 +144,7 @@ class ObservedRequest:
                 re.escape(value),
             )
             if value and value in data and re.search(pattern, data):
+                self._traffic.path_values.add(segment)
                 self._segments[index] = "{id}"
                 self._name()
 
@@ -136,3 +152,4 @@ class ObservedRequest:
         """Name the request's operation by what is known so far."""
         request = self.observed.request
         request.operation = _ROUTES.name(request.method, "/".join(self._segments), None)
+        request.operation += f"#{self._procedure}" if self._procedure else ""

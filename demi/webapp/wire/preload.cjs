@@ -11,7 +11,7 @@ const path = require("path");
 const tls = require("tls");
 const { fileURLToPath } = require("url");
 
-const { appendFileSync, statSync } = fs; // Tests may mock the module.
+const { appendFileSync, existsSync, statSync } = fs; // Tests may mock the module.
 const settings = JSON.parse(process.env.DEMI_PRELOAD || "null");
 const FRAMES_MAX = 6;
 const CAUSES_MAX = 60;
@@ -133,7 +133,7 @@ function reportSources() {
   const hook = asyncHooks.createHook({ init: (id, type, trigger, resource) => void causes.set(resource, here()) });
 
   function follow() {
-    isTracing = isRacing();
+    isTracing = isRacing() && existsSync(settings.wanted);
     if (isTracing) hook.enable();
     else hook.disable();
     return isTracing;

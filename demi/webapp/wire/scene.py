@@ -11,6 +11,7 @@ from demi.databases.copies import DatabaseCopy, ServerCopy
 from demi.databases.links import Link, wait_readable
 from demi.databases.model import SceneError, Snapshot
 from demi.databases.statements import ANY_TABLE, Statement
+from demi.history.serial import PLAIN
 from demi.webapp.scenes.execution import Execution, RunRecord
 from demi.webapp.scenes.messages import (
     FIRST_ERROR_STATUS,
@@ -107,7 +108,9 @@ class ServerScene(Scene):
 
     def repeat(self) -> tuple[RunRecord, Reply]:
         """Send the test's request alone, and leave the databases as it has left them."""
-        with closing(Execution(self, self.start, [self.observed.request], ())) as execution:
+        with closing(
+            Execution(self, self.start, [self.observed.request], (), "repeat")
+        ) as execution:
             execution.run_alone(0)
             return execution.record(), self.requests[0].sending.reply or Reply()
 
@@ -134,6 +137,8 @@ class ServerRequest(RacingRequest):
         self._statement_count = 0
         self._has_heard_reply = False
         self._take_turn()
+        # The other variants only show which values are generated.
+        self._traffic.preload.want_frames(start.seed.startswith(f"{PLAIN}/"))
         scene.requests.append(self)
         self.sending = Sending(scene.destination, start.request, self._traffic.front.wake)
 

@@ -87,6 +87,8 @@ class CommandSearch:
                 or not options.command
             ):
                 return
+            self._attempts.update({name: ATTEMPTS for name in self._shapes if self._shapes[name]})
+            self._attempts.update(dict.fromkeys(+self._attempts, ATTEMPTS))
             self._notify(
                 "again",
                 f"the command has ended with {run.exit_code}. Racing may have disturbed its tests, so it"

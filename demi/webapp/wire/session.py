@@ -15,6 +15,7 @@ from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import UsageError
 from demi.databases.links import wait_readable
 from demi.databases.model import REDIS, SceneError
+from demi.databases.sql_parser import load_parser
 from demi.machine.addresses import is_local
 from demi.racing.excuses import DURATION_FIELD
 from demi.racing.generated import GeneratedValues, as_unix_time, walk_leaves
@@ -168,6 +169,7 @@ class CommandRun:
         """Run the command, and yield the scenes of its requests. A request's client waits until the next
         scene is asked for.
         """
+        load_parser()  # Otherwise the first request would wait for that.
         self._start_command()
         traffic, arrived = self.traffic, self._front.arrived
         while traffic.command is None or traffic.command.exit_code is None:
@@ -208,6 +210,7 @@ class CommandRun:
             raise SceneError("its response is a stream, or too long to be held")
         if not all(other.finished.is_set() for other in sent.nested):
             raise SceneError("other requests ran at the same time; run the tests one at a time")
+        self.traffic.await_commits()
         for one in self.traffic.connections:
             if one.database in sent.used and one.link.has_open_transaction:
                 has_written = one.last[0] is not None and one.last[0].databases is None

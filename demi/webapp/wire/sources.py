@@ -21,6 +21,7 @@ class Preload:
         self._state, self._calls = folder / "state", folder / "calls"
         self._state.touch()
         self._calls.touch()
+        self._wanted = folder / "wanted"
         self._offset = 0
         self._frames: dict[int, list[str]] = {}
 
@@ -32,6 +33,7 @@ class Preload:
         settings = {
             "state": str(self._state),
             "calls": str(self._calls),
+            "wanted": str(self._wanted),
             "root": os.path.realpath(root),
         }
         return {
@@ -46,6 +48,20 @@ class Preload:
         with self._state.open("ab") as file:
             file.write(b".")
         self._frames.clear()
+
+    def extend_timers(self) -> None:
+        """Give the running timeouts another period, since demi is about to keep a request waiting."""
+        with self._state.open("ab") as file:
+            file.write(b"..")
+
+    def want_frames(self, are_wanted: bool) -> None:
+        """Say whether the next request needs its source lines, which cost more than the request itself."""
+        if are_wanted:
+            self._wanted.touch()
+        else:
+            self._wanted.unlink(missing_ok=True)
+            self.frames_of(0)
+            self._frames.clear()
 
     def frames_of(self, port: int) -> list[str]:
         """Return the frames that have last written to the connection from this port."""

@@ -65,6 +65,8 @@ class Connection:
     last: tuple[Sender | None, list[str]] = (None, [])
     """The origin of the statement that was last released."""
     unanswered_bytes: int = 0
+    has_lasting_transaction: bool = False
+    """Its transaction has stayed open while the application did nothing, as that of a test does."""
 
     @property
     def database(self) -> ServerCopy:
@@ -99,7 +101,7 @@ class Traffic:
         self, stores: Sequence[Store], front: HttpFront, preload: Preload, root: str
     ) -> None:
         self._stores = {store.listener: store for store in stores}
-        self.front, self._preload, self._root = front, preload, root
+        self.front, self.preload, self._root = front, preload, root
         self.command: RunningCommand | None = None
         self.has_own_server = False
         """Whether the application is among the processes of `command`."""
@@ -112,6 +114,8 @@ class Traffic:
         self._used: set[ServerCopy] = set()
         self._commented: list[str] = []
         self.accepted = 0
+        self.path_values: set[str] = set()
+        """The segments of paths that statements have had as values."""
         self.problems: dict[str, None] = {}
         """Why connections were closed, in the order of their first occurrence."""
 
@@ -125,6 +129,7 @@ class Traffic:
         if self.active is not None and database not in self._used:
             self._used.add(database)
             if database not in self.current and not self.front.is_racing:
+                self.preload.extend_timers()
                 with suppress(SceneError):  # Then it stays out of `current`, and is not raced.
                     database.reload()
                     self.current.add(database)
@@ -187,6 +192,7 @@ class Traffic:
             if data and end is link.server:
                 sender = connection.running_for
                 link.from_server(data)
+                connection.has_lasting_transaction &= link.has_open_transaction
                 if sender is not None:
                     sender.last_heard = monotonic()
                     sender.error = (link.error, connection.last[1]) if link.error else sender.error
@@ -215,7 +221,7 @@ class Traffic:
         frames = self._commented
         if sender is not None:
             sender.last_heard = monotonic()
-            frames = (self.front.is_racing and self._preload.frames_of(connection.port)) or frames
+            frames = (self.front.is_racing and self.preload.frames_of(connection.port)) or frames
         for statement, _ in [*link.queue][len(connection.origins) :]:
             is_worker = statement is not None and _WAITS_FOR_WORK.fullmatch(statement.verb)
             connection.origins.append((None if is_worker else sender, frames))
@@ -267,6 +273,19 @@ class Traffic:
     def running_for(self, sender: Sender) -> list[Connection]:
         """Return the connections on which a request waits for its database."""
         return [connection for connection in self.connections if connection.running_for is sender]
+
+    def await_commits(self) -> None:
+        """Let the transactions of background jobs end, and mark those that do not."""
+        deadline = monotonic() + BUSY_SECONDS
+        while brief := [
+            one
+            for one in self.connections
+            if one.link.has_open_transaction and not one.has_lasting_transaction
+        ]:
+            self.relay(POLL_SECONDS)
+            if monotonic() > deadline:
+                for one in brief:
+                    one.has_lasting_transaction = one.link.has_open_transaction
 
     def is_busy(self) -> bool | None:
         """Return whether the application is computing, or None if demi cannot see that."""

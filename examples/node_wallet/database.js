@@ -1,7 +1,7 @@
-// A pool of PostgreSQL connections with the simple protocol, so that the tests need nothing from npm.
+// A pool of PostgreSQL connections with the simple protocol, so that the example needs nothing from npm.
 const net = require("net");
 
-const url = new URL(process.env.SHOP_DATABASE || "postgres://ann@localhost:5432/shop");
+const url = new URL(process.env.DATABASE_URL);
 const idle = [];
 
 function framed(kind, body) {

@@ -1,0 +1,154 @@
+"""The parts of `demi races` that need no server: options, variables, comments and the HTTP proxy."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack, closing
+
+import pytest
+
+from demi.core.errors import TargetError, UsageError
+from demi.engine.python_runners import DJANGO_RUNNER, with_races
+from demi.servers.databases import database_kind
+from demi.webapp.outside.stub import Stub
+from demi.webapp.wire import http
+from demi.webapp.wire.front import HttpFront
+from demi.webapp.wire.options import CommandOptions
+from demi.webapp.wire.sources import frames_in_comment
+from demi.webapp.wire.stores import Store, parse_copy, parse_servers
+from demi.webapp.wire.variables import guess_sql_server, make_variables
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("pytest -q", "pytest --demi-races -x -y -q"),
+        ("uv run pytest -- a.py", "uv run pytest --demi-races -x -y -- a.py"),
+        (
+            "python src/manage.py test shop",
+            f"python src/manage.py test --testrunner {DJANGO_RUNNER} -x shop",
+        ),
+        ("python manage.py runserver", None),
+        ("npm test pytest", None),
+    ],
+)
+def test_python_runners_are_recognized(command, expected):
+    assert with_races(command.split(), ["-x"], ["-y"]) == (expected and expected.split())
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        CommandOptions().check,
+        CommandOptions(("x",), start="y").check,
+        CommandOptions(("x",), skip="(").check,
+        CommandOptions(server="http://example.com").check,
+        CommandOptions(server="localhost:port").check,
+        lambda: parse_servers(["postgres:0x"]),
+        lambda: parse_copy("redis://localhost/0", ()),
+        lambda: parse_copy("postgres://db.example.com/shop", ()),
+    ],
+)
+def test_mistakes_in_options_are_refused(mistake):
+    with pytest.raises(UsageError):
+        mistake()
+
+
+def test_a_trace_names_only_a_command_that_was_run_here(tmp_path):
+    options = CommandOptions(("npm", "test"), folder=str(tmp_path / "api"))
+    options.keep(tmp_path)
+    assert CommandOptions.load(tmp_path, options.key) == options
+    for key in ("0" * 16, f"../commands/{options.key}"):
+        with pytest.raises(TargetError):
+            CommandOptions.load(tmp_path, key)
+
+
+def test_the_urls_of_a_project_lead_to_demi():
+    with ExitStack() as stack:
+        stores = [
+            stack.enter_context(closing(Store(database_kind(name), 0, False)))
+            for name in ("postgres", "redis")
+        ]
+        known = {
+            "SHOP": "postgresql://ann:pw@db.example.com/shop?sslmode=require",
+            "DB_NAME": "own",
+        }
+        known["CACHE"] = "rediss://:pw@cache.example.com/2"
+        made = make_variables(stores, "proxy", known, ["URL", "DSN={user}@tcp({host}:{port})"])
+        assert {store.listener.getsockname()[0] for store in stores} == {"127.0.0.1"}
+        with pytest.raises(UsageError):
+            make_variables(stores, "proxy", {}, ["DSN={prot}"])
+    sql, redis = (store.port for store in stores)
+    assert made["SHOP"] == f"postgresql://ann:pw@127.0.0.1:{sql}/shop?sslmode=disable"
+    assert made["CACHE"] == f"redis://127.0.0.1:{redis}/2"
+    assert (made["URL"], made["DSN"]) == (made["DATABASE_URL"], f"postgres@tcp(127.0.0.1:{sql})")
+    assert made["DB_PORT"] == str(sql) and "DB_NAME" not in made
+
+
+def test_the_server_follows_the_dependencies(tmp_path):
+    (tmp_path / "package.json").write_text('{"dependencies": {"mysql2": "3"}}')
+    assert guess_sql_server(tmp_path, {}) == "mariadb"
+    assert guess_sql_server(tmp_path, {"DATABASE_URL": "postgres://localhost/a"}) == "postgres"
+
+
+@pytest.mark.parametrize(
+    ("sql", "frames"),
+    [
+        ("SELECT 1 /*action='pay',file='%2Fshop%2Fa.rb%3A12%3A3'*/;", ["a.rb:12 pay"]),
+        ("/*controller='orders',action='create'*/ SELECT 1", ["orders create"]),
+        ("SELECT 1 /* a remark */", []),
+    ],
+)
+def test_a_comment_names_the_source(sql, frames):
+    assert frames_in_comment(sql, "/shop") == frames
+
+
+@pytest.fixture
+def front():
+    with closing(HttpFront(CommandOptions(("x",)), Stub())) as proxy:
+        yield proxy
+
+
+def connect(front):
+    client = socket.create_connection(("127.0.0.1", front.port), 120)
+    front.accept(next(iter(front.listeners)))
+    return closing(client)
+
+
+def test_a_chunked_call_to_the_outside_is_stubbed_and_recorded(front):
+    head = b"POST http://pay.invalid/a HTTP/1.1\r\nHost: pay.invalid\r\nTransfer-Encoding: chunked\r\n\r\n"
+    with connect(front) as client:
+        client.sendall(head + b"1\r\n[\r\n2\r\n1]\r\n0\r\n\r\n")
+        assert client.recv(12) == b"HTTP/1.1 200"
+    assert front.stub.messages == {"POST pay.invalid": [{"path": "/a", "body": [1]}]}
+
+
+@pytest.mark.parametrize(
+    ("sent", "answer"),
+    [
+        (b"\0\1garbage", b""),
+        (b"POST http://localhost:1/ HTTP/1.1\r\nContent-Length: x\r\n\r\n", b""),
+        (b"GET / HTTP/1.1\r\n\r\n", b"HTTP/1.1 502"),
+        (b"CONNECT pay.invalid:443 HTTP/1.1\r\n\r\n", b"HTTP/1.1 502"),
+    ],
+)
+def test_what_the_proxy_cannot_serve_costs_only_its_connection(front, sent, answer):
+    with connect(front) as client:
+        client.sendall(sent)
+        try:
+            assert client.recv(12) == answer
+        except ConnectionResetError:
+            assert not answer
+    assert not front.arrived
+
+
+def test_a_long_body_is_passed_on_without_being_held(front):
+    with closing(socket.create_server(("127.0.0.1", 0))) as server, connect(front) as client:
+        server.settimeout(120)
+        target = f"http://127.0.0.1:{server.getsockname()[1]}/upload"
+        client.sendall(
+            f"PUT {target} HTTP/1.1\r\nContent-Length: {http.HOLD_BYTES_MAX + 1}\r\n\r\n".encode()
+        )
+        with server.accept()[0] as upstream:
+            assert upstream.recv(11) == b"PUT /upload"
+    assert [*front.passed_on] == ["PUT /upload"] and not front.arrived
