@@ -27,6 +27,7 @@ from demi.core.locations import (
     SENT,
     TIMED_OUT,
     WAITING,
+    WORKLOAD_FILE,
 )
 from demi.databases.statements import written_tables
 from demi.history.patterns import (
@@ -114,6 +115,12 @@ def find_cause(trace: Trace) -> Cause:
     race = _race_in_messages(trace, violation)
     # Where threads sleep long after a value was lost says nothing about the loss.
     unfinished = [] if has_value_story(trace) else locations_in(trace.footer.extra)
+    # demi's own clients keep asking whatever happens, so where they wait explains nothing either.
+    unfinished = [
+        location
+        for location in unfinished
+        if all(frame.file != WORKLOAD_FILE for frame in location.frames)
+    ]
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
     waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
     waits = waits[: SITES_MAX // 2] if is_client_failure(violation) else waits

@@ -22,6 +22,7 @@ from demi.authoring.workloads.ledger import CLIENT, Ledger, LedgerReader
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External
 from demi.core.invariant import Detail, Memory, View
+from demi.core.locations import WORKLOAD_FILE
 from demi.history.cycles import LEVELS
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.processes.program import Server, split_command, unknown_names
@@ -50,7 +51,6 @@ _ARGUMENTS = {
     "transact": ("steps",),
 }
 DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
-_CLIENT_FILE = "demi_workload.py"
 _FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
 
 
@@ -235,9 +235,9 @@ def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -
         word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
     ]
     return Server(
-        ["python3", _CLIENT_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
+        ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
         files={  # As bytes, since a text would have the names of nodes replaced.
-            _CLIENT_FILE: Path(client.__file__).read_bytes(),
+            WORKLOAD_FILE: Path(client.__file__).read_bytes(),
             client.PLAN_FILE: json.dumps({**plan, "settings": settings}).encode(),
         },
     )

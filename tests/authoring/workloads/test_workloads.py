@@ -52,6 +52,7 @@ def test_a_recovery_is_judged_although_it_outlasts_the_default_step_limit(monkey
     monkeypatch.setattr("demi.authoring.programs.EPISODE_STEPS", 100)
     (found,) = fuzz("without_limit", "wedges", runs=5).violations
     assert found.violation.fingerprint == "available/hang" and found.violation.step > 200
+    assert not [site for site in find_cause(found.best.trace).sites if "client" in str(site)]
 
 
 @pytest.mark.slow
