@@ -19,10 +19,9 @@ from demi.engine.loader import TESTS_PREFIX
 from demi.engine.prepare import SEED_BYTES, worker_count
 from demi.engine.project import Project
 from demi.engine.settings import DEFAULTS, RANDOM, Settings
-from demi.flaky.commands import Program, Runner
+from demi.flaky.commands import Harness, Program
 from demi.flaky.outcomes import Ending
-from demi.flaky.runs import Runner as ScheduleRunner
-from demi.flaky.runs import Schedule
+from demi.flaky.runs import Runner, Schedule
 from demi.flaky.search import FIRST_RUN_CPU_SECONDS, Budget, Finding, Leaks, Result, Search, Status
 from demi.flaky.target import FOLDER, TEST, WITH, Suite, load_tests, shares_start
 from demi.flaky.world import WORLD_SEED, RunInput
@@ -93,7 +92,7 @@ class SuiteSearch:
         self.groups: dict[tuple[str, Severity], Group] = {}
         self.store_error = ""
         self._exits = ExitStack()
-        self._shared: ScheduleRunner | None = None
+        self._shared: Runner | None = None
         self._hunt_id = 0
 
     def __enter__(self) -> SuiteSearch:
@@ -115,7 +114,7 @@ class SuiteSearch:
 
     def _list(self, program: Program) -> list[str]:
         """Return a program's tests. Even listing them runs the project's code, so it is confined."""
-        if program.runner is Runner.PYTHON:
+        if program.harness is Harness.PYTHON:
             world = self._shared_runner().world
             world.reset(WORLD_SEED)
             return world.tests
@@ -123,7 +122,7 @@ class SuiteSearch:
             return [program.prefix + program.title]
         listing = program.listing()
         target = replace(self.target, make=lambda config: self.suite.make_world(listing, config))
-        with ScheduleRunner(Subject(target, self._config)) as runner:
+        with Runner(Subject(target, self._config)) as runner:
             runner.world.shared.is_wanted = False
             outcome = runner.run(RunInput(""), Schedule(), FIRST_RUN_CPU_SECONDS).outcome
             if outcome.ending is not Ending.PASSED:
@@ -134,10 +133,10 @@ class SuiteSearch:
                 )
             return program.parse_listing(runner.world.speech[0].lines)
 
-    def _shared_runner(self) -> ScheduleRunner:
+    def _shared_runner(self) -> Runner:
         if self._shared is None:
             subject = Subject(self.target, self._config)
-            self._shared = self._exits.enter_context(ScheduleRunner(subject))
+            self._shared = self._exits.enter_context(Runner(subject))
         return self._shared
 
     def _budget(self, count: int, left: int, workers: int) -> Budget:
@@ -165,7 +164,7 @@ class SuiteSearch:
         if shares_start(program) and not program.prefix:
             result = Search(self._shared_runner(), test, budget, on_run).run()
         else:
-            with ScheduleRunner(Subject(self.target, {**self._config, TEST: test})) as runner:
+            with Runner(Subject(self.target, {**self._config, TEST: test})) as runner:
                 result = Search(runner, test, budget, on_run).run()
         if program.remedy and result.status is Status.PASSED:
             result.status, result.reason = Status.UNTESTED, f"{program.limit}; {program.remedy}"

@@ -36,7 +36,7 @@ _RUST_HARNESS = b"RUST_TEST_THREADS"
 _SHOWN_LINES = 12
 
 
-class Runner(StrEnum):
+class Harness(StrEnum):
     """How a program's tests are listed and chosen."""
 
     PYTHON = "python"
@@ -63,7 +63,7 @@ class Program:
         remedy: How to lift that limit. If there is a way, no test of it counts as passed.
     """
 
-    runner: Runner
+    harness: Harness
     words: tuple[str, ...]
     folder: str
     title: str
@@ -75,25 +75,25 @@ class Program:
 
     def listing(self) -> Program:
         """Return the command that prints the names of the chosen tests of a Go or Rust program."""
-        if self.runner is Runner.RUST:
+        if self.harness is Harness.RUST:
             arguments = "--list", *self.selection
         else:
             arguments = (f"-test.list={''.join(self.selection).partition('/')[0] or '.'}",)
-        return replace(self, runner=Runner.LISTING, words=(*self.words, *arguments))
+        return replace(self, harness=Harness.LISTING, words=(*self.words, *arguments))
 
     def parse_listing(self, lines: Sequence[str]) -> list[str]:
         """Return the names of the tests in the output of `listing`."""
-        pattern = r"(.+): test" if self.runner is Runner.RUST else r"((?:Test|Example|Fuzz)\w*)"
+        pattern = r"(.+): test" if self.harness is Harness.RUST else r"((?:Test|Example|Fuzz)\w*)"
         return [self.prefix + match[1] for line in lines if (match := re.fullmatch(pattern, line))]
 
     def choosing(self, test: str) -> Program:
         """Return the program that runs only one test, if that is chosen on its command line."""
         name = test.removeprefix(self.prefix)
-        if self.runner is Runner.GO:
+        if self.harness is Harness.GO:
             _, slash, subtests = "".join(self.selection).partition("/")
             # With a timeout pending, the runtime leaves it to demi to report a deadlock.
             arguments = [f"-test.run=^{name}${slash}{subtests}", "-test.v", "-test.timeout=1000h"]
-        elif self.runner is Runner.RUST:
+        elif self.harness is Harness.RUST:
             ignored = [word for word in self.selection if word.endswith("-ignored")]
             arguments = ["--exact", name, "--test-threads=1", "--nocapture", *ignored]
         else:
@@ -116,7 +116,7 @@ def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
     )
     environment["PWD"] = str(folder)
     whole = Program(
-        Runner.COMMAND,
+        Harness.COMMAND,
         (_find_program(words[0], folder), *words[1:]),
         str(folder),
         shlex.join(words),
@@ -166,7 +166,7 @@ def _recognize_python(whole: Program) -> Program | None:
         words = *python, f"{AGENT_FOLDER}/demi_script.py", *rest
     else:
         return whole if is_python else None
-    return replace(whole, runner=Runner.PYTHON, words=words)
+    return replace(whole, harness=Harness.PYTHON, words=words)
 
 
 def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
@@ -183,7 +183,7 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
         return replace(whole, limit=limit)
     if lines.is_go and "testing.tRunner" in lines.symbols:
         _, chosen, kept = _split_go_arguments(whole.words[1:])
-        return replace(whole, runner=Runner.GO, words=(path, *kept), selection=chosen)
+        return replace(whole, harness=Harness.GO, words=(path, *kept), selection=chosen)
     if not lines.sites:
         whole = replace(
             whole,
@@ -194,7 +194,7 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
         chosen = tuple(
             word for word in whole.words[1:] if not re.match(r"--(test-threads=|no-?capture)", word)
         )
-        return replace(whole, runner=Runner.RUST, words=(path,), selection=chosen)
+        return replace(whole, harness=Harness.RUST, words=(path,), selection=chosen)
     return whole
 
 
@@ -268,7 +268,7 @@ def _build_go(whole: Program) -> list[Program]:
         programs.append(
             replace(
                 whole,
-                runner=Runner.GO,
+                harness=Harness.GO,
                 words=(str(binary), *kept),
                 folder=folder,
                 environment={**whole.environment, "PWD": folder},

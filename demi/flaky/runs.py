@@ -19,7 +19,7 @@ from demi.core.invariant import Violation
 from demi.core.world import Step, World
 from demi.flaky.outcomes import Ending, Outcome, innermost_own
 from demi.flaky.world import NODE, WORLD_SEED, RunInput, SuiteWorld
-from demi.interpose.processes.holds.model import Hold, TakenHold
+from demi.interpose.processes.holds.model import Hold, Place, TakenHold
 from demi.interpose.processes.holds.node import Survey
 from demi.interpose.processes.node import StepCancelled
 from demi.interpose.processes.process import Process
@@ -76,6 +76,9 @@ class Run:
     messages: int
     violation: Violation | None = None
     trace: Trace | None = None
+    is_cancelled: bool = False
+    spin_loop: Place | None = None
+    """A place in the loop that has used up its processor time, if it was only waiting."""
 
 
 class _FollowSchedule:
@@ -199,19 +202,21 @@ class Runner:
             if recording is not None:
                 recording.began(boot)
             self._limit(cpu_seconds)
-            problem = ""
+            problem, spin_loop = "", None
             try:
                 ended = execute(
                     self.subject, strategy, WORLD_SEED, observer=recording, session=session
                 )
                 violation = ended.violation
                 trace = recording.trace(ended, WORLD_SEED, STRATEGY) if recording else None
-            except StepCancelled:
-                pass
+            except StepCancelled as cancelled:
+                (thread,) = cancelled.args
+                if thread.process.hold_traps is not None:
+                    spin_loop = thread.process.hold_traps.find_spin_loop(thread)
             except TargetError as error:
                 problem = error.what
             finally:
-                if self._limit(None):
+                if is_cancelled := self._limit(None):
                     problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
             outcome = world.outcome
             if problem or outcome is None:
@@ -219,7 +224,7 @@ class Runner:
                 violation = trace = None
             taken = tuple(world.holds.taken)
             figures = world.elapsed, world.calls_made, strategy.messages
-        return Run(schedule, outcome, taken, *figures, violation, trace)
+        return Run(schedule, outcome, taken, *figures, violation, trace, is_cancelled, spin_loop)
 
     def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:
         """Return the outcome of a run that demi has given up, or in which a server has crashed."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice, zip_longest
 
 from demi.flaky.runs import CUT, RESTART, Fault, Schedule
-from demi.interpose.processes.holds.agent.demi_holds import kind_of
+from demi.interpose.processes.holds.agent.demi_holds import LIBRARY_PLACES, kind_of
 from demi.interpose.processes.holds.model import (
     EVERY_VISIT,
     LOOPBACK,
@@ -157,19 +157,23 @@ class Schedules:
             yield Schedule(fault=fault)
 
     def by_delay(self, longest: float) -> Iterator[Schedule]:
-        """Yield schedules in which threads lose time: after a wake-up or a look at the clock, and in the
-        project's own lines.
+        """Yield schedules in which threads lose time: after a wake-up or a look at the clock, where a piece
+        of work begins, and in the project's own lines.
         """
         early = [visit for visit in self._visits if visit.nth < 3]
         timed = [
             one for one in early if one.follows_switch or one.follows_clock or one.synchronizes
         ]
-        chosen = [*dict.fromkeys([*timed, *filter(self._is_own, early)])]
+        starts = [one for one in early if one.place.function in LIBRARY_PLACES]
+        chosen = [*dict.fromkeys([*timed, *starts, *filter(self._is_own, early)])]
         if not (self.is_concurrent or any(one.follows_clock for one in early[1:])):
             return
         passes = [self._delaying(chosen, delay) for delay in DELAYS if delay <= longest]
         for schedules in zip_longest(*passes):
             yield from filter(None, schedules)
+        # An early delay can keep a thread from ever reaching the later ones of its run.
+        for visit in self._random.sample(chosen, len(chosen)) if passes else ():
+            yield Schedule((visit.hold(DELAYS[0]),))
 
     def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[Schedule]:
         """Delay at each visit once. Delays of several threads can cancel each other, so a run has one's."""

@@ -13,7 +13,7 @@ from demi.authoring.scripts import ReadyMadeServer
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
-from demi.flaky.commands import Program, Runner, prepare_programs
+from demi.flaky.commands import Harness, Program, prepare_programs
 from demi.flaky.outcomes import Outcome
 from demi.flaky.world import AFTER_THE_END, NODE, OutcomeView, SuiteWorld
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
@@ -69,7 +69,7 @@ def _make_servers(names: Sequence[str]) -> tuple[dict[str, Server], dict[str, st
 
 def shares_start(program: Program) -> bool:
     """Return whether all tests of a program run from one world."""
-    return program.runner in (Runner.PYTHON, Runner.COMMAND)
+    return program.harness in (Harness.PYTHON, Harness.COMMAND)
 
 
 def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:

@@ -21,13 +21,13 @@ from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.locations import PREEMPTED, WAITING, CodePoint, Suspension
 from demi.core.world import Step
-from demi.flaky.commands import AGENT_FOLDER, Program, Runner
+from demi.flaky.commands import AGENT_FOLDER, Harness, Program
 from demi.flaky.outcomes import Ending, Outcome, innermost_own, parse_output, parse_report
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.goroutines import DRAIN_SECONDS, GoroutineTraps, Leak
-from demi.interpose.processes.holds.model import is_in_project
+from demi.interpose.processes.holds.model import Place, is_in_project
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.programs import follow_plan
 from demi.interpose.processes.holds.requests import open_gate, send_to_gate
@@ -59,6 +59,7 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         calls: The system calls after which demi gives up, or 0 for no limit.
         busy_seconds: If this much virtual time has passed by then, that counts as a hang, too.
         leaks: The functions of goroutines that may be left behind, or None if any may.
+        spin_loops: Where threads that never wait are preempted regularly.
     """
 
     test: str
@@ -67,6 +68,7 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     calls: int = 0
     busy_seconds: float = 600.0
     leaks: tuple[str, ...] | None = None
+    spin_loops: tuple[Place, ...] = ()
 
     def external(self) -> External:
         """Return the event with these arguments."""
@@ -156,8 +158,10 @@ class SuiteWorld(ProcessWorld):
                         raise TargetError(f"the server {name} has not become ready", where=last)
                     failure = self.take(events[0]).failure
             traps = self._host.processes[0].hold_traps
-            has_main = traps and self.program.runner is not Runner.LISTING and traps.stop_at_main()
-            if has_main or self.program.runner is Runner.PYTHON:
+            has_main = (
+                traps and self.program.harness is not Harness.LISTING and traps.stop_at_main()
+            )
+            if has_main or self.program.harness is Harness.PYTHON:
                 open_gate(self.holds)
                 self.settle(0)
             while self.outcome is None and (self.holds.is_open or self._has_messages()):
@@ -236,6 +240,7 @@ class SuiteWorld(ProcessWorld):
         self._began, self._calls_at_start = self.now, self.kernel.traps
         self.speech[0].lines.clear()
         self.holds.test, self.holds.checks_leaks = run.test, run.leaks is not None
+        self.holds.spin_loops = run.spin_loops
         follow_plan(self.holds)
         self.main_traps = self._host.processes[0].hold_traps
         if run.seed and isinstance(self.main_traps, GoroutineTraps):
@@ -442,5 +447,5 @@ class SuiteWorld(ProcessWorld):
 def _is_under_test(program: Program, project: str, path: str) -> bool:
     """Return whether a compiled program is the test's own, and not a tool that it uses."""
     is_command = path == os.path.realpath(program.words[0]) and not program.limit
-    is_command &= program.runner is not Runner.PYTHON  # It may be a launcher, such as uv.
+    is_command &= program.harness is not Harness.PYTHON  # It may be a launcher, such as uv.
     return is_command or is_in_project(path, project)

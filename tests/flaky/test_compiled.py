@@ -49,6 +49,19 @@ def test_a_goroutine_that_always_leaks_counts_only_on_request(project: Project) 
     assert project.search("go", "test", options="--leaks all").finding["oracle"] == "leak"
 
 
+@pytest.mark.needs("go")
+def test_a_goroutine_that_spins_gets_time_slices(project: Project) -> None:
+    project.add(
+        "spin_test.go",
+        'package spin\nimport ("sync/atomic"; "testing"; "time")\n'
+        "func TestSpin(t *testing.T) {\nvar done int32\n"
+        "time.AfterFunc(time.Second, func() { atomic.StoreInt32(&done, 1) })\n"
+        "for atomic.LoadInt32(&done) == 0 {\nt.Name()\n}\n}\n",
+    )
+    (test,) = project.search("go", "test", options="-n 5").of("test")
+    assert (test["status"], test["unfinished"]) == ("passed", 0)
+
+
 @pytest.mark.needs("cc")
 def test_c_fails_where_it_is_wrong_and_passes_where_it_is_fixed(project: Project) -> None:
     project.add("withdraw.c")

@@ -9,10 +9,11 @@ from __future__ import annotations
 import copy
 import signal
 import struct
+from collections import Counter
 from collections.abc import Iterable
 
 from demi.core.locations import CodePoint
-from demi.interpose.processes.holds.model import Place, TakenHold, Visit
+from demi.interpose.processes.holds.model import MAX_REPEATS, Place, TakenHold, Visit
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.holds.requests import send_to_gate
@@ -24,6 +25,7 @@ _BREAKPOINT = 0xCC
 _SMALL_PROGRAM_PLACES = 600
 _SURVEYED_VISITS_IF_SMALL, _SURVEYED_VISITS = 12, 3
 """A survey counts the visits of a place up to this number, since each costs three stops."""
+_PROBED_STOPS, _EQUAL_ROUNDS = 600, 5
 _STACK_BYTES_SEARCHED = 16_384
 
 Stack = tuple[str, tuple[CodePoint, ...]]
@@ -78,7 +80,8 @@ class ThreadTraps:
     def follow_plan(self) -> None:
         """Set the breakpoints that the node's holds and its survey need."""
         addresses, survey = self.program.addresses, self.holds.survey
-        self.plant(addresses[place] for place in self.holds.armed if place in addresses)
+        places = *self.holds.armed, *self.holds.spin_loops
+        self.plant(addresses[place] for place in places if place in addresses)
         if survey is not None:
             self.plant(at for place, at in addresses.items() if place not in survey.known)
 
@@ -106,7 +109,9 @@ class ThreadTraps:
         if (number, address) in self._returning:
             self._returning.remove((number, address))
         else:
-            taken = self.holds.visit(self._count_visit(thread, number, address))
+            visit = self._count_visit(thread, number, address)
+            is_spin = visit.place in self.holds.spin_loops and visit.nth > MAX_REPEATS
+            taken = (None if is_spin else self.holds.visit(visit)) or self.holds.end_slice(visit)
         self.lift(address)
         is_needed = self._is_needed(address)
         if taken is not None:
@@ -142,6 +147,35 @@ class ThreadTraps:
         most = _SURVEYED_VISITS_IF_SMALL if is_small else _SURVEYED_VISITS
         is_surveyed = survey is not None and place not in survey.known and visits < most
         return is_surveyed or self.holds.is_awaited(place, visits)
+
+    def find_spin_loop(self, thread: Thread) -> Place | None:
+        """Return a place that a busy thread passes again and again in the same state, if there is one.
+
+        The run cannot go on afterwards.
+        """
+        machine, states = thread.machine, Counter[tuple[int, ...]]()
+        self.plant(self.program.sites)
+        for _ in range(_PROBED_STOPS):
+            stop = machine.go_on() >> 8
+            address = machine.regs[RIP] - 1 - self.bias
+            if stop == signal.SIGSTOP:  # It is sent until the run has ended.
+                states[()] += 1
+            if stop == signal.SIGSTOP and states[()] < _EQUAL_ROUNDS:
+                continue
+            if stop != signal.SIGTRAP or address not in self.program.sites:
+                break
+            machine.regs[RIP] -= 1
+            states[state := tuple(machine.regs)] += 1
+            if states[state] == _EQUAL_ROUNDS:
+                # The outermost function is the least likely to have a lock.
+                outermost = max(filter(None, states), key=lambda one: (one[RSP], -one[RIP]))
+                return self.program.sites[outermost[RIP] - self.bias].place
+            self.lift(address)
+            machine.step_singly(True)
+            machine.go_on(changed=True)
+            machine.step_singly(False)
+            self.plant([address])
+        return None
 
     # ---- what differs for goroutines
 

@@ -96,7 +96,9 @@ class GoroutineTraps(ThreadTraps):
 
     def _hold(self, thread: Thread, taken: TakenHold) -> int:
         due = self.holds.due_of(taken)
-        return self._park(thread, _Parked(taken.rank, len(self.holds.taken), due, 0, taken))
+        return self._park(
+            thread, _Parked(taken.rank, self.holds.count("suspensions"), due, 0, taken)
+        )
 
     def _park(self, thread: Thread, parked: _Parked) -> int:
         """Make the running goroutine call `asyncPreempt`, as the runtime's signal handler would."""

@@ -23,6 +23,8 @@ from demi.interpose.processes.process import Process, Thread
 MAX_YIELDS = 1500
 """A thread that gives way at every place does so at most this often in a run."""
 MAX_SURVEYED_VISITS = 20_000
+_SLICE_VISITS, _FIRST_SLICE_SECONDS, _MAX_SLICE_DOUBLINGS = 8, 1e-6, 20
+_SLICE_RANK = 1 << 30
 
 
 @dataclass(slots=True)
@@ -44,6 +46,7 @@ class _Waiting(NamedTuple):
     number: int
     due: int
     resume: Callable[[], object]
+    taken: TakenHold
 
 
 class NodeHolds:
@@ -55,6 +58,7 @@ class NodeHolds:
     Attributes:
         project: The folder relative to which source files are named.
         has_lines: Says by its path whether a compiled program gets places at its source lines.
+        spin_loops: A place in each loop of a compiled program that never waits.
         taken: The holds that have taken effect, in order.
         main: The process whose threads are named without a prefix.
         is_open: Whether programs may pass the gate; see `requests.py`.
@@ -67,6 +71,7 @@ class NodeHolds:
         self.at: int | None = None
         self.armed: dict[Place, list[Hold]] = {}
         self.yielding: list[Hold] = []
+        self.spin_loops: tuple[Place, ...] = ()
         self.survey: Survey | None = None
         self.taken: list[TakenHold] = []
         self.main: Process | None = None
@@ -130,10 +135,22 @@ class NodeHolds:
                     return hold
         return None
 
+    def end_slice(self, visit: Visit) -> TakenHold | None:
+        """Return the wait that ends the time slice of a thread in a spin loop, if that is due.
+
+        A real scheduler would preempt it, too. The waits grow, so that what it waits for soon happens.
+        """
+        if visit.place not in self.spin_loops or visit.nth % _SLICE_VISITS:
+            return None
+        seconds = _FIRST_SLICE_SECONDS * 2 ** min(visit.nth // _SLICE_VISITS, _MAX_SLICE_DOUBLINGS)
+        return TakenHold(visit, seconds, _SLICE_RANK)
+
     def is_awaited(self, place: Place, visits: int) -> bool:
         """Return whether a hold may still take effect at a place that has had so many visits."""
         holds = self.armed.get(place, ())
-        return any(visits < (hold.visit or MAX_REPEATS) for hold in holds)
+        return place in self.spin_loops or any(
+            visits < (hold.visit or MAX_REPEATS) for hold in holds
+        )
 
     def due_of(self, taken: TakenHold) -> int:
         """Return the virtual time at which a hold that begins now may end."""
@@ -141,16 +158,19 @@ class NodeHolds:
 
     def note_resumption(self, taken: TakenHold) -> None:
         """Log that a hold has ended."""
+        if taken.rank == _SLICE_RANK:
+            return
         verb = "arrives" if taken.visit.place.file == LOOPBACK else "resumes"
         self.node.stall_notes.append(f"{taken.visit.who} {verb}")
 
     def suspend(self, taken: TakenHold, resume: Callable[[], object]) -> None:
-        """Call `resume` when the latest hold is over."""
-        self._waiting.append(_Waiting(taken.rank, len(self.taken), self.due_of(taken), resume))
+        """Call `resume` when a hold is over."""
+        number = self.count("suspensions")
+        self._waiting.append(_Waiting(taken.rank, number, self.due_of(taken), resume, taken))
         self.at = min(waiting.due for waiting in self._waiting)
 
     def suspend_thread(self, taken: TakenHold, thread: Thread) -> None:
-        """Leave a thread stopped until the latest hold is over."""
+        """Leave a thread stopped until its hold is over."""
         self.suspend(taken, partial(_resume, self.node, thread))
 
     def ring(self, now: int) -> None:
@@ -159,7 +179,7 @@ class NodeHolds:
             first = min(due)
             self._waiting.remove(first)
             self.at = min((waiting.due for waiting in self._waiting), default=None)
-            self.note_resumption(self.taken[first.number - 1])
+            self.note_resumption(first.taken)
             first.resume()
 
 

@@ -34,7 +34,7 @@ _NOT_UNDER_TEST = (
     *("/_pytest/", "/pluggy/", "/site-packages/pytest_", "/site-packages/coverage/"),
     "/debugger/agent/",
 )
-_LIBRARY_PLACES = {"Thread.run", "_WorkItem.run", "Handle._run", "BaseProcess.run"}
+LIBRARY_PLACES = {"Thread.run", "_WorkItem.run", "Handle._run", "BaseProcess.run"}
 """Where the standard library begins a piece of the program's work."""
 _NO_DIGITS = dict.fromkeys(range(ord("0"), ord("9") + 1))
 _readv, _get_frame, _encode, _decode = os.readv, sys._getframe, os.fsencode, os.fsdecode
@@ -71,7 +71,7 @@ def _has_places(frame: FrameType) -> bool:
     if any(part in file for part in _NOT_UNDER_TEST) or (file[:1] == "<" and file != "<string>"):
         return False
     if file.startswith(_STANDARD_LIBRARY) and "-packages/" not in file:
-        return code.co_qualname in _LIBRARY_PLACES
+        return code.co_qualname in LIBRARY_PLACES
     is_main = frame.f_globals.get("__name__") == "__main__"
     if (
         not code.co_flags & _IS_FUNCTION
