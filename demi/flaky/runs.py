@@ -21,6 +21,7 @@ from demi.flaky.outcomes import Ending, Outcome, innermost_own
 from demi.flaky.world import NODE, WORLD_SEED, RunInput, SuiteWorld
 from demi.interpose.processes.holds.model import Hold, Place, TakenHold
 from demi.interpose.processes.holds.node import Survey
+from demi.interpose.processes.holds.requests import find_python_loop
 from demi.interpose.processes.node import StepCancelled
 from demi.interpose.processes.process import Process
 from demi.interpose.processes.world import DELIVER
@@ -30,7 +31,7 @@ from demi.trace.model import Trace
 
 STRATEGY = "holds"
 CUT, RESTART = "cut", "restart"
-_WATCH_SECONDS = 0.1
+_WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1, 0.5
 
 
 class Fault(NamedTuple):
@@ -74,9 +75,11 @@ class Run:
     seconds: float
     calls: int
     messages: int
+    stops: int
     violation: Violation | None = None
     trace: Trace | None = None
-    is_cancelled: bool = False
+    is_cut_short: bool = False
+    """It was cancelled before its limit, on the suspicion that it spins."""
     spin_loop: Place | None = None
     """A place in the loop that has used up its processor time, if it was only waiting."""
 
@@ -128,6 +131,9 @@ class Runner:
     """Makes the runs of one world, which share its start. Use it as a context manager.
 
     A thread watches their processor time, since a loop without system calls never returns to demi.
+
+    Attributes:
+        looks_for_spin_loops: Whether to cancel a run early if it makes no system calls.
     """
 
     def __init__(self, subject: Subject) -> None:
@@ -135,6 +141,7 @@ class Runner:
         self.subject, self.world = subject, subject.world
         self.world.shared.is_wanted = True
         self._ended_cpu_seconds = 0.0
+        self.looks_for_spin_loops = self._is_silent = False
         self._cpu_limit: float | None = None
         self._lock, self._is_closed = threading.Lock(), threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="demi-budget", daemon=True)
@@ -164,9 +171,15 @@ class Runner:
         return time.process_time() + self._ended_cpu_seconds + running
 
     def _watch(self) -> None:
+        calls, since = -1, 0.0
         while not self._is_closed.wait(_WATCH_SECONDS):
             with self._lock:
-                if self._cpu_limit is not None and self.cpu_seconds() > self._cpu_limit:
+                now = self.cpu_seconds()
+                if self._cpu_limit is None or calls != self.world.kernel.traps:
+                    calls, since = self.world.kernel.traps, now
+                self._is_silent = now - since > _SILENT_CPU_SECONDS
+                is_suspect = self._is_silent and self.looks_for_spin_loops
+                if self._cpu_limit is not None and (now > self._cpu_limit or is_suspect):
                     for host in self.world.kernel.hosts:
                         host.is_cancelled = True
                     for process in self._processes():
@@ -213,9 +226,12 @@ class Runner:
                 (thread,) = cancelled.args
                 if thread.process.hold_traps is not None:
                     spin_loop = thread.process.hold_traps.find_spin_loop(thread)
+                elif thread.process.has_agent and self._is_silent:
+                    spin_loop = find_python_loop(world.holds, thread)
             except TargetError as error:
                 problem = error.what
             finally:
+                is_cut_short = self._is_silent and self.looks_for_spin_loops
                 if is_cancelled := self._limit(None):
                     problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
             outcome = world.outcome
@@ -223,8 +239,17 @@ class Runner:
                 outcome = self._describe_unfinished(problem, violation)
                 violation = trace = None
             taken = tuple(world.holds.taken)
-            figures = world.elapsed, world.calls_made, strategy.messages
-        return Run(schedule, outcome, taken, *figures, violation, trace, is_cancelled, spin_loop)
+            figures = world.elapsed, world.calls_made, strategy.messages, world.holds.stops
+        return Run(
+            schedule,
+            outcome,
+            taken,
+            *figures,
+            violation,
+            trace,
+            is_cancelled and is_cut_short,
+            spin_loop,
+        )
 
     def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:
         """Return the outcome of a run that demi has given up, or in which a server has crashed."""

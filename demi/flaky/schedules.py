@@ -24,6 +24,7 @@ from demi.interpose.random_stream import Stream
 DELAYS = 0.1, 0.01, 1.0
 """The delays that are tried, in seconds. A long one can hide a failure that a short one shows."""
 _MAX_YIELDING_KINDS, _MAX_YIELDING_THREADS = 6, 4
+_MAX_DELAYED_GROUPS = 6
 _DRAWS_PER_PLACE = 40
 _SYNCHRONIZING_WEIGHT = 4
 _RANKS = 4
@@ -84,7 +85,11 @@ class Schedules:
         yielding = [*self._yielding()]
         yield from yielding[:_MAX_YIELDING_KINDS]
         rest = iter(yielding[_MAX_YIELDING_KINDS:])
-        turns = (sweeps, draws, draws) if self._is_compiled else (sweeps, sweeps, rest, draws)
+        turns = (
+            (sweeps, draws, draws)
+            if self._is_compiled
+            else (sweeps, self._crossings(), sweeps, rest, draws)
+        )
         for schedules in zip_longest(*turns):
             yield from filter(None, schedules)
 
@@ -121,6 +126,22 @@ class Schedules:
             count = random.choice((1, 1, 2, 4)) + len(windows) // 20
             chosen = random.sample(windows, min(len(windows), count))
             yield Schedule(tuple(window.pop().hold() for window in chosen))
+
+    def _crossings(self) -> Iterator[Schedule]:
+        """Let one thread give way, and stop another in the middle of the work that it then begins.
+
+        In the default run that work may come only when the first thread is long past.
+        """
+        first = {(one.place, kind_of(one.thread)): one for one in reversed(self._visits)}
+        pairs = [
+            (schedule.holds[0], visit)
+            for schedule in islice(self._yielding(), _MAX_YIELDING_KINDS)
+            for (place, kind), visit in first.items()
+            if place.is_line and kind != kind_of(schedule.holds[0].thread)
+        ]
+        pairs.sort(key=lambda pair: (not self._is_own(pair[1]), self._random.random()))
+        for yielding, visit in pairs:
+            yield Schedule((yielding, Hold(*visit.place, EVERY_VISIT, rank=1)))
 
     def _draws(self) -> Iterator[Schedule]:
         """Combine holds at random, also at visits that only another hold makes contended."""
@@ -176,11 +197,13 @@ class Schedules:
             yield Schedule((visit.hold(DELAYS[0]),))
 
     def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[Schedule]:
-        """Delay at each visit once. Delays of several threads can cancel each other, so a run has one's."""
+        """Delay at each visit once. Delays of several threads can cancel each other, so a run has few."""
         random = self._random
-        threads: dict[str, list[Visit]] = {}
+        numbers: dict[str, int] = {}
+        threads: dict[int, list[Visit]] = {}
         for visit in random.sample(visits, len(visits)):
-            threads.setdefault(visit.who, []).append(visit)
+            number = numbers.setdefault(visit.who, len(numbers))
+            threads.setdefault(number % _MAX_DELAYED_GROUPS, []).append(visit)
         left = [iter(own) for own in threads.values()]
         size = 1 + len(visits) // 12
         while left:

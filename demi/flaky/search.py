@@ -13,7 +13,6 @@ from zlib import crc32
 import msgspec
 
 from demi.core.invariant import Severity
-from demi.flaky.commands import Harness
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reduction import Reduction
 from demi.flaky.runs import Run, Runner, Schedule
@@ -33,7 +32,7 @@ _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
-_SPIN_CPU_SECONDS, _MAX_SPIN_LOOPS = 0.5, 4
+_MAX_SPIN_LOOPS = 4
 _SURVEY_EVERY = 8
 _HANG_CALLS = 40_000
 """A test that polls may make this many system calls before a hang is reported."""
@@ -131,10 +130,7 @@ class Search:
         self._cpu_limit = budget.seconds or FIRST_RUN_CPU_SECONDS
         self._result, self._cost = Result(test), 0.0
         self._seen: set[tuple[str, bool]] = set()
-        # Without places in machine code, a spin loop cannot be helped, so it is not looked for.
-        self._computes = self._world.program.harness is Harness.PYTHON or bool(
-            self._world.program.limit
-        )
+        runner.looks_for_spin_loops = True
         self._tried: set[object] = set()
         self._visits: list[Visit] = []
 
@@ -162,18 +158,19 @@ class Search:
         return result
 
     def _run(self, schedule: Schedule, survey: Survey | None = None, records: bool = False) -> Run:
-        """Make a run. If a thread of a compiled program spins, repeat it with time slices for that loop."""
+        """Make a run. If a thread spins, repeat it with time slices for that loop."""
         self._on_run(self._result.runs)
-        limit = self._cpu_limit if self._computes else min(self._cpu_limit, _SPIN_CPU_SECONDS)
         while True:
-            run = self._runner.run(self._limits, schedule, limit, survey=survey, records=records)
+            run = self._runner.run(
+                self._limits, schedule, self._cpu_limit, survey=survey, records=records
+            )
             loops = self._limits.spin_loops
             if run.spin_loop not in (None, *loops) and len(loops) < _MAX_SPIN_LOOPS:
                 self._limits = msgspec.structs.replace(
                     self._limits, spin_loops=(*loops, run.spin_loop)
                 )
-            elif run.is_cancelled and limit < self._cpu_limit and not self._computes:
-                limit, self._computes = self._cpu_limit, True
+            elif run.is_cut_short:
+                self._runner.looks_for_spin_loops = False  # It computes.
             else:
                 return run
             if survey is not None:
@@ -282,7 +279,7 @@ class Search:
             run = self._run(schedule, survey)
             self._schedules.learn(survey.visits if survey else ())
             self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
-            self._cost += run.calls * _CALL_COST + len(run.taken) * _HOLD_COST
+            self._cost += (run.calls + 2 * run.stops) * _CALL_COST + len(run.taken) * _HOLD_COST
             if run.outcome.ending is Ending.UNFINISHED:
                 result.unfinished += 1
                 self._cost += self._budget.cost / (2 * _MAX_UNFINISHED_RUNS)

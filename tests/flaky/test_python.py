@@ -70,6 +70,19 @@ def test_a_failure_that_needs_time_is_graded_by_its_least_delay(
     assert [hold["seconds"] for hold in answer.finding["holds"]] == [seconds]
 
 
+def test_a_thread_that_spins_gets_time_slices(project: Project) -> None:
+    project.add(
+        "spin.py",
+        "import threading\n"
+        "done = []\n"
+        "threading.Timer(0.1, done.append, [1]).start()\n"
+        "while not done:\n"
+        "    pass\n",
+    )
+    (test,) = project.search(PYTHON, "spin.py", options="-n 3").of("test")
+    assert (test["status"], test["unfinished"]) == ("passed", 0)
+
+
 def test_loopback_data_can_be_late(project: Project) -> None:
     project.add("late_data.py")
     answer = project.search(PYTHON, "late_data.py")

@@ -98,6 +98,7 @@ class ThreadTraps:
         registers = thread.machine.regs
         registers[RIP] -= 1
         address = registers[RIP] - self.bias
+        self.holds.stops += 1
         if address == self._gate:
             self._gate = 0
             self.lift(address)

@@ -24,7 +24,7 @@ MAX_YIELDS = 1500
 """A thread that gives way at every place does so at most this often in a run."""
 MAX_SURVEYED_VISITS = 20_000
 _SLICE_VISITS, _FIRST_SLICE_SECONDS, _MAX_SLICE_DOUBLINGS = 8, 1e-6, 20
-_SLICE_RANK = 1 << 30
+SLICE_RANK = 1 << 30
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class NodeHolds:
     Attributes:
         project: The folder relative to which source files are named.
         has_lines: Says by its path whether a compiled program gets places at its source lines.
-        spin_loops: A place in each loop of a compiled program that never waits.
+        spin_loops: A place in each loop that never waits.
         taken: The holds that have taken effect, in order.
         main: The process whose threads are named without a prefix.
         is_open: Whether programs may pass the gate; see `requests.py`.
@@ -77,6 +77,7 @@ class NodeHolds:
         self.main: Process | None = None
         self.is_open = True
         self.watches_calls = False
+        self.stops = 0  # at breakpoints so far, which is part of a run's cost
         self.counts: dict[object, int] = {}
         self.gate: Thread | None = None
         self.gate_state: tuple[list[Any], bytes] | None = None
@@ -143,7 +144,7 @@ class NodeHolds:
         if visit.place not in self.spin_loops or visit.nth % _SLICE_VISITS:
             return None
         seconds = _FIRST_SLICE_SECONDS * 2 ** min(visit.nth // _SLICE_VISITS, _MAX_SLICE_DOUBLINGS)
-        return TakenHold(visit, seconds, _SLICE_RANK)
+        return TakenHold(visit, seconds, SLICE_RANK)
 
     def is_awaited(self, place: Place, visits: int) -> bool:
         """Return whether a hold may still take effect at a place that has had so many visits."""
@@ -158,7 +159,7 @@ class NodeHolds:
 
     def note_resumption(self, taken: TakenHold) -> None:
         """Log that a hold has ended."""
-        if taken.rank == _SLICE_RANK:
+        if taken.rank == SLICE_RANK:
             return
         verb = "arrives" if taken.visit.place.file == LOOPBACK else "resumes"
         self.node.stall_notes.append(f"{taken.visit.who} {verb}")

@@ -13,14 +13,17 @@ import os
 import struct
 
 from demi.interpose.processes.holds.agent.demi_holds import DESCRIPTOR, SEPARATOR
-from demi.interpose.processes.holds.model import Place, Visit, portable_name
-from demi.interpose.processes.holds.node import NodeHolds
-from demi.interpose.processes.holds.statements import may_hold
+from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
+from demi.interpose.processes.holds.node import SLICE_RANK, NodeHolds
+from demi.interpose.processes.holds.statements import find_loop_body, may_hold
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NR, NUMBERS, RAX, RDI, RIP, RSI, SKIPPED
+from demi.interpose.processes.stacks import is_standard_library, runtime_of
 
 _READV = NUMBERS["readv"]
 _SYSCALL = b"\x0f\x05"
+_SLICE_SECONDS = 0.002
+"""What the rounds of a time slice cost. The loop may be computing, so this stays near its real speed."""
 
 
 def is_request(thread: Thread) -> bool:
@@ -61,6 +64,9 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
     reply: list[str] = []
     if kind == "visit":
         return _answer_visit(holds, thread, fields)
+    if kind == "slice":
+        visit = Visit(Place(), "", 0, 0, "")
+        return _hold(holds, thread, TakenHold(visit, _SLICE_SECONDS, SLICE_RANK))
     if kind == "plan":
         process.has_agent = True
         reply = _plan_of(holds, process)
@@ -79,6 +85,18 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
     return machine.answer(len(data))
 
 
+def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
+    """Return where a round begins of the loop that keeps a Python thread busy, if others wait for it."""
+    runtime = runtime_of(thread.process)
+    if runtime is None or sum(len(process.threads) for process in holds.node.processes) < 2:
+        return None
+    for point in runtime.stack(thread):
+        is_wanted = not is_standard_library(point) and "/holds/agent/" not in point.path
+        if is_wanted and (line := find_loop_body(point.path, point.line)):
+            return Place(portable_name(point.path, holds.project), line, point.function)
+    return None
+
+
 def _waits_at_gate(holds: NodeHolds, thread: Thread) -> bool:
     """Make a thread wait in its request unless the gate is open, and return whether it does."""
     holds.gate = None if holds.is_open else thread
@@ -91,6 +109,7 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
     prefix = holds.prefix_of(process)
     plan = ["survey"] * (holds.survey is not None)
     plan += [f"line {place.line} {place.function}" for place in holds.armed if place.is_line]
+    plan += [f"loop {place.line} {place.function}" for place in holds.spin_loops]
     threads = (hold.thread for hold in holds.yielding if hold.thread.startswith(prefix))
     return [*plan, *(f"thread {name.removeprefix(prefix)}" for name in threads)]
 
@@ -98,7 +117,7 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
 def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | None:
     """Hold a Python thread at the line that it reports, if that is due."""
     name, path, line, function, nth, overall, flags = fields
-    machine, taken = thread.machine, None
+    taken = None
     is_place = may_hold(path, int(line), function, has_gil="g" in flags)
     if is_place:
         name = holds.prefix_of(thread.process) + name
@@ -106,7 +125,13 @@ def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | 
         facts = "c" in flags, "s" in flags, "t" in flags
         taken = holds.visit(Visit(place, name, int(nth), int(overall), name, path, *facts))
     if taken is None:
-        return machine.answer(int(is_place))
+        return thread.machine.answer(int(is_place))
+    return _hold(holds, thread, taken)
+
+
+def _hold(holds: NodeHolds, thread: Thread, taken: TakenHold) -> int | None:
+    """Answer a thread's request, but leave it stopped."""
+    machine = thread.machine
     machine.regs[NR], machine.regs[RAX] = SKIPPED, 1
     machine.put()
     thread.aside = True  # It goes on from the answered call, which is not asked again.

@@ -26,13 +26,18 @@ class Statement(NamedTuple):
     """Whether the GIL can pass to another thread with the same effect as just before this statement."""
 
 
+def _parse(path: str) -> ast.Module | None:
+    try:
+        with open(path, "rb") as file, warnings.catch_warnings(action="ignore"):
+            return ast.parse(file.read())
+    except (OSError, SyntaxError, ValueError, RecursionError):  # It may be for a newer Python.
+        return None
+
+
 @cache
 def statements_of(path: str) -> Mapping[int, Statement] | None:
     """Return the statements of a file, or None if demi cannot read it."""
-    try:
-        with open(path, "rb") as file, warnings.catch_warnings(action="ignore"):
-            tree = ast.parse(file.read())
-    except (OSError, SyntaxError, ValueError, RecursionError):  # It may be for a newer Python.
+    if (tree := _parse(path)) is None:
         return None
     found: dict[int, Statement] = {}
     _add_block(found, tree.body, None)
@@ -46,6 +51,15 @@ def may_hold(path: str, line: int, function: str, has_gil: bool) -> bool:
         return True
     statement = statements.get(line)
     return statement is not None and (statement.may_switch or not has_gil)
+
+
+def find_loop_body(path: str, line: int) -> int:
+    """Return the first line in the body of the innermost loop around a line, or 0 if there is none."""
+    tree = _parse(path)
+    nodes = ast.walk(tree) if tree else ()
+    loops = [node for node in nodes if isinstance(node, ast.While | ast.For)]
+    around = [loop for loop in loops if loop.lineno <= line <= (loop.end_lineno or 0)]
+    return max((loop.body[0].lineno for loop in around), default=0)
 
 
 def _add_block(found: dict[int, Statement], block: list[ast.stmt], before: set[str] | None) -> None:

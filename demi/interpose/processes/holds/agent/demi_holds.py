@@ -25,6 +25,7 @@ CLOCK_PAGE, RUNNABLE_WORD = 0x6FFF_0000_0000, 17
 """Where demi publishes the virtual time, and in which word the number of other threads that could run."""
 MAX_VISITS = 300
 """Later visits of a line are no places, so that a hot loop runs at full speed."""
+_SLICE_ROUNDS = 200  # A loop that never waits is preempted after so many rounds.
 _ROOM_BYTES = 1 << 18
 _TOOL = 4  # an id of `sys.monitoring` that debuggers, coverage and profilers leave free
 _IS_FUNCTION = 1  # CO_OPTIMIZED
@@ -119,6 +120,9 @@ class _Agent:
         lines = [rest.partition(" ") for kind, _, rest in plan if kind == "line"]
         self._lines = {(int(line), function) for line, _, function in lines}
         self._functions = {function for _, function in self._lines}
+        loops = [rest.partition(" ") for kind, _, rest in plan if kind == "loop"]
+        self._rounds = {(int(line), function): 0 for line, _, function in loops}
+        self._functions |= {function for _, function in self._rounds}
         self._sees_all = self._is_survey or bool(self._yielding)
         self._counts: dict[object, int] = {}
         self._last_thread, self._last_time, self._has_threads = get_ident(), 0, False
@@ -142,6 +146,11 @@ class _Agent:
     def _visit(self, frame: FrameType, line: int) -> bool:
         """Handle the start of a line, and return whether its further visits matter."""
         code = frame.f_code
+        if self._rounds and (loop := (line, code.co_qualname)) in self._rounds:
+            self._rounds[loop] += 1
+            if not self._rounds[loop] % _SLICE_ROUNDS:
+                _readv(DESCRIPTOR, [bytearray(b"slice"), bytearray(1)])
+            return True
         is_armed = (line, code.co_qualname) in self._lines
         offsets = self._offsets_of(frame) if is_armed or self._sees_all else None
         if offsets is None or offsets.get(line, frame.f_lasti) != frame.f_lasti:
