@@ -202,7 +202,7 @@ def summarize(
     if timing := sum(bool(one.findings) for one in searched if one.status is Status.PASSED):
         text += f" Of those that passed, {timing} can fail under a condition."
     if plain := sum(not result.is_concurrent for result in searched):
-        text += f" In {plural(plain, 'test')} nothing runs concurrently."
+        text += f" In {plural(plain, 'test')} no second thread or message offered another order."
     if unfinished := sum(result.unfinished for result in results):
         text += f" demi gave up {plural(unfinished, 'run')} that stayed busy."
     text += " This is not a proof." * (code is ExitCode.OK)
