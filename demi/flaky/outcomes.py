@@ -8,6 +8,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import takewhile
 from zlib import crc32
 
 from demi.core.locations import CodePoint
@@ -146,7 +147,7 @@ def _parse_go(lines: Sequence[str], program: ProgramLines) -> _Parsed | None:
             return "data race", " ".join(lines[index + 1 : index + 3]), point
     logged = [
         # Libraries of assertions put their message on the following lines.
-        (match[3] or " ".join(lines[index + 1 : index + 6]), match)
+        (match[3] or _go_message(lines[index + 1 : index + 16]), match)
         for index, line in enumerate(lines)
         if (match := _GO_LOG.fullmatch(line))
     ]
@@ -157,6 +158,12 @@ def _parse_go(lines: Sequence[str], program: ProgramLines) -> _Parsed | None:
         if _GO_ASSERTS.search(source_line(point.path, point.line)):
             break
     return found
+
+
+def _go_message(lines: Sequence[str]) -> str:
+    """Return the message in the lines that follow a failed check, without the stack that testify adds."""
+    text = " ".join(takewhile(lambda line: line.startswith(" " * 8), lines))
+    return re.sub(r"Error Trace:.*?\sError:|\sTest:\s+\S+", "", text).strip()
 
 
 def _parse_other(
