@@ -49,7 +49,7 @@ REPORTS = {
     ),
     # This script does not expect its server to go away.
     "python_etcd3_1107": Report(
-        "etcd", "etcd3==0.12.0 protobuf==3.20.3 tenacity==8.0.1", options=""
+        "etcd", "etcd3==0.12.0 protobuf==3.20.3 tenacity==6.1.0", options=""
     ),
 }
 TARGET = """import demi

@@ -103,6 +103,10 @@ def choose_disturbance(terrain: Terrain, seed: int) -> Pick:
         return Pick(NONE, (), 0)
     if not terrain.shape.runs:
         return _draw_unaimed(terrain, seed)
+    if not seed and is_allowed(plan, NONE) and plan.variant in ("", PLAIN.name):
+        return Pick(
+            NONE, (), 0
+        )  # Seed 0 is the default of the API, so a single run is an ordinary one.
     # Where plain runs do the rest, those with more places are spent on the code.
     only_code = plan.variant in (STATEMENTS.name, IMPORTS.name) and plan.turn is not None
     cards: list[tuple[Tactic, Sequence[Any], int]] = []
