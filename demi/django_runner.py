@@ -15,7 +15,6 @@ from importlib import import_module
 from typing import Any
 
 from demi.core.errors import DemiError
-from demi.core.race_options import RACE_OPTIONS
 from demi.webapp.scenes.messages import RaceOptions
 from demi.webapp.scenes.session import RaceSession
 
@@ -38,8 +37,39 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
     def add_arguments(cls, parser: ArgumentParser) -> None:
         """Add the `--demi-races-*` and `--demi-strict` options to `manage.py test`."""
         super().add_arguments(parser)
-        for name, details in RACE_OPTIONS.items():
-            parser.add_argument(name, **details)
+        parser.add_argument(
+            "--demi-races-runs",
+            type=int,
+            metavar="N",
+            help="The most concurrent runs for each request of a test.",
+        )
+        parser.add_argument(
+            "--demi-races-exhaustive",
+            action="store_true",
+            help="Try every order of conflicting statements, not only those with one preemption.",
+        )
+        parser.add_argument(
+            "--demi-races-host",
+            action="append",
+            metavar="HOST",
+            help="Allow copies on this database server although it is not local; repeatable.",
+        )
+        parser.add_argument(
+            "--demi-races-baseline",
+            action="store_true",
+            help="Add today's findings to demi-baseline.toml, so that later runs fail only on new ones.",
+        )
+        parser.add_argument(
+            "--demi-races-since",
+            metavar="REF",
+            help="Race only the requests that run a file which has changed since this git reference.",
+        )
+        parser.add_argument(
+            "--demi-races-without",
+            action="append",
+            metavar="CHECKS",
+            help="Leave out some of faults, tasks and clients, separated by commas.",
+        )
         parser.add_argument(
             "--demi-strict",
             action="store_true",

@@ -1,6 +1,6 @@
 """The pytest plug-in: searches as tests, runs driven by hand, and traces as regression tests.
 
-Every pytest run in an environment with demi loads this module, so it imports almost nothing. The work
+Every pytest run in an environment with demi loads this module, so it imports only pytest. The work
 is done by `testing.py`, which is imported when a test needs it. For the same reason it uses nothing that
 an old pytest or pluggy lacks, such as `hookimpl(wrapper=True)` or `item.stash`.
 """
@@ -14,8 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-
-from demi.core.race_options import RACE_OPTIONS
 
 if TYPE_CHECKING:
     from demi.core.target import Target
@@ -57,8 +55,39 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="Race the writing requests of passing tests, on a private copy of their database.",
     )
-    for name, details in RACE_OPTIONS.items():
-        group.addoption(name, **details)
+    group.addoption(
+        "--demi-races-runs",
+        type=int,
+        metavar="N",
+        help="The most concurrent runs for each request of a test.",
+    )
+    group.addoption(
+        "--demi-races-exhaustive",
+        action="store_true",
+        help="Try every order of conflicting statements, not only those with one preemption.",
+    )
+    group.addoption(
+        "--demi-races-host",
+        action="append",
+        metavar="HOST",
+        help="Allow copies on this database server although it is not local; repeatable.",
+    )
+    group.addoption(
+        "--demi-races-baseline",
+        action="store_true",
+        help="Add today's findings to demi-baseline.toml, so that later runs fail only on new ones.",
+    )
+    group.addoption(
+        "--demi-races-since",
+        metavar="REF",
+        help="Race only the requests that run a file which has changed since this git reference.",
+    )
+    group.addoption(
+        "--demi-races-without",
+        action="append",
+        metavar="CHECKS",
+        help="Leave out some of faults, tasks and clients, separated by commas.",
+    )
 
 
 @pytest.hookimpl(tryfirst=True)

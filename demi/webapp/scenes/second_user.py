@@ -9,6 +9,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
+from demi.databases.copies import DatabaseCopy
 from demi.databases.model import Row, SceneError, statement_name
 from demi.webapp.scenes.bodies import rewrite_fields
 from demi.webapp.scenes.messages import Observation, Request
@@ -113,14 +114,34 @@ def other_values(row: Row) -> dict[str, str]:
     return changes
 
 
+def _clone_user(copy: DatabaseCopy, user: User) -> tuple[Row, dict[str, str]]:
+    """Insert a copy of a user's row, and return it with the values in which it differs.
+
+    A unique column with an unusual name shows itself in the database's refusal.
+    """
+    changes = other_values(user.row)
+    while True:
+        try:
+            return clone_row(copy, user.table, user.row, changes), changes
+        except SceneError as error:
+            refused = {
+                column: value[:-1] + ("3" if value.endswith("7") else "7")
+                for column, value in user.row.items()
+                if isinstance(value, str) and value and column not in changes
+                if re.search(rf"[.(]{re.escape(column)}\b|'{re.escape(value)}'", error.reason)
+            }
+            if not refused:
+                raise
+            changes |= refused
+
+
 def add_second_user(scene: Scene, start: StartState, user: User) -> tuple[Row, dict[str, str]]:
     """Add a user with the same password and rights to the copy. Raises SceneError.
 
     Return their row, and for each name and token of the first user that of the second.
     """
     copy, key = scene.databases[user.database], key_column(user.row)
-    changes = other_values(user.row)
-    twin = clone_row(copy, user.table, user.row, changes)
+    twin, changes = _clone_user(copy, user)
     renamed = {user.row[column]: value for column, value in changes.items()}
     for table, rows in start.rows[user.database].items():
         is_owned = table != user.table and _OWNED_TABLE.search(statement_name(table))

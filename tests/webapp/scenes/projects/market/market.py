@@ -17,7 +17,7 @@ SCHEMA = """
     create table entry (id integer primary key, title text);
     create table stock (id integer primary key, reserved integer);
     create table basket (id integer primary key, owner text, state text);
-    create table user (id integer primary key, username text unique, has_claimed integer);
+    create table user (id integer primary key, username text unique, has_claimed integer, pin text unique);
     create table api_token (key text primary key, user_id integer references user);
     create table prize (id integer primary key, remaining integer);
     create table bill (id integer primary key, state text);
@@ -27,7 +27,7 @@ SCHEMA = """
     insert into entry values (1, 'one'), (2, 'two');
     insert into stock values (1, 0);
     insert into basket values (7, 'ann', 'open');
-    insert into user values (1, 'ann', 0);
+    insert into user values (1, 'ann', 0, 'K2');
     insert into api_token values ('0123456789abcdef0123', 1);
     insert into prize values (1, 1);
     insert into bill values (1, 'open');
