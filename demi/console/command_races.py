@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.console.messages import notice, summary, violation_message
+from demi.console.messages import command, notice, summary, violation_message
 from demi.console.races import report_races
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode
 from demi.core.secrets import Masker
-from demi.engine.races import exercise_of
+from demi.engine.races import Handover, exercise_of, receiving_races
 from demi.trace.codec import loads
 from demi.trace.masking import mask_violation
 
 if TYPE_CHECKING:
+    from demi.webapp.scenes.messages import SceneReport
     from demi.webapp.wire.search import CommandReport
 
 
@@ -27,18 +29,15 @@ def report_command(
     is_interrupted: bool,
 ) -> int:
     """Save and print the races of a command, and return the exit code. `given` selects the settings."""
-    texts, code = report_races(report, given, session.profile, session.verbose, writes_baseline)
+    with receiving_races() as received:
+        texts, code = report_races(report, given, session.profile, session.verbose, writes_baseline)
+        emit_races(session, received())
     # No debugger can be opened in such an application.
     texts = [text for text in texts if not text.strip().startswith("demi debug ")]
     lines = (
         Line("", text.replace("--demi-races-", "--"), room=0, wrap=False) for text in ["", *texts]
     )
     session.writer.emit(Message("report", {}, tuple(lines)))
-    for race in report.races:
-        trace = loads(race.trace)
-        assert trace.violation is not None
-        message = violation_message(trace, mask_violation(Masker(), trace.violation))
-        session.writer.emit(Message(message.type, {**message.data, "test": race.test}))
     for text in report.notes:
         session.writer.emit(notice("note", text, "warn"))
     verdict = {ExitCode.OK: "not found", ExitCode.VIOLATION: "violated"}.get(
@@ -57,21 +56,37 @@ def report_command(
         )
     if is_interrupted and code != ExitCode.VIOLATION:
         verdict, code = "interrupted", ExitCode.INTERRUPTED
+    data = {"command_exit": report.exit_code, **summary_data(report)}
+    session.writer.emit(summary(verdict, ExitCode(code), closing, (), **data))
+    return code
+
+
+def emit_races(session: CommandSession, handover: Handover | None) -> None:
+    """Write the data of each race, for `--json`. People have read its report already."""
+    for stored in handover.races if handover else ():
+        trace, name = loads(stored.race.trace), stored.finding or stored.path
+        assert trace.violation is not None
+        finding = Message("finding", {"id": stored.finding, "new": stored.is_new})
+        message = violation_message(
+            trace,
+            mask_violation(Masker(), trace.violation),
+            saved=Path(stored.path) if stored.path else None,
+            next_commands=[command(verb, name) for verb in ("view", "replay") if name],
+            finding=finding if stored.finding else None,
+        )
+        session.writer.emit(Message(message.type, {**message.data, "test": stored.race.test}))
+
+
+def summary_data(report: SceneReport) -> dict[str, object]:
+    """Return what has been raced and what has not, for the last line of `--json`."""
     exercise = exercise_of(report)
     gap = exercise.inconclusive
-    session.writer.emit(
-        summary(
-            verdict,
-            ExitCode(code),
-            closing,
-            command_exit=report.exit_code,
-            requests=report.requests,
-            writing=sorted(report.writing),
-            raced=sorted(report.raced),
-            skipped=exercise.left_out,
-            runs=report.runs,
-            why=gap.why if gap else "",
-            remedy=gap.remedy if gap else "",
-        )
-    )
-    return code
+    return {
+        "requests": report.requests,
+        "writing": sorted(report.writing),
+        "raced": sorted(report.raced),
+        "skipped": exercise.left_out,
+        "runs": report.runs,
+        "why": gap.why if gap else "",
+        "remedy": gap.remedy if gap else "",
+    }

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+import msgspec
+
+from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import DemiError, ExitCode
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
@@ -24,11 +29,10 @@ from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-
-if TYPE_CHECKING:
-    from demi.webapp.scenes.messages import Race, SceneReport
+from demi.webapp.scenes.messages import Race, SceneReport
 
 COMMAND = "pytest"
+_HANDOVER_VARIABLE = "DEMI_RACES_HANDOVER"
 CLIENTS = "Django's test client, Flask's, Falcon's, Starlette's TestClient, httpx's ASGITransport or WebTest"
 
 
@@ -52,6 +56,22 @@ class RaceResult:
     warnings: list[str]
     exercise: Exercise
     exit_code: ExitCode
+
+
+class StoredRace(msgspec.Struct):
+    """A race with its trace file and the number of its finding, which are empty and 0 if it has none."""
+
+    race: Race
+    path: str
+    finding: int
+    is_new: bool
+
+
+class Handover(msgspec.Struct):
+    """What a test runner tells the `demi races` command that has started it."""
+
+    races: list[StoredRace]
+    report: SceneReport
 
 
 def keep_races(project: Project, settings: Settings, report: SceneReport) -> RaceResult:
@@ -83,7 +103,41 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     exit_code = ExitCode.NOTHING if exercise.inconclusive else ExitCode.OK
     if any(entry.violation.severity.fails(settings.strict) for entry in kept):
         exit_code = ExitCode.VIOLATION
+    if path := os.environ.get(_HANDOVER_VARIABLE):
+        stored = [
+            StoredRace(
+                entry.race,
+                str(entry.path or ""),
+                entry.match.finding.id if entry.match else 0,
+                bool(entry.match and entry.match.is_new),
+            )
+            for entry in kept
+        ]
+        # The report of a command has further fields, and a tag of its own.
+        counts = SceneReport(
+            **{name: getattr(report, name) for name in SceneReport.__struct_fields__}
+        )
+        with suppress(OSError):  # The tests may run in a container, which lacks that folder.
+            Path(path).write_bytes(msgspec.msgpack.encode(Handover(stored, counts)))
     return RaceResult(kept, list(dict.fromkeys(warnings)), exercise, exit_code)
+
+
+@contextmanager
+def receiving_races() -> Iterator[Callable[[], Handover | None]]:
+    """Yield a function that returns what `keep_races` has last kept, here or in a child process."""
+    with ScratchFolder("demi-kept-") as folder:
+        path = folder / "races"
+        os.environ[_HANDOVER_VARIABLE] = str(path)
+        try:
+            yield (
+                lambda: (
+                    msgspec.msgpack.decode(path.read_bytes(), type=Handover)
+                    if path.exists()
+                    else None
+                )
+            )
+        finally:
+            del os.environ[_HANDOVER_VARIABLE]
 
 
 def exercise_of(report: SceneReport) -> Exercise:

@@ -161,7 +161,7 @@ def test_a_nul_in_a_setup_file_is_refused_with_its_line(tmp_path):
                 'host="localhost", port=5444, user="bo", dbname="mart"',
             )
             % 0
-            + "app.run(port=8000)",
+            + "if __name__ == '__main__': app.run(port=8000)",
             "postgres://bo@localhost:5444/mart",
             marks=[pytest.mark.needs("postgres"), pytest.mark.sweep],
             id="postgres",

@@ -29,6 +29,7 @@ _VERDICTS = {
     ExitCode.OK: "not found",
     ExitCode.VIOLATION: "violated",
     ExitCode.NOTHING: "inconclusive",
+    ExitCode.INTERRUPTED: "interrupted",
 }
 
 
@@ -195,6 +196,24 @@ def _output_of(session: CommandSession) -> int | None:
 
 def _run_python(session: CommandSession, words: Sequence[str]) -> int:
     """Run a test runner that races by itself, and return its exit code."""
+    if not isinstance(session.writer, JsonWriter):
+        return _wait_for_runner(session, words)
+    from demi.console.command_races import emit_races, summary_data
+    from demi.engine.races import receiving_races
+
+    with receiving_races() as received:
+        code, handover = ExitCode(_wait_for_runner(session, words)), received()
+    emit_races(session, handover)
+    verdict = _VERDICTS.get(code, "error")
+    if code == ExitCode.VIOLATION and not (handover and handover.races):
+        verdict = "failed"
+    data = summary_data(handover.report) if handover else {}
+    session.writer.emit(summary(verdict, code, (), (), **data))
+    return int(code)
+
+
+def _wait_for_runner(session: CommandSession, words: Sequence[str]) -> int:
+    """Run a test runner to its end, and return demi's exit code for that."""
     try:
         process = subprocess.Popen(words, stdout=_output_of(session))
     except OSError as error:
@@ -216,10 +235,7 @@ def _run_python(session: CommandSession, words: Sequence[str]) -> int:
             "pytest has refused its arguments",
             remedy="if it does not know --demi-races, install demi into the environment of your tests",
         )
-    if code not in _VERDICTS:
-        return int(ExitCode.USAGE)
-    session.writer.emit(summary(_VERDICTS[ExitCode(code)], ExitCode(code)))
-    return code
+    return code if code in _VERDICTS else int(ExitCode.USAGE)
 
 
 def _run_behind_proxies(

@@ -12,6 +12,7 @@ import http.client
 import socket
 import threading
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
@@ -75,6 +76,8 @@ class HttpFront:
         self._alarm_button.setblocking(False)
         self.arrived: deque[Exchange] = deque()
         self.is_racing = False
+        self.is_own_server: Callable[[HostPort], bool] = lambda destination: True
+        """Says whether a server on this machine is part of the run. The proxy reaches no other."""
         self.passed_on: dict[str, str] = {}
         """The requests that could not be held, each with the reason."""
 
@@ -146,7 +149,11 @@ class HttpFront:
             client.sendall(b"HTTP/1.1 200 Connection established\r\n\r\n")
             return self._serve(client, destination, is_routed=True)
         path, _, query = target.partition("?")
-        pairs = [(name.lower(), value) for name, value in headers.items()]
+        pairs = [
+            (name.lower(), value)
+            for name, value in headers.items()
+            if name.lower() != "proxy-connection"
+        ]
         request = Request(f"{method} {path}", method, path, query, pairs)
         if headers.get("expect", "").lower() == "100-continue":
             client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -161,7 +168,13 @@ class HttpFront:
 
     def _may_reach(self, destination: HostPort) -> bool:
         """Return whether to connect to a server. One outside is reached only by a test's own request."""
-        return is_local(destination[0]) or (self._options.allows_outside and not self.is_racing)
+        return self._is_inside(destination) or (self._options.allows_outside and not self.is_racing)
+
+    def _is_inside(self, destination: HostPort) -> bool:
+        """Return whether a server belongs to the application or its tests."""
+        return is_local(destination[0]) and (
+            destination in self._routes or self.is_own_server(destination)
+        )
 
     def _pass_on(self, client: socket.socket, destination: HostPort | None, data: bytes) -> None:
         """Connect a client to its server without looking at what they say."""
@@ -172,7 +185,7 @@ class HttpFront:
 
     def _answer(self, exchange: Exchange) -> None:
         """Get the response to a request, and send it to the client."""
-        if is_local(exchange.destination[0]):
+        if self._is_inside(exchange.destination):
             self.arrived.append(exchange)
             self.wake()
         elif self._may_reach(exchange.destination):

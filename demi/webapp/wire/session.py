@@ -28,7 +28,7 @@ from demi.webapp.scenes.messages import Observation
 from demi.webapp.scenes.scene import Tables
 from demi.webapp.wire.command import RunningCommand
 from demi.webapp.wire.front import Exchange, HttpFront
-from demi.webapp.wire.http import Reply
+from demi.webapp.wire.http import HostPort, Reply
 from demi.webapp.wire.launcher import is_listening
 from demi.webapp.wire.observation import WRAPPED, ObservedRequest
 from demi.webapp.wire.options import CONSENT, CommandOptions
@@ -90,6 +90,9 @@ class CommandRun:
         self.impatient: set[str] = set()
         """The operations whose client hung up while they were raced."""
         self._writes: Counter[str] = Counter()
+        self._own_servers: set[HostPort] = set()
+        self._called: set[int] = set()
+        """The ports of the servers that the application has called while it served a request."""
 
     def _set_up(self) -> None:
         """Start the main database and open the ports."""
@@ -144,6 +147,16 @@ class CommandRun:
         command = RunningCommand(options, self.variables | own, ports, route, self._output)
         traffic.command = self._cleanup.enter_context(closing(command))
         traffic.has_own_server = not options.is_self_started
+        if not options.allows_outside:
+            self._front.is_own_server = lambda server: self._is_own_server(command, server)
+
+    def _is_own_server(self, command: RunningCommand, server: HostPort) -> bool:
+        """Return whether the command has started a server. If not, note that it is out of reach."""
+        if server not in self._own_servers and command.listens_at(server[1]):
+            self._own_servers.add(server)
+        if server not in self._own_servers:
+            self.blocked[f"{server[0]}:{server[1]}"] = None
+        return server in self._own_servers
 
     def _route(self, host: str, port: int, is_inside: bool) -> int:
         """Return the port of demi's to which a connection of the command goes, or 0."""
@@ -188,6 +201,7 @@ class CommandRun:
         """Send a request for its test, and perhaps offer its scene before the test gets the response."""
         sent = ObservedRequest(exchange, self.traffic, selection.wants)
         observed, operation = sent.observed, sent.observed.request.operation
+        self._called |= {call.destination[1] for call in sent.nested} - {exchange.destination[1]}
         if observed.is_successful_write:
             self._writes[operation] += 1
             observed.number = self._writes[operation]
@@ -249,12 +263,12 @@ class CommandRun:
     def _racing(self, sent: ObservedRequest) -> Iterator[None]:
         """Hold back other requests, apart from the calls that the raced one makes."""
         front, command = self._front, self.traffic.command
-        own = {
-            one.destination[1]
-            for one in sent.nested
-            if command and command.listens_at(one.destination[1])
+        # A partner may call other servers. Requests to this one come from other tests, unless it has
+        # just been seen to call itself.
+        called = self._called - {sent.exchange.destination[1]} | {
+            one.destination[1] for one in sent.nested
         }
-        called = {one.destination[1] for one in sent.nested}
+        own = {port for port in called if command and command.listens_at(port)}
 
         def pass_on_calls() -> None:
             """Record each call as an effect. Only a server of the tests gets it again."""

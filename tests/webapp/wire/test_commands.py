@@ -145,6 +145,20 @@ def test_a_server_outside_the_command_is_out_of_reach(shop):
     assert any(address in line.get("text", "") for line in lines)
 
 
+@pytest.mark.needs("redis")
+def test_the_proxy_does_not_lead_to_a_server_outside_the_command(tmp_path):
+    with closing(socket.create_server(("127.0.0.1", 0))) as outside:
+        url = f"http://127.0.0.1:{outside.getsockname()[1]}/charges"
+        client = f"from urllib.request import urlopen; urlopen({url!r}, b'', 60)"
+        summary, _, _ = demi(
+            tmp_path, "races", "--with", "redis", "--", sys.executable, "-c", client
+        )
+        outside.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            outside.accept()
+    assert (summary["exit"], summary["command_exit"]) == (5, 0)
+
+
 @on_node
 @pytest.mark.parametrize("platform", ["docker", "macos"])
 def test_on_other_platforms(shop, platform):
@@ -277,7 +291,9 @@ def test_pytest_is_raced_in_its_own_process(tmp_path):
     pytest.importorskip("fastapi")
     for name in ("seats_app.py", "test_seats_app.py"):
         shutil.copy(EXAMPLES / name, tmp_path)
-    summary, _, _ = demi(
+    summary, _, lines = demi(
         tmp_path, "races", "--out", "found", "--", sys.executable, "-m", "pytest", "-q"
     )
-    assert summary["exit"] == 1 and [*tmp_path.glob("found/pytest-races-*")]
+    saved = [tmp_path / line["saved"] for line in lines if line["type"] == "violation"]
+    assert summary["exit"] == 1 and summary["raced"]
+    assert saved and {*saved} <= {*tmp_path.glob("found/pytest-races-*")}
