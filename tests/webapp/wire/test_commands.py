@@ -98,7 +98,7 @@ def test_races_are_named_by_their_lines_and_outside_state_is_skipped(shop):
 def test_a_finding_is_replayed_exported_and_checked_again(shop):
     check(shop, "withdraw")
     assert demi(shop, "replay", 1)[0]["exit"] == 1
-    assert demi(shop, "export", 1, "--out", "found.sarif")[0]["exit"] == 0
+    assert demi(shop, "export", 1, "--to", "sarif", "-o", "found.sarif")[0]["exit"] == 0
     assert len(json.loads((shop / "found.sarif").read_text())["runs"][0]["results"]) == 1
     assert demi(shop, "again")[0]["still"] == 1
     app = shop / "app.js"
