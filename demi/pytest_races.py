@@ -81,6 +81,8 @@ class RacePlugin:
         self._report.add(part)
         terminal = self._config.pluginmanager.get_plugin("terminalreporter")
         for race in part.races:
+            if self._session.baseline.covers(race.as_known()):
+                continue
             if race.severity == Severity.FAILURE and race.fingerprint not in self._announced:
                 self._announced.add(race.fingerprint)
                 if terminal is not None:

@@ -19,7 +19,7 @@ from demi.engine.project import Project
 from demi.engine.races import KeptRace, keep_races
 from demi.racing.cost import cost_of, costliest_first
 from demi.racing.report import request_rows
-from demi.webapp.baseline import Baseline, KnownFinding
+from demi.webapp.baseline import Baseline
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import SceneReport
@@ -44,9 +44,9 @@ def report_races(
         result = keep_races(project, settings, report)
         races = sorted(result.races, key=lambda kept: costliest_first(kept.violation))
         unaccepted = [kept for kept in races if kept.violation.severity is not Severity.ACCEPTED]
-        new = [kept for kept in unaccepted if not baseline.covers(_as_known(kept))]
+        new = [kept for kept in unaccepted if not baseline.covers(kept.race.as_known())]
         if writes_baseline:
-            baseline = baseline.extend(map(_as_known, new))
+            baseline = baseline.extend(kept.race.as_known() for kept in new)
     except DemiError as error:
         return [f"demi: {error}"], ExitCode.USAGE
     lines = [*_describe_findings(new, verbose), *_describe_skips(report, verbose)]
@@ -86,12 +86,6 @@ def report_races(
     if not writes_baseline and any(kept.violation.severity.fails(settings.strict) for kept in new):
         return lines, ExitCode.VIOLATION
     return lines, ExitCode.OK if gap is None else ExitCode.NOTHING
-
-
-def _as_known(kept: KeptRace) -> KnownFinding:
-    """Return a race as an entry of the baseline."""
-    race = kept.race
-    return KnownFinding(race.fingerprint, str(race.severity), tuple(sorted(race.tables)), race.test)
 
 
 def _describe_findings(races: Sequence[KeptRace], verbose: bool) -> Iterator[str]:

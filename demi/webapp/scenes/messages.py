@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from demi.core.errors import UsageError, nearest
 from demi.databases.model import Login, SceneError, Snapshot
 from demi.racing.faults import EffectKind
+from demi.webapp.baseline import KnownFinding
 from demi.webapp.outside.stub import StubRule
 
 TARGET_NAME = "pytest-races"
@@ -177,6 +178,11 @@ class Race(Struct):
     """The racing tables whose rows differ."""
     commands: list[str] = []
     """The shell commands that send its requests. A trace holds nothing of a request's content."""
+
+    def as_known(self) -> KnownFinding:
+        """Return this race as an entry of a baseline."""
+        tables = tuple(sorted(self.tables))
+        return KnownFinding(self.fingerprint, str(self.severity), tables, self.test)
 
     def covers(self, other: Race) -> bool:
         """Return whether this is the same finding as another one, and shows all of its tables."""

@@ -65,7 +65,7 @@ class RaceSession:
         self._options = options
         load_rules(Path(options.root))
         load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
-        Baseline.load(Path(options.root))
+        self.baseline = Baseline.load(Path(options.root))
         self._scheduler: SchedulerProcess | None = None
         self._spool: ScratchFolder | None = None
         replay = os.environ.pop(REPLAY_VARIABLE, "")
