@@ -85,11 +85,8 @@ class Schedules:
         yielding = [*self._yielding()]
         yield from yielding[:_MAX_YIELDING_KINDS]
         rest = iter(yielding[_MAX_YIELDING_KINDS:])
-        turns = (
-            (sweeps, draws, draws)
-            if self._is_compiled
-            else (sweeps, self._crossings(), sweeps, rest, draws)
-        )
+        turns = [sweeps, self._gatherings(), draws]
+        turns += [draws] if self._is_compiled else [self._crossings(), sweeps, rest]
         for schedules in zip_longest(*turns):
             yield from filter(None, schedules)
 
@@ -126,6 +123,16 @@ class Schedules:
             count = random.choice((1, 1, 2, 4)) + len(windows) // 20
             chosen = random.sample(windows, min(len(windows), count))
             yield Schedule(tuple(window.pop().hold() for window in chosen))
+
+    def _gatherings(self) -> Iterator[Schedule]:
+        """Hold all threads that run the same line, so that each has done what comes before it."""
+        threads: dict[Place, set[str]] = {}
+        for visit in self._visits:
+            if visit.place.is_line and self._is_own(visit):
+                threads.setdefault(visit.place, set()).add(visit.who)
+        shared = [place for place, names in threads.items() if len(names) > 1]
+        for place in self._random.sample(shared, len(shared)):
+            yield Schedule((Hold(*place, EVERY_VISIT),))
 
     def _crossings(self) -> Iterator[Schedule]:
         """Let one thread give way, and stop another in the middle of the work that it then begins.
