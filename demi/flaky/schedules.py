@@ -24,7 +24,7 @@ from demi.interpose.random_stream import Stream
 DELAYS = 0.1, 0.01, 1.0
 """The delays that are tried, in seconds. A long one can hide a failure that a short one shows."""
 _MAX_YIELDING_KINDS, _MAX_YIELDING_THREADS = 6, 4
-_MAX_DELAYED_GROUPS = 6
+_MAX_DELAYED_GROUPS, _MAX_SINGLE_PACKETS = 6, 8
 _DRAWS_PER_PLACE = 40
 _SYNCHRONIZING_WEIGHT = 4
 _RANKS = 4
@@ -85,7 +85,9 @@ class Schedules:
         yielding = [*self._yielding()]
         yield from yielding[:_MAX_YIELDING_KINDS]
         rest = iter(yielding[_MAX_YIELDING_KINDS:])
-        turns = [sweeps, self._gatherings(), draws]
+        packets = (one for one in self._visits if one.place.file == LOOPBACK)
+        late = (Schedule((visit.hold(),)) for visit in islice(packets, _MAX_SINGLE_PACKETS))
+        turns = [sweeps, self._gatherings(), late, draws]
         turns += [draws] if self._is_compiled else [self._crossings(), sweeps, rest]
         for schedules in zip_longest(*turns):
             yield from filter(None, schedules)
