@@ -34,7 +34,7 @@ _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
 _MAX_SPIN_LOOPS = 4
 _SURVEY_EVERY = 8
-_HANG_CALLS = 40_000
+_HANG_CALLS = 20_000
 """A test that polls may make this many system calls before a hang is reported."""
 _NO_NETWORK = re.compile(
     r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
@@ -306,6 +306,10 @@ class Search:
             self._cpu_limit += FIRST_RUN_CPU_SECONDS
         recorded = self._run(best.schedule, records=True)
         self._limits, self._cpu_limit = limits, cpu_limit
+        if best.outcome.ending is Ending.HANG and recorded.outcome.ending is Ending.UNFINISHED:
+            # Its polling is too expensive to follow any further. The report says how long it has hung.
+            self._cpu_limit += FIRST_RUN_CPU_SECONDS
+            recorded, self._cpu_limit = self._run(best.schedule, records=True), cpu_limit
         if recorded.outcome.is_failure:
             self._keep(recorded, self._result.runs, reduction.is_complete)
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
