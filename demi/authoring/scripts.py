@@ -26,6 +26,7 @@ from demi.interpose.processes.program import Server, split_command
 READY = "ready"
 """The field of `Server.shows` whose line says that a program has finished starting."""
 END_SECONDS = 120.0  # A guess: twice the usual heartbeat of RabbitMQ and read timeout of proxies.
+READY_SECONDS = 600.0  # A search of the start-up may hold a start back for five idle minutes.
 SCRIPT_FIELDS = ("files", "environment", "shows", "fatal", "folder", "user", "private_files")
 
 
@@ -127,7 +128,9 @@ class Roles:
     def _readiness(self, name: str, nodes: Sequence[str]) -> Readiness:
         patterns = {node: self._programs[node].shows[READY] for node in nodes}
         judge = Property(name, "the programs become ready", partial(_unready, patterns), "")
-        return Readiness(judge, has_begun=lambda view: all(view[node] for node in nodes))
+        return Readiness(
+            judge, READY_SECONDS, has_begun=lambda view: all(view[node] for node in nodes)
+        )
 
     def conditions(self) -> dict[str, Callable[[View], bool]]:
         """Return the conditions that `prefix` waits for. Settings may change the programs, so the names

@@ -179,6 +179,8 @@ class Exercise:
     """The step limit if it has ended every run, and otherwise 0. The search sets it at its end."""
     steps_to_end: int = 0
     """In that case: the steps after which an ordinary run ends by itself, or 0 if it is not known to."""
+    usual_steps: int = 0
+    """In that case: the target's own step limit, if the user has chosen a lower one. Otherwise 0."""
     lacks_invariant: bool = False
     """Only a crash can be detected, although the user has not asked for just that."""
     is_systematic: bool = False
@@ -311,6 +313,8 @@ class Exercise:
         goals = self.open_goals
         if ANY_INPUT in goals:
             yield self._needs_steps("no input was made", Gap.NO_INPUT, "the first input")
+        if ANY_FAULT in goals and self.usual_steps:
+            yield self._needs_steps("no fault was injected", Gap.NO_FAULT, "the first fault")
         if FINAL_READS in goals:
             why = "the final reads of the postfix were never made and answered"
             yield self._needs_steps(why, Gap.NO_FINAL_READS, "them")
@@ -335,7 +339,11 @@ class Exercise:
 
     def _needs_steps(self, why: str, gap: Gap, moment: str) -> Inconclusive:
         """Return a gap whose remedy is a higher step limit."""
-        steps = max(STEPS_FACTOR * self.step_limit, 2 * self.steps_to_end)
+        steps = max(
+            STEPS_FACTOR * self.step_limit,
+            2 * self.steps_to_end,
+            self.usual_steps * (gap is Gap.NO_FAULT),
+        )
         option = f"--bound steps={steps}" if self.is_systematic else f"--steps {steps}"
         remedy = f"try {option}, because every run reached its step limit before {moment}"
         return Inconclusive(why, remedy, gap, steps)
@@ -639,7 +647,15 @@ class Exercise:
 
 _SUMS = "runs", "never_quiescent_runs", "runs_with_choice", "failed_inputs"
 _MAXIMA = (
-    *("startup_wait_seconds", "seconds", "step_limit", "steps_to_end", "no_fault", "no_pair"),
+    *(
+        "startup_wait_seconds",
+        "seconds",
+        "step_limit",
+        "steps_to_end",
+        "usual_steps",
+        "no_fault",
+        "no_pair",
+    ),
     *("lacks_invariant", "is_systematic", "races_requests", "requires_write"),
 )
 _SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs"

@@ -40,6 +40,8 @@ def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exerc
         reason = "only some of the runs have it, so make more"
         record.left_out = {**record.left_out, "preemption between statements": reason}
     if record.step_limit and plan.profile.program is None:
+        usual = subject.target.profile(subject.config).steps
+        record.usual_steps = usual if plan.steps < usual else 0
         record.steps_to_end = _steps_to_missed_end(subject, plan, record)
     return record
 

@@ -181,6 +181,8 @@ def _record_run(
             overtime=overtime.grant if overtime else int,
         )
     except DemiError:
+        if checks_scripts:  # Nothing has disturbed this run, so its error is the clearest one.
+            raise
         return None
     if checks_scripts:
         check_undisturbed_run(session, plan.profile, outcome.violation, contacts.links)

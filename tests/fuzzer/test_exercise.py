@@ -160,3 +160,9 @@ def test_a_variant_that_cannot_be_built_is_no_success(tmp_path: Path) -> None:
         settings={TRY_SWITCHES: ""},
     )
     assert without.exit_code == 0
+
+
+def test_a_step_limit_that_keeps_out_every_fault_is_named_as_the_remedy() -> None:
+    record = Exercise(runs=3, goals={ANY_FAULT}, step_limit=5, usual_steps=500)
+    gap = record.inconclusive
+    assert gap is not None and (gap.gap, gap.steps) == (Gap.NO_FAULT, 500)

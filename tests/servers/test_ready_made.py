@@ -79,8 +79,9 @@ def test_waiting_for_a_paused_server_is_no_deadlock(tmp_path: Path) -> None:
         (CLIENT + "call(b'PING'); print('last words'); sys.exit(3)", "fails (exit 3)"),
         (CLIENT + "print('last words', flush=True); time.sleep(30)", "does not end"),
         ("import time; time.sleep(1); print('last words')", "without ever reaching redis"),
+        ("import time; time.sleep(1); print('last words'); 1 / 0", "before the system was ready"),
     ],
-    ids=["status", "hang", "silent"],
+    ids=["status", "hang", "silent", "early"],
 )
 def test_a_script_that_cannot_work_is_an_error(tmp_path: Path, source: str, what: str) -> None:
     with pytest.raises(TargetError) as raised:
