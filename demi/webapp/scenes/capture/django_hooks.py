@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from importlib import import_module
 from typing import Any
 
 from demi.databases.model import MYSQL, POSTGRES, Address, SceneError, Snapshot
@@ -83,7 +84,8 @@ def _set_up_worker(gate: Gate) -> None:
 
     The request runs in a new thread, for which Django opens new connections by itself.
     """
-    wrapper = sys.modules["django.db.backends.base.base"].BaseDatabaseWrapper
+    # A project may use Django for its tasks or commands only, and never load a backend.
+    wrapper = import_module("django.db.backends.base.base").BaseDatabaseWrapper
     connections = sys.modules["django.db"].connections
     for alias in connections:  # A test may have put another connection in a replica's place.
         connections.settings[alias] = connections[alias].settings_dict
@@ -108,7 +110,7 @@ def _set_up_worker(gate: Gate) -> None:
     _call_before(wrapper, "connect", redirect)
     _call_before(wrapper, "_commit", announce)
     _call_before(wrapper, "_rollback", announce)
-    queryset = sys.modules["django.db.models.query"].QuerySet
+    queryset = import_module("django.db.models.query").QuerySet
     _call_before(queryset, "select_for_update", lambda _: setattr(gate, "asks_row_lock", True))
     if local_cache := sys.modules.get("django.core.cache.backends.locmem"):
         lock = "cache.add() on the local-memory cache"
