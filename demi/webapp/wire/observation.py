@@ -26,6 +26,7 @@ WRAPPED = (
     " place of RefreshDatabase; Spring: no @Transactional on tests; Go: no go-txdb; Node: no BEGIN in"
     " beforeEach)"
 )
+ALTERS = "it alters or drops a table in the transaction in which it writes"
 _GENERATED = re.compile(r"(?=.*\d)([\w-]{16,}|[0-9a-f]{8,})")
 """A segment of a path that is a token, or a slug with a random part."""
 _ROUTES = RouteNames()
@@ -117,6 +118,8 @@ class ObservedRequest:
             self.problem = (
                 WRAPPED if connection.has_lasting_transaction else "a background job was writing"
             )
+        if statement.locks and connection.has_altered and database not in self.before:
+            self.problem = ALTERS  # A snapshot would wait for the request's own lock.
         if statement.locks and self._is_wanted is None:
             self._is_wanted = self._wants(self.observed.request.operation)
             if self._is_wanted and self._traffic.command is not None:

@@ -64,6 +64,8 @@ class Connection:
     origins: deque[tuple[Sender | None, list[str]]] = field(default_factory=deque)
     last: tuple[Sender | None, list[str]] = (None, [])
     """The origin of the statement that was last released."""
+    has_altered: bool = False
+    """Whether its open transaction has altered or dropped a table, which then cannot be read."""
     unanswered_bytes: int = 0
     has_lasting_transaction: bool = False
     """Its transaction has stayed open while the application did nothing, as that of a test does."""
@@ -89,6 +91,11 @@ class Connection:
 
     def release(self) -> None:
         """Send the next statement to the server."""
+        statement = self.link.queue[0][0]
+        if statement is None or statement.ends_transaction or not self.link.has_open_transaction:
+            self.has_altered = False
+        elif statement.verb in ("ALTER", "DROP"):
+            self.has_altered = True
         self.last, self.link.error, self.unanswered_bytes = self.origins.popleft(), "", 0
         with suppress(OSError):  # The next read notices that the server has hung up.
             self.link.release()

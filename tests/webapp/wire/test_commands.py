@@ -121,6 +121,7 @@ def test_the_verdict_on_the_tests_is_that_of_a_run_without_racing(shop, test, co
     ("command", "word"),
     [
         (["node", "check.js", "wrapped"], "use_transactional_tests"),
+        (["node", "check.js", "alter"], "alters or drops a table"),
         (["node", "check.js", "silent"], "HTTP_PROXY"),
         (["true"], "DATABASE_URL"),
     ],

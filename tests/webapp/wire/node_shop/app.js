@@ -36,6 +36,12 @@ const routes = {
   async cached() {
     await query(`UPDATE savings SET amount = ${++visits}`);
   },
+  async alter() {
+    await query("BEGIN");
+    await query("ALTER TABLE orders ADD COLUMN IF NOT EXISTS note text");
+    await query("UPDATE orders SET note = 'gift'");
+    await query("COMMIT");
+  },
   async mail() {
     mailed++;
     await query("UPDATE orders SET paid = false");
