@@ -61,9 +61,12 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
         trace: A run with a violation.
         first_fault: The step of its first input or fault. What is frequent before it is routine.
     """
+    has_story = has_value_story(trace)
+    story = [Note(step, text, 0) for step, text in follow_values(trace)] if has_story else []
+    if story and not first_fault:  # Without a fault, what comes before the value is the start-up.
+        first_fault = min(note.step for note in story)
     notes = [note for note in _note_new_values(trace.entries) if note.step >= first_fault]
-    if has_value_story(trace):
-        story = [Note(step, text, 0) for step, text in follow_values(trace)]
+    if has_story:
         # The node that logs the value first is the workload's client, whose other lines are routine.
         writer = f"{find_writer(trace)}: "
         told = {note.text for note in story}

@@ -7,6 +7,7 @@ minimizer from drifting to another one.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -200,13 +201,23 @@ class RegisterChecker(_Checker):
         super().__init__(servers, promises)
         self._invariant = Linearizable(Register())
         self._keys: Any = ()
+        self._writes: dict[str, Call] = {}
 
     def begin(self, call: Call) -> None:
+        if call.name == "write":
+            self._writes[str(call.arguments[1])] = call
         if call.name in self.operations:
             self._check(call, history.INVOKE, call.arguments[1] if call.name == "write" else None)
 
     def end(self, call: Call) -> Detail | None:
-        return self._check(call, _EVENT_TYPES[call.status], call.result)
+        anomaly = self._check(call, _EVENT_TYPES[call.status], call.result)
+        if anomaly is None:
+            return None
+        # With the writes of the values that it names, the view follows those values.
+        named = {*re.findall(r"\d+", anomaly.text)}
+        writes = [write for value, write in self._writes.items() if value in named]
+        rows = [("written", str(write), write.outcome) for write in writes]
+        return replace(anomaly, rows=(*rows, ("last read", str(call), call.outcome)))
 
     def why_stopped(self) -> str:
         return self._invariant.why_stopped(((), self._keys))

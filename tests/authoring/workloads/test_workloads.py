@@ -45,6 +45,8 @@ def test_a_stale_read_of_a_log_is_found():
 def test_a_planted_defect_is_found(name, defect, fingerprint):
     (found,) = fuzz(name, defect, runs=30).violations
     assert found.violation.fingerprint.startswith(fingerprint)
+    if name == "as_register":
+        assert [row[0] for row in found.violation.detail.rows][-2:] == ["written", "last read"]
 
 
 @pytest.mark.slow
