@@ -221,13 +221,8 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
         )
     if result.refused:
         raise result.refused[0].error
-    if result.blind is not None and result.blind.gap is Gap.NO_INVARIANT:
-        remedy = (
-            'add an invariant, or pass expect="crash" if a crash is all that the test looks for'
-        )
-        raise InconclusiveError(f"tests nothing: {result.blind.why}", remedy=remedy)
-    # A test may want no more than that its single possible run passes.
-    if result.blind is not None and result.blind.gap is not Gap.NO_CHOICE:
+    # A test may want no more than that its single possible run passes, or that nothing crashes.
+    if result.blind is not None and result.blind.gap not in (Gap.NO_CHOICE, Gap.NO_INVARIANT):
         raise InconclusiveError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
     notes = [activity_in_one_line(result)]
     paths = {found.violation.fingerprint: found.path for found in finished.advisories}
