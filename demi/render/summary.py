@@ -16,6 +16,7 @@ from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled_row, width
 from demi.render.timeline import ObservedState, StepDiff, story_of
+from demi.render.value_story import has_value_story
 from demi.trace.model import RECORDING, Entry, Trace, original_text
 
 DRAWING = "drawing"  # in the footer
@@ -105,7 +106,7 @@ def heading(
 def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[Row]:
     """Return the violation's text and its cause in the source, if the trace shows one."""
     cause = cause_lines(trace, plain)
-    if not cause or trace.violation is None:
+    if trace.violation is None or not (cause or has_value_story(trace)):
         return []
     if not any(site.statement for site in find_cause(trace).sites):
         cause = [*((line, "") for line in describe_node_histories(trace, plain)), *cause]

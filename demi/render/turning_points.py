@@ -63,7 +63,7 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
     """
     has_story = has_value_story(trace)
     story = [Note(step, text, 0) for step, text in follow_values(trace)] if has_story else []
-    if story and not first_fault:  # Without a fault, what comes before the value is the start-up.
+    if story:  # Of what came before the value was written, only the faults themselves matter.
         first_fault = min(note.step for note in story)
     notes = [note for note in _note_new_values(trace.entries) if note.step >= first_fault]
     if has_story:
