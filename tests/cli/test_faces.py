@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -50,7 +51,8 @@ def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name:
         words = shlex.split(example.split(" | ")[0])
         inner = commands[next(word for word in words if word in commands)]
         known = {option for one in inner.params for option in (*one.opts, *one.secondary_opts)}
-        options = words[: words.index("sdn") if "sdn" in words else None]  # behind it, its own
+        # What follows a target with options of its own, or a test command, is not demi's.
+        options = takewhile(lambda word: word not in ("sdn", "--"), words)
         used = {word for word in options if word.startswith("-")}
         assert used <= known | WEB_OPTIONS | {"--json", "--profile"}, example
 
@@ -192,6 +194,8 @@ ELSEWHERE = {
     "learn": "cli/test_import.py",
     "shell": "debugger/test_shell.py",
     "mcp": "cli/test_mcp.py",
+    "races": "webapp/wire/test_commands.py",
+    "test": "flaky/conftest.py",
 }
 """Commands that need findings, releases, a scheduler or the terminal, and where their JSON is tested."""
 

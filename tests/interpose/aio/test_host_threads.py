@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import platform
 import shutil
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -146,7 +147,11 @@ def through_portal(number):
         through_asgiref,
     ],
 )
-def test_threads_call_async_code_concurrently(call):
+def test_threads_call_async_code_concurrently(call, monkeypatch):
+    # Another test may have imported asgiref outside a run, and so with a real `threading.local`.
+    for name in [name for name in sys.modules if name.partition(".")[0] == "asgiref"]:
+        monkeypatch.delitem(sys.modules, name)
+
     async def main():
         results = await asyncio.gather(*(anyio.to_thread.run_sync(call, n) for n in (1, 2)))
         return results, time.monotonic()
