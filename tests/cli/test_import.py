@@ -31,7 +31,7 @@ def test_a_recording_leads_to_its_bug(demi: Demi) -> None:
     recorded = ROOT / "traces" / "shop" / "double-charge.jsonl.gz"
     assert demi.here("export", recorded, "--to", "otlp", "-o", "spans.jsonl").code == 0
     assert demi.here("init", "--from", "spans.jsonl", "mine.py").code == 0
-    ran = demi("fuzz", "mine.py", "--seed", 5, "-n", 1, "-j", 1, "--no-minimize")
+    ran = demi("fuzz", "mine.py", "--seed", 1, "-n", 40, "-j", 1, "--no-minimize")
     assert ran.code == 1 and "payments got POST /charge 2 times" in ran.text, ran.text
     judged = demi.here("import", "spans.jsonl", "--check", "mine.py", "-o", "judged.jsonl")
     assert judged.code == 1 and "payments got POST /charge 2 times" in judged.text, judged.text

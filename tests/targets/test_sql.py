@@ -34,14 +34,17 @@ DOCTORS: dict[str, Any] = {
 @pytest.mark.slow
 def test_write_skew_is_found_where_the_level_allows_it() -> None:
     target = postgres("doctors", **DOCTORS).target
-    found = {}
+    found, runs = {}, 30
     for level in ("repeatable read", "serializable"):
         config = configure(target, "", {"level": level})
         subject = Subject(target, config)
         try:
             profile = target.profile(config)
-            plan = FuzzPlan(profile, "random", seed=580437645, steps=profile.steps)
-            violations = [one_run(subject, plan, run).violation for run in range(1)]
+            plan = FuzzPlan(profile, "random", seed=1, steps=profile.steps)
+            violations = []
+            while len(violations) < runs and not any(violations):
+                violations.append(one_run(subject, plan, len(violations)).violation)
+            runs = len(violations)  # The stricter level gets the runs that broke the weaker one.
         except TargetError as error:
             pytest.skip(str(error.what))
         finally:
