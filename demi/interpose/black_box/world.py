@@ -132,6 +132,9 @@ class BlackBoxWorld(ProcessWorld):
     def locate_before(self, event: Event) -> Sequence[Suspension]:
         return ()
 
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        return ()
+
     def locate_unfinished(self) -> Sequence[Suspension]:
         return ()
 
