@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 DEMI = Path(__file__).parent.parent / "demi"
-INTERCEPTION = {"interpose", "machine", "targets", "scenes"}  # these implement worlds
+INTERCEPTION = {"interpose", "machine", "targets", "scenes", "flaky"}  # these implement worlds
 
 
 def asked(source: str) -> Iterator[str]:
