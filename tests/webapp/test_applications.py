@@ -300,7 +300,7 @@ def test_a_planted_race_is_found_and_repeats(source, key, last, tmp_path, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("runs", [20, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("runs", [20, pytest.param(200, marks=pytest.mark.sweep)])
 @pytest.mark.parametrize(
     "source",
     [
