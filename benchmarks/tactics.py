@@ -3,8 +3,8 @@
     python benchmarks/tactics.py [NAME ...] [--seeds 4] [--seconds 8] [--packages DIR] [--save FILE]
     python benchmarks/tactics.py --load FILE
 
-The bugs are those of `reported_bugs.py`, `beside_frontrun.py` and the targets that come with demi, as far as
-what they need is installed. Each gets `--seconds` of CPU time, divided among searches from several seeds,
+The bugs are those of `reported_bugs.py`, `client_bugs.py`, `beside_frontrun.py` and the targets that come
+with demi, as far as what they need is installed. Each gets `--seconds` of CPU time, divided among searches from several seeds,
 which do not stop at a find. Runs are independent of each other, so a search without a tactic is the same
 search with that tactic's runs left out, and one measurement gives the figures of all tactics.
 
@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import beside_frontrun
+import client_bugs
 import reported_bugs
 from find import SEED_STRIDE, shipped
 
@@ -55,7 +56,7 @@ class Case(NamedTuple):
     requirements: str = ""
 
 
-def cases(folder: Path) -> Iterator[Case]:
+def cases(folder: Path, packages: Path) -> Iterator[Case]:
     """Yield all bugs. The targets that have to be written go into a folder."""
     for name, releases in reported_bugs.REPORTS.items():
         path = str(reported_bugs.TARGETS / f"{name}.py")
@@ -65,6 +66,9 @@ def cases(folder: Path) -> Iterator[Case]:
         (folder / name / "scenario.py").write_text(scenario + beside_frontrun.MAIN)
         (folder / name / "target.py").write_text(UNPREPARED)
         yield Case(name, str(folder / name / "target.py"), "", "crash", beside_frontrun.PACKAGES)
+    for name, report in client_bugs.REPORTS.items():
+        own = client_bugs.prepare(name, report.affected, packages.resolve())
+        yield Case(name, str(own / "target.py"))
     for target in shipped():
         yield from (Case(f"{target.name}:{bug}", target.name, bug) for bug in target.bugs)
 
@@ -161,7 +165,7 @@ def main() -> None:
         return
     results = {}
     with tempfile.TemporaryDirectory() as folder:
-        for case in cases(Path(folder)):
+        for case in cases(Path(folder), options.packages):
             if not options.names or {case.name, case.target} & {*options.names}:
                 results[case.name] = measure_apart(case, options)
                 if options.save:
