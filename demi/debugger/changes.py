@@ -13,7 +13,7 @@ import sys
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import lru_cache
+from functools import cache, lru_cache
 from itertools import groupby, islice, zip_longest
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType, ModuleType
@@ -201,12 +201,19 @@ class _ChangeTracer:
     Without it, the node itself is watched in the last step.
     """
 
-    def __init__(self, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None) -> None:
-        """Prepare to trace a replay of `trace`. `choose_frames`, if given, selects the suspended frames
-        whose variables are watched.
-        """
+    def __init__(
+        self,
+        trace: Trace,
+        nodes: Inside,
+        choose_frames: ChooseFrames | None,
+        is_traced: Callable[[str], bool],
+    ) -> None:
+        """Prepare to trace a replay of `trace`, in the files for which `is_traced` is true."""
         self._trace, self._nodes, self._choose_frames = trace, nodes, choose_frames
-        self._tracing = Tracing(lambda code: is_user_file(code.co_filename), self._on_trace_event)
+        self._is_traced = cache(is_traced)
+        self._tracing = Tracing(
+            lambda code: self._is_traced(code.co_filename), self._on_trace_event
+        )
         self._watches: list[_Watch] = []
         self._line: tuple[FrameType, int] | None = None  # the line that is running
         self._step = self._checks = 0
@@ -268,13 +275,18 @@ class _ChangeTracer:
         """Handle a `sys.settrace` event in the user's code: check what the previous line has changed."""
         if self._checks > CHECKS_MAX:
             self._line = None
-        elif self._watches and is_user_file(frame.f_code.co_filename):
+        elif self._watches and self._is_traced(frame.f_code.co_filename):
             self._check()
             # A lost update often writes the very value that is there, which no comparison would show.
             if event == "line" and (name := self._overwrites.pop((id(frame), frame.f_lineno), "")):
                 stack = program_stack([frame])
                 self.changes.append(_Change(self._step, name, stack, 0, id(frame), True, None))
+            # What untraced code changes is attributed to the traced line that has called it.
             current = frame.f_back if event == "return" else frame
+            while current is not None and not self._is_traced(current.f_code.co_filename):
+                current = current.f_back
+            if current in self._outer_frames:
+                current = None
             self._line = (current, current.f_lineno) if current is not None else None
             return self._on_trace_event
         return None
@@ -290,7 +302,7 @@ class _ChangeTracer:
             frame, line = self._line
             frames = [caller for caller in stack_from(frame) if caller not in self._outer_frames]
             stack = program_stack(frames)
-            if stack and is_user_file(frame.f_code.co_filename):
+            if stack:
                 stack = (stack[0]._replace(line=line), *stack[1:])
             name = next(key for key in (*new, *old) if old.get(key) != new.get(key))
             is_own = watch.user in frames
@@ -305,14 +317,18 @@ class _ChangeTracer:
 
 
 def _replay_traced(
-    subject: Subject, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None
+    subject: Subject,
+    trace: Trace,
+    nodes: Inside,
+    choose_frames: ChooseFrames | None,
+    is_traced: Callable[[str], bool] = is_user_file,
 ) -> _ChangeTracer:
     """Replay a trace under a `_ChangeTracer` and return it.
 
     If the replay diverges, its changes are dropped.
     """
     outer_tracer = sys.gettrace()  # such as that of a coverage tool
-    tracer = _ChangeTracer(trace, nodes, choose_frames)
+    tracer = _ChangeTracer(trace, nodes, choose_frames, is_traced)
     try:
         if replay(subject, trace, before=tracer.before, after=tracer.after).divergence is not None:
             tracer.changes.clear()
@@ -360,11 +376,14 @@ def _changes_during_preemption(
 def _find_lost_update(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
     """Yield the last read, foreign write and own write of one variable in a function of the project."""
 
-    def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
-        """Select the frames of the project's own code, leaving out installed packages."""
-        return [frame for frame in frames if not is_installed(Path(frame.f_code.co_filename))]
+    def is_in_project(file: str) -> bool:
+        return is_user_file(file) and not is_installed(Path(file))
 
-    tracer = _replay_traced(subject, trace, nodes, choose_frames)
+    def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
+        return [frame for frame in frames if is_in_project(frame.f_code.co_filename)]
+
+    # Comparing after each line of a web framework and an HTTP client would take half a minute.
+    tracer = _replay_traced(subject, trace, nodes, choose_frames, is_in_project)
     foreign: dict[tuple[int, str], _Change] = {}
     found: list[_Finding] = []
     for change in tracer.changes:
