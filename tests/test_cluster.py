@@ -192,6 +192,7 @@ def test_an_exploration_has_the_same_classes(tmp_path: Path, address: str) -> No
     assert here["cut"]
 
 
+@pytest.mark.sweep
 def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -> None:
     words = ("fuzz", "raft", "--bug", "none", "--seed", "3", "-n", "300")
     here = answer(tmp_path, *words, "-j", "2")
@@ -205,6 +206,7 @@ def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -
     assert all(f" --on {address} " in command for command in there["next"])
 
 
+@pytest.mark.sweep_after(1)
 @pytest.mark.parametrize(
     "words",
     [("fuzz", "raft", "--seed", "3", "-n", "100000"), ("explore", "raft", "--bound", "steps=14")],

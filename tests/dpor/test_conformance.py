@@ -258,7 +258,7 @@ def test_registers(made: Made, classes: int) -> None:
     assert [count(made, algorithm) for algorithm in REDUCED] == [classes] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("made", "classes"),
     [

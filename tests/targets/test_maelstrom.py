@@ -15,6 +15,7 @@ from demi.scheduler.execute import Subject
 from demi.targets.maelstrom import target
 
 
+@pytest.mark.sweep_after(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "finds"),

@@ -68,6 +68,7 @@ def test_the_known_violation_is_found_minimized_and_repeats(
     assert shown is not None and int(shown[1]) <= 40, picture
 
 
+@pytest.mark.sweep_after(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("language", COMPILERS)
 def test_a_small_server_of_each_language_sells_its_seat_twice_or_looks_again(

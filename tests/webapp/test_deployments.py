@@ -113,7 +113,7 @@ def test_a_service_that_gets_no_request_is_named(project, options, code, uncheck
     )
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.needs("ptrace", "postgres")
 def test_a_race_is_confirmed_where_programs_get_random_addresses(project):
     project.write("app.py", COUPONS % 0)

@@ -178,7 +178,7 @@ def compared(path: Path, seeds: range) -> int:
     return done
 
 
-@pytest.mark.slow
+@pytest.mark.sweep
 def test_some_random_programs(tmp_path: Path) -> None:
     assert compared(tmp_path, range(3)) > 0
 
