@@ -18,6 +18,8 @@ MASK = "***"
 SECRET_SETTINGS = ("login", "header")
 MIN_DISTINCT_LENGTH = 8
 """A shorter secret may be an ordinary word, so it is masked only where it stands alone or in quotes."""
+MIN_TOKEN_LENGTH = 16
+"""A secret of this length is no word, so it is masked even where only its beginning is left."""
 
 SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key")
 TOKEN_FIELDS = ("access_token", "refresh_token", "id_token")
@@ -29,6 +31,10 @@ _TOKEN_IN_TEXT = re.compile(
     rf"""(?:{"|".join(TOKEN_FIELDS)})(?:\\*["']: *\\*["']|=)([^"'\\&\s]+)"""
 )
 """A token in the text of JSON, of a Python dictionary or of a form, however often that was quoted."""
+_SECRET_COLUMN = r"\w*(?:token|secret|password|api_?key|session_key|session_data)"
+_SECRET_CELL = re.compile(rf'"({_SECRET_COLUMN}|key)": "([^"\\]+)("|$)', re.I)
+"""A cell in the text of a row, which may have been cut off within the value."""
+_TABLE_OF_SECRETS = re.compile(r"table \S*(token|session|key)s?$", re.I)
 
 Value = TypeVar("Value")
 
@@ -90,6 +96,15 @@ def _split_credentials(name: str, value: str) -> list[tuple[str, str]]:
     ]
 
 
+def secrets_in_rows(rows: Iterable[Sequence[str]]) -> Iterator[str]:
+    """Yield the tokens and passwords in the rows of a report, each a label, a place and its content."""
+    for _, place, content in rows:
+        for column, value, end in _SECRET_CELL.findall(content):
+            is_secret = column.lower() != "key" or _TABLE_OF_SECRETS.match(place)
+            if is_secret and (len(value) >= MIN_TOKEN_LENGTH or not end):
+                yield value
+
+
 def _encoded_forms(secret: str) -> set[str]:
     """Return the forms that a secret takes in JSON, URLs, Python reprs and SQL."""
     forms = {secret, repr(secret)[1:-1], secret.replace("'", "''")}
@@ -113,6 +128,8 @@ class Masker:
         self._headers = set(SECRET_HEADERS)
         self._fields = set(TOKEN_FIELDS)
         self._rules: list[tuple[re.Pattern[str], str]] = []
+        self._tokens: dict[str, set[str]] = {}
+        """The long secrets, by their first characters."""
         self.learn_config(config or {})
 
     @property
@@ -150,6 +167,10 @@ class Masker:
             self._learn(data.get(field) for field in TOKEN_FIELDS)
             self.learn_data(list(data.values()))
 
+    def learn_rows(self, rows: Iterable[Sequence[str]]) -> None:
+        """Remember the secrets that the rows of a report quote from tables and responses."""
+        self._learn(secrets_in_rows(rows))
+
     def _learn_header(self, name: str, value: str) -> None:
         """Remember the secret in a header's value: its cookie values, or its credentials."""
         if name.endswith("cookie"):
@@ -164,6 +185,8 @@ class Masker:
             is_distinct = isinstance(value, str) and len(value) >= MIN_DISTINCT_LENGTH
             if is_distinct and value not in self._secrets:
                 self._secrets.add(str(value))
+                if len(token := str(value)) >= MIN_TOKEN_LENGTH:
+                    self._tokens.setdefault(token[:MIN_DISTINCT_LENGTH], set()).add(token)
                 self._rules = []
 
     def text(self, text: str) -> str:
@@ -173,6 +196,15 @@ class Masker:
         self._rules = self._rules or self._compile()
         for pattern, replacement in self._rules:
             text = pattern.sub(replacement, text)
+        return "…".join(map(self._mask_end, text.split("…"))) if self._tokens else text
+
+    def _mask_end(self, text: str) -> str:
+        """Mask the beginning of a secret at the end of a text, which was cut before it was masked."""
+        kept = text.rstrip(" .")
+        for beginning, tokens in self._tokens.items():
+            start = kept.rfind(beginning)
+            if start >= 0 and any(token.startswith(kept[start:]) for token in tokens):
+                return kept[:start] + MASK + text[len(kept) :]
         return text
 
     def data(self, data: Value) -> Value:

@@ -41,6 +41,8 @@ class Evidence:
     """The places that differ only in numbers whose fields are named like durations."""
     shorter: Collection[str] = ()
     """The parts in which those numbers add up to less than in the sequential run."""
+    turned_away: Collection[int] = ()
+    """The requests that wrote only their session, although they write more when they succeed."""
 
     def may_have_read(self, table: str) -> bool:
         """Return whether the content of a table may rest on a query of that table."""
@@ -64,6 +66,11 @@ def _is_double_deletion(difference: Difference, evidence: Evidence) -> bool:
     if difference.grade is not Grade.SUCCESSES or difference.request is None:
         return False
     return _DELETION.search(evidence.operations[difference.request]) is not None
+
+
+def _is_turned_away(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether the extra success is a page or a redirect that only shows a message."""
+    return difference.grade is Grade.SUCCESSES and difference.request in evidence.turned_away
 
 
 def _has_history_name(difference: Difference, evidence: Evidence) -> bool:
@@ -125,6 +132,7 @@ EXCUSES = (
     DELETION,
     HISTORY,
     Excuse("session", "only sessions differ, and no status", _is_session, shows_in_reads=True),
+    Excuse("turned away", "it has changed only its session, as a refusal does", _is_turned_away),
     Excuse("cache flag", "the field only tells of a cache", _is_cache_flag),
     Excuse("duration", "the number looks like a measured time", _is_duration, shows_in_reads=True),
     Excuse("bookkeeping", "it is named like a cache, lock or log", _is_bookkeeping),

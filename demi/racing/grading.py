@@ -40,7 +40,7 @@ from demi.racing.anomaly import (
     describe_value,
 )
 from demi.racing.comparison import Comparison, is_web_token
-from demi.racing.excuses import EXCUSES, Evidence, Excuse, find_excuse, lower
+from demi.racing.excuses import EXCUSES, Evidence, Excuse, find_excuse, is_session_table, lower
 from demi.racing.outcomes import (
     ScenarioRuns,
     UnsteadyScenario,
@@ -302,13 +302,42 @@ class _RunGrader:
             # A note there may be a worse difference here, because its response has no longer the same shape.
             serious = {entry.place for part in rest for entry in part if entry.grade > Grade.NOTE}
             durations = {entry.place for entry in found} - serious
+        turned_away = [*filter(self._was_turned_away, self._results)]
+        statuses = zip(
+            map(_status, self._seen.at_once), map(_status, expected.at_once), strict=True
+        )
         return Evidence(
             self._operations,
-            [*map(_status, self._seen.at_once)] == [*map(_status, expected.at_once)],
+            all(own == other or n in turned_away for n, (own, other) in enumerate(statuses)),
             None if read_tables is None or ANY_TABLE in read_tables else read_tables,
             {difference.table for difference in found},
             durations,
             {name for name, total in other.items() if own.get(name, 0) < total},
+            turned_away,
+        )
+
+    def _was_turned_away(self, position: int) -> bool:
+        """Return whether a redirect has left out all writes of its request, apart from the session.
+
+        One that opens a new session is not among those, since that may be a login.
+        """
+
+        def written(run: ServiceRun, request: int) -> set[str]:
+            """Return the tables other than sessions that a request has written."""
+            own = (entry for entry in run.statements if entry.request == request)
+            return {
+                name for entry in own for name in entry.access.writes if not is_session_table(name)
+            }
+
+        result, seen = self._results[position], self._seen
+        if not 300 <= result.status < 400 or not seen.statements or written(seen, position):
+            return False
+        others = (n for n in self._results if self._operations[n] == self._operations[position])
+        return any(written(seen, other) for other in others) and not any(
+            entry.request == position
+            and entry.access.verb in ("INSERT", "DELETE")
+            and entry.access.writes
+            for entry in seen.statements
         )
 
     def _compare_reads(

@@ -9,7 +9,7 @@ from dataclasses import replace
 import msgspec
 
 from demi.core.invariant import Violation
-from demi.core.secrets import SECRET_HEADERS, TOKEN_FIELDS, Masker
+from demi.core.secrets import SECRET_HEADERS, TOKEN_FIELDS, Masker, secrets_in_rows
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 _MAY_HOLD_SECRET = re.compile("|".join((*SECRET_HEADERS, *TOKEN_FIELDS)).encode(), re.I)
@@ -35,10 +35,13 @@ def mask_trace(trace: Trace) -> Trace:
     # The report of a race quotes responses and rows that no event holds.
     report = trace.violation and (trace.violation.detail.text, trace.violation.detail.rows)
     contents = report, trace.header.config, trace.entries
-    if not Masker(trace.header.config).has_secrets and not _mentions_secret(contents):
+    rows = trace.violation.detail.rows if trace.violation else ()
+    has_secrets = Masker(trace.header.config).has_secrets or any(secrets_in_rows(rows))
+    if not has_secrets and not _mentions_secret(contents):
         return trace  # the usual case, which must stay cheap for a million events
     masker = masker_for(trace.header, trace.entries)
     masker.learn_data(report)
+    masker.learn_rows(rows)
     return Trace(
         mask_header(masker, trace.header),
         tuple(mask_entry(masker, entry) for entry in trace.entries),
@@ -78,6 +81,7 @@ def mask_violation(masker: Masker, violation: Violation) -> Violation:
     """Mask the texts of a violation, before anything shortens them in the middle of a secret."""
     detail = violation.detail
     masker.learn_data([detail.text, detail.rows])
+    masker.learn_rows(detail.rows)
     masked = replace(detail, text=masker.text(detail.text), rows=masker.data(detail.rows))
     return replace(violation, detail=masked)
 

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 
 from demi.core.errors import is_user_file
 from demi.interpose.asyncio.serving import error_listeners
+from demi.webapp.scenes.capture.call_sites import is_compiled_source
 
 TEXT_MAX = 160
 _FRAME = re.compile(r'File "([^"]+)", line (\d+)')
@@ -47,7 +48,9 @@ def exception_in_output(lines: Sequence[str]) -> str:
 
 def _with_place(text: str, frames: Sequence[tuple[str, int]]) -> str:
     """Add the innermost frame of the project, or else that of an installed package."""
-    foreign = [frame for frame in frames if is_user_file(frame[0])]
+    foreign = [
+        frame for frame in frames if is_user_file(frame[0]) and not is_compiled_source(frame[0])
+    ]
     own = [frame for frame in foreign if "-packages/" not in frame[0]]
     text = " ".join(text.split())[:TEXT_MAX]
     for file, line in (own or foreign)[-1:]:

@@ -24,7 +24,12 @@ FUNCTION = "CALL"
 TASK, COMMAND = "TASK", "COMMAND"
 """The methods of a `Request` that runs a background task or a management command."""
 LOGIN = "LOGIN"
-"""The method of a `Request` that opens a session of Django for the user whose key is its path."""
+"""The method of a `Request` that opens a session of Django for the user whose key is its path.
+
+It takes over the data of the session in its cookies, if it has one.
+"""
+SIGN = "SIGN"
+"""The method of a `Request` that signs the token in its path again, with the claims in its body."""
 RETURNED = 200
 """The status of a function or task that returns. One that raises gets 500, like a handler."""
 FIRST_REFUSAL_STATUS, FIRST_ERROR_STATUS = 400, 500
@@ -77,7 +82,7 @@ class Request(Struct):
     @property
     def is_http(self) -> bool:
         """Whether this is a request of a test client."""
-        return not self.is_task and self.method not in (FUNCTION, LOGIN)
+        return not self.is_task and self.method not in (FUNCTION, LOGIN, SIGN)
 
     def header(self, name: str) -> str:
         """Return the value of a header, or ""."""

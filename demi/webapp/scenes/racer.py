@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -19,6 +20,7 @@ from demi.racing.checker import INVARIANT
 from demi.racing.confirm import confirm
 from demi.racing.excuses import is_session_table
 from demi.racing.faults import Fault
+from demi.racing.schedules import Schedule
 from demi.racing.search import RaceSearch, Suspect
 from demi.trace.codec import encode
 from demi.trace.model import Trace
@@ -65,10 +67,20 @@ PARTNERS_IN_TEST = 2
 DONORS_TRIED = 2
 READERS_TRIED = 1
 PAIRS_IN_BUDGET = 4
-"""One pair may use this share of a scene's runs."""
+"""One pair may use this share of a scene's runs, and more only if the others leave some."""
+_BUDGET_ENDED = "only its likeliest schedules were tried; raise --demi-races-runs"
 _COUNTS = re.compile(
     r"\b(count|sum)\(|= ?\(?(\w+\.)?\w+ ?[+-] ?\?|^(H?INCR|DECR|[SZ]CARD|LLEN)", re.I
 )
+
+
+class _Unfinished(NamedTuple):
+    """The search of a pair, and the schedules for which its share of the runs was too small."""
+
+    pair: Pair
+    backend: SceneBackend
+    search: RaceSearch
+    schedules: list[Schedule]
 
 
 class Racer:
@@ -78,6 +90,7 @@ class Racer:
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
+        self._share = -(-options.runs // PAIRS_IN_BUDGET)
         self._accepted = load_accepted(Path(options.root))
         self._donors: list[Donor] = []
         self._paired: set[frozenset[str]] = set()
@@ -114,8 +127,10 @@ class Racer:
         )
         self._reached: set[str] = set()
         """The tables that a second request of the same operation has written too."""
+        self._unfinished: list[_Unfinished] = []
         if scene.is_other_body:
             self._race_partners(own)
+            self._use_remaining_runs()
             self._donors.append(make_donor(scene))
             return
         twice = own.sequential((0, 1))
@@ -137,9 +152,12 @@ class Racer:
             self._race_partners(warmed)
             if self._checks(CLIENTS):
                 self._race_second_clients(warmed)
+            self._use_remaining_runs()
             self._inject_faults(warmed)
             self._donors.append(make_donor(scene))
-        elif not report.raced:
+            return
+        self._use_remaining_runs()
+        if not report.raced:
             reason = "it only creates a row whose race is reported for another operation"
             report.skips.add(Skip(reason, scene.observed.request.operation))
 
@@ -274,23 +292,32 @@ class Racer:
         locks = any(access.statement.locks - access.statement.writes for access in twice.accesses)
         if _succeeds(twice, 1) and twice.writes_of(1) >= own_writes and not locks:
             return
-        for kind in kinds_of_client(self._scene, own.start):
+        for kinds in kinds_of_client(self._scene, own.start):
             with self._skipping("it was not raced against a second client"):
-                with self._scene.workers.reusing(False):
-                    start, partner = build_second_client(self._scene, own.start, kind)
-                config = msgspec.structs.replace(own.config, second_client=kind)
-                pair = Pair(self._scene, start, partner, config, self._accepted)
-                if pair.is_symmetric:
-                    continue
-                for index in (1, 0):
-                    record = pair.sequential((index, 1 - index))
-                    if not _succeeds(record, index):
-                        status = record.responses[index].status
-                        raise SceneError(
-                            f"client {index + 1} then got status {status} and no write"
-                        )
-                self._runs_left = max(self._runs_left, self._options.runs // PAIRS_IN_BUDGET)
-                self._search(pair)
+                if pair := self._second_client(own, kinds):
+                    self._runs_left = max(self._runs_left, self._share)
+                    self._search(pair)
+
+    def _second_client(self, own: Pair, kinds: Sequence[str]) -> Pair | None:
+        """Return the pair with the first of these clients that succeeds, or None if it is a mere copy.
+
+        Raises the SceneError of the last one.
+        """
+        try:
+            with self._scene.workers.reusing(False):
+                start, partner = build_second_client(self._scene, own.start, kinds[0])
+            config = msgspec.structs.replace(own.config, second_client=kinds[0])
+            pair = Pair(self._scene, start, partner, config, self._accepted)
+            for index in () if pair.is_symmetric else (1, 0):
+                record = pair.sequential((index, 1 - index))
+                if not _succeeds(record, index):
+                    status = record.responses[index].status
+                    raise SceneError(f"client {index + 1} then got status {status} and no write")
+        except SceneError as error:
+            if isinstance(error, StaleWorkerError) or not kinds[1:]:
+                raise
+            return self._second_client(own, kinds[1:])
+        return None if pair.is_symmetric else pair
 
     def _inject_faults(self, own: Pair) -> None:
         """Make the checks that need only the request itself."""
@@ -356,7 +383,7 @@ class Racer:
             return True
         is_reader = not partner.donor.observed.writes
         if is_reader:
-            self._runs_left = max(self._runs_left, self._options.runs // PAIRS_IN_BUDGET)
+            self._runs_left = max(self._runs_left, self._share)
         if self._runs_left <= 0:
             self._skip("the budget ended before all partners were tried; raise --demi-races-runs")
             return False
@@ -383,16 +410,18 @@ class Racer:
         backend = SceneBackend(pair, self._renew)
         search = RaceSearch(backend, pair.scenario)
         schedules = [*search.schedules()]
-        budget = max(0, min(self._runs_left, -(-self._options.runs // PAIRS_IN_BUDGET)))
-        is_complete, schedules = len(schedules) <= budget, schedules[:budget]
+        budget = max(0, min(self._runs_left, self._share))
+        schedules, rest = schedules[:budget], schedules[budget:]
         self._runs_left -= len(schedules)
         if self._options.exhaustive:
             failing, is_complete = backend.explore(self._options.runs)
             schedules += failing
+            if not is_complete:
+                self._skip(_BUDGET_ENDED)
+        elif rest:
+            self._unfinished.append(_Unfinished(pair, backend, search, rest))
         for schedule in schedules:
             search.run(schedule)
-        if not is_complete:
-            self._skip("the budget ended before all schedules were tried; raise --demi-races-runs")
         if pair.checker.is_unsteady(pair.scenario):
             self._skip(
                 "equal sequential runs are answered differently, so there is nothing to compare with"
@@ -403,14 +432,38 @@ class Racer:
             self._report.raced.add(self._scene.observed.request.operation)
         if pair.requests[0].operation == pair.requests[1].operation:
             self._reached |= pair.sequential((0, 1)).writes_of(1)
-        suspects = search.suspects
+        self._report_suspects(backend, pair, search.suspects)
+        return {table for suspect in search.suspects for table in suspect.finding.tables}
+
+    def _use_remaining_runs(self) -> None:
+        """Give the runs that are left to the pairs with untried schedules, those with the fewest first."""
+        waiting = sorted(self._unfinished, key=lambda entry: len(entry.schedules))
+        for index, (pair, backend, search, schedules) in enumerate(waiting):
+            if pair.checker.is_unsteady(pair.scenario):
+                continue
+            budget, known = max(0, -(-self._runs_left // (len(waiting) - index))), search.suspects
+            for schedule in schedules[:budget]:
+                self._runs_left -= 1
+                search.run(schedule)
+            if schedules[budget:]:
+                self._skip(_BUDGET_ENDED)
+            self._report_suspects(backend, pair, search.suspects, known)
+
+    def _report_suspects(
+        self,
+        backend: SceneBackend,
+        pair: Pair,
+        suspects: Sequence[Suspect],
+        known: Sequence[Suspect] = (),
+    ) -> None:
+        """Report the serious suspects of a pair or else its notes, apart from those that are `known`."""
         serious = [
             entry for entry in suspects if entry.finding.detail.severity is not Severity.NOTE
         ]
         # A page that shows half of another request's work is too common even for a note.
         for suspect in (serious or suspects) if pair.partner.donor.observed.writes else serious:
-            self._report_race(backend, pair, suspect)
-        return {table for suspect in suspects for table in suspect.finding.tables}
+            if not any(suspect is other for other in known):
+                self._report_race(backend, pair, suspect)
 
     def _renew(self, pair: Pair) -> Pair:
         """Return an equal pair that makes its sequential runs anew."""

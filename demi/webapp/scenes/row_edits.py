@@ -50,6 +50,7 @@ def clone_row(copy: DatabaseCopy, table: str, row: Row, changes: Mapping[str, ob
     ]
     values = (_literal(changes[name]) if name in changes else _name(copy, name) for name in columns)
     keys = ["id"] if "id" in row else [key_column(row), *changes]
+    keys = [name for name in keys if _is_plain(row[name])] or keys
     where = " and ".join(f"{_name(copy, name)} = {_literal(row[name])}" for name in keys)
     _execute(
         copy,
@@ -75,9 +76,14 @@ def _table(copy: DatabaseCopy, table: str) -> str:
     return ".".join(_name(copy, part) for part in parts)
 
 
+def _is_plain(value: object) -> bool:
+    """Return whether a value is an integer or a plain string."""
+    return type(value) is int or (isinstance(value, str) and bool(PLAIN_TEXT.fullmatch(value)))
+
+
 def _literal(value: object) -> str:
     """Return an integer or a plain string as SQL. Raises SceneError for anything else."""
-    if type(value) is int or (isinstance(value, str) and PLAIN_TEXT.fullmatch(value)):
+    if _is_plain(value):
         return repr(value)
     raise SceneError("a row has a key that is neither a number nor plain text")
 

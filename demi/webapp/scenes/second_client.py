@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 import re
-from base64 import b64encode
-from collections.abc import Iterator
-from contextlib import closing
-from typing import Any, NamedTuple
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import NamedTuple
 from urllib.parse import urlsplit
+from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -20,20 +21,33 @@ from demi.racing.comparison import ID_FIELD
 from demi.webapp.outside.stub import SAFE_METHODS
 from demi.webapp.scenes.bodies import rewrite_fields
 from demi.webapp.scenes.execution import Execution
-from demi.webapp.scenes.messages import FIRST_REFUSAL_STATUS, LOGIN, Observation, Request, Response
+from demi.webapp.scenes.messages import (
+    FIRST_REFUSAL_STATUS,
+    LOGIN,
+    RETURNED,
+    SIGN,
+    Observation,
+    Request,
+    Response,
+)
 from demi.webapp.scenes.partners import Donor, Partner
 from demi.webapp.scenes.row_edits import key_column
 from demi.webapp.scenes.scene import Scene, StartState
 from demi.webapp.scenes.second_user import (
-    User,
+    USER_CLAIM,
+    OwnedRow,
     add_second_user,
     basic_credentials,
     find_user,
     other_values,
+    signed_claims,
 )
 
-SESSION, USER = "session", "user"
-"""What is new about the second client. The values are part of stored traces."""
+SESSION, USER, OWNER = "session", "user", "owner"
+"""What is new about the second client. The values are part of stored traces.
+
+A `USER` repeats the test's earlier requests. An `OWNER` gets a copy of all rows of the first user instead.
+"""
 REPLAYED_MAX = 20
 DISTINCT_LENGTH_MIN = 8
 """A value of this length means the same wherever it occurs. A shorter id needs its resource."""
@@ -70,8 +84,8 @@ def _has_session(request: Request) -> bool:
     return any("session" in name.lower() for name in _cookies(request))
 
 
-def kinds_of_client(scene: Scene, start: StartState) -> list[str]:
-    """Return the second clients that are worth trying.
+def kinds_of_client(scene: Scene, start: StartState) -> list[tuple[str, ...]]:
+    """Return the second clients that are worth trying, each with those that may take its place.
 
     A new session of the same user shares the basket, but it is the one that can use a one-time code again.
     """
@@ -83,7 +97,8 @@ def kinds_of_client(scene: Scene, start: StartState) -> list[str]:
     is_logged_in_first = user is not None and not (
         opens_session and _has_session(scene.observed.request)
     )
-    return [USER] * (user is not None) + [SESSION] * (bool(earlier) and not is_logged_in_first)
+    kinds: list[tuple[str, ...]] = [(USER, OWNER)] if user is not None else []
+    return [*kinds, (SESSION,)] if earlier and not is_logged_in_first else kinds
 
 
 def build_second_client(scene: Scene, start: StartState, kind: str) -> tuple[StartState, Partner]:
@@ -92,16 +107,18 @@ def build_second_client(scene: Scene, start: StartState, kind: str) -> tuple[Sta
     Raises SceneError.
     """
     own, earlier = scene.observed, _earlier_requests(scene)
-    if len(earlier) > REPLAYED_MAX:
+    if len(earlier) > REPLAYED_MAX and kind != OWNER:
         raise SceneError(f"its test sends more than {REPLAYED_MAX} requests before it")
     requests: list[Request] = []
     client = _SecondClient({statement_name(name) for rows in start.rows.values() for name in rows})
     with closing(Execution(scene, start, requests, (), "second")) as execution:
 
-        def send(request: Request, status: int) -> Response:
+        def send(request: Request, status: int = RETURNED) -> Response:
             """Send a request of the second client, which must get the status that the first got."""
             requests.append(request)
             response = execution.run_alone(len(requests) - 1)
+            if response.status != status and request.method == SIGN:
+                raise SceneError("its token was not signed by PyJWT, python-jose or itsdangerous")
             if response.status != status:
                 raise SceneError(
                     f"its {request.operation} got status {response.status}, not {status}"
@@ -109,20 +126,37 @@ def build_second_client(scene: Scene, start: StartState, kind: str) -> tuple[Sta
             client.keep_cookies(response)
             return response
 
-        user = find_user(scene, start, [*earlier, own]) if kind == USER else None
+        user = find_user(scene, start, [*earlier, own]) if kind != SESSION else None
+        earlier = [] if kind == OWNER else earlier
         if user is not None:
             if any(("INSERT", statement_name(user.table)) in entry.writes for entry in earlier):
                 client.names = {
                     user.row[name]: text for name, text in other_values(user.row).items()
                 }
             else:
-                client.become(user, *add_second_user(scene, start, user))
-                first = [*earlier, own][0]
-                if first.user and _has_session(first.request):  # The test has logged in by itself.
-                    send(Request("login", LOGIN, client.user_key), 200)
+                client.become(add_second_user(scene, start, user, everything=kind == OWNER))
+                _log_in(client, [*earlier, own], send, keeps_session=kind == OWNER)
         for entry in earlier:
             client.learn_ids(entry, send(client.adapt(entry.request), entry.status))
     return scene.capture(start), Partner(Donor(replace(own, request=client.adapt(own.request))))
+
+
+def _log_in(
+    client: _SecondClient,
+    sent: Sequence[Observation],
+    send: Callable[[Request], Response],
+    keeps_session: bool,
+) -> None:
+    """Give a second user the session and the signed tokens that the first one has got from the test."""
+    first = sent[0].request
+    if sent[0].user and _has_session(first):
+        cookies = [("cookie", first.header("cookie"))] if keeps_session else []
+        send(Request("login", LOGIN, client.user_key, headers=cookies))
+    # A token that an earlier response has brought comes again when that request is repeated.
+    for token, claims in signed_claims(first).items():
+        if changes := client.other_claims(claims):
+            request = Request("signing", SIGN, token, body=json.dumps(changes).encode())
+            client.names[token] = send(request).body
 
 
 class _SecondClient:
@@ -135,11 +169,30 @@ class _SecondClient:
         self._jar: dict[str, str] = {}
         self._ids: list[_Id] = []
 
-    def become(self, user: User, twin: dict[str, Any], names: dict[str, str]) -> None:
-        """Send the following requests as another user."""
-        key = key_column(twin)
-        self.names, self.user_key = names, str(twin[key])
-        self._ids.append(_Id("user", str(user.row[key]), self.user_key))
+    def become(self, copies: Sequence[OwnedRow]) -> None:
+        """Send the following requests as another user, whose row is the first of these."""
+        for entry in copies:
+            assert entry.copy is not None
+            resource = "user" if entry is copies[0] else _stem(entry.table.rpartition("_")[2])
+            for column, new in entry.copy.items():
+                old = entry.row[column]
+                if column == key_column(entry.row) and column not in entry.parents:
+                    self._ids.append(_Id(resource, str(old), str(new)))
+                if isinstance(old, str) and old != new:
+                    self.names[old] = new
+                    if re.fullmatch("[0-9a-f]{64}", old + new):  # SQLite stores UUIDs like this.
+                        self.names[str(UUID(old))] = str(UUID(new))
+        self.user_key = next(entry.new for entry in self._ids if entry.resource == "user")
+
+    def other_claims(self, claims: Mapping[str, object]) -> dict[str, object]:
+        """Return those claims of a signed token that are different for this client."""
+        changes: dict[str, object] = {}
+        for name, value in claims.items():
+            if type(value) in (int, str):
+                new = self._in_field("user" if USER_CLAIM.fullmatch(name) else name, str(value))
+                if new != str(value):
+                    changes[name] = int(new) if type(value) is int else new
+        return changes
 
     def keep_cookies(self, response: Response) -> None:
         """Store or remove the cookies that a response sets."""
@@ -210,6 +263,8 @@ class _SecondClient:
         for entry in self._ids:
             if entry.old == value and _stem(name) in (entry.resource, ""):
                 return entry.new
+        if node := _relay_id(value):
+            return b64encode(f"{node[0]}:{self._in_field(*node)}".encode()).decode()
         return self._replace_words(value)
 
     def _in_path(self, before: str, segment: str) -> str:
@@ -219,6 +274,14 @@ class _SecondClient:
         if not own and _stem(before) not in self._tables:
             own = [entry for entry in equal if entry.resource != "user"]
         return own[0].new if own else self._replace_words(segment)
+
+
+def _relay_id(text: str) -> tuple[str, str] | None:
+    """Return the type and the key in a global id of GraphQL, which is `Type:key` in Base64."""
+    with suppress(ValueError):
+        if found := re.fullmatch(r"([A-Z]\w+):([\w-]+)", b64decode(text, validate=True).decode()):
+            return found[1], found[2]
+    return None
 
 
 def _stem(name: str) -> str:

@@ -6,20 +6,27 @@ import re
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import NamedTuple
 
 from demi.databases.copies import DatabaseCopy
 from demi.databases.model import Row, SceneError, statement_name
+from demi.racing.signed_values import signed_payload
 from demi.webapp.scenes.bodies import rewrite_fields
 from demi.webapp.scenes.messages import Observation, Request
 from demi.webapp.scenes.partners import CREDENTIAL_HEADER
 from demi.webapp.scenes.row_edits import PLAIN_TEXT, clone_row, key_column
 from demi.webapp.scenes.scene import Scene, StartState
 
+OWNED_ROWS_MAX = 100
+USER_CLAIM = re.compile(r"sub|_?user(_?id|_?name)?|uid|id|identity|e?mail|login", re.I)
+"""The fields of a signed token that may say whose it is."""
 _USER_TABLE = re.compile(r"(\w*_)?(\w*user|account|customer|member)s?")
 _OWNED_TABLE = re.compile(r"group|permission|profile|role|member|email|token|key|address")
 """The rows of a user that say what they may do. Baskets and orders are not among them."""
+_RECORD_TABLE = re.compile(r"session|histor|audit|log(entry)?s?$")
+"""The rows that nobody needs a copy of."""
 _NAME = re.compile(r"user_?name|^user$|login$|^name$|slug|handle|nick", re.I)
 _MAIL = re.compile(r"mail", re.I)
 _TOKEN = re.compile(r"[\w-]{16,}")
@@ -40,6 +47,24 @@ def basic_credentials(value: str) -> list[str]:
         if value.startswith("Basic "):
             return b64decode(value[6:]).decode().split(":", 1)
     return []
+
+
+def signed_claims(request: Request) -> dict[str, dict[str, object]]:
+    """Return the JSON web tokens and signed sessions in a request's headers, each with its claims."""
+    texts = (value for name, value in request.headers if CREDENTIAL_HEADER.search(name))
+    words = (word for text in texts for word in re.findall(r"[\w.-]{40,}", text))
+    return {word: claims for word in words if isinstance(claims := signed_payload(word), dict)}
+
+
+def _claimed_users(sent: Sequence[Observation]) -> set[str]:
+    """Return the keys and names by which the signed tokens of some requests may name their user."""
+    return {
+        str(value)
+        for entry in sent
+        for claims in signed_claims(entry.request).values()
+        for name, value in claims.items()
+        if USER_CLAIM.fullmatch(name) and type(value) in (int, str)
+    }
 
 
 def _credentials_in(request: Request) -> set[str]:
@@ -65,14 +90,17 @@ def _owner_columns(scene: Scene, database: str, table: str, users: str) -> list[
 def find_user(scene: Scene, start: StartState, sent: Sequence[Observation]) -> User | None:
     """Return the user who has sent some requests, if Django or a name or token in them says that."""
     known = sent[-1].user
+    claimed = _claimed_users(sent)
     words = {word for entry in sent for word in _credentials_in(entry.request)}
+    words |= {word for word in claimed if not word.isdecimal()}
     for database, tables in start.rows.items():
         for table, rows in tables.items():
             if known and statement_name(table) == known[0].lower():
                 key = known[2].replace("-", "")
                 found = (row for row in rows if str(row.get(known[1])).replace("-", "") == key)
             elif not known and _USER_TABLE.fullmatch(statement_name(table)):
-                keys = {*_keys_behind_tokens(scene, start, database, table, words)}
+                keys = {*_keys_behind_tokens(scene, start, database, table, words), *claimed}
+                keys |= {key.replace("-", "") for key in keys}
                 found = (
                     row
                     for row in rows
@@ -114,19 +142,21 @@ def other_values(row: Row) -> dict[str, str]:
     return changes
 
 
-def _clone_user(copy: DatabaseCopy, user: User) -> tuple[Row, dict[str, str]]:
-    """Insert a copy of a user's row, and return it with the values in which it differs.
+def _clone(copy: DatabaseCopy, table: str, row: Row, links: Row) -> Row:
+    """Insert a copy of a row that has other foreign keys, and return it. Raises SceneError.
 
     A unique column with an unusual name shows itself in the database's refusal.
     """
-    changes = other_values(user.row)
+    changes: Row = {**other_values(row)}
+    digests = {_digest(row[column]): _digest(value) for column, value in changes.items()}
+    changes |= {name: digests[text] for name, text in row.items() if str(text) in digests} | links
     while True:
         try:
-            return clone_row(copy, user.table, user.row, changes), changes
+            return clone_row(copy, table, row, changes)
         except SceneError as error:
             refused = {
                 column: value[:-1] + ("3" if value.endswith("7") else "7")
-                for column, value in user.row.items()
+                for column, value in row.items()
                 if isinstance(value, str) and value and column not in changes
                 if re.search(rf"[.(]{re.escape(column)}\b|'{re.escape(value)}'", error.reason)
             }
@@ -135,23 +165,67 @@ def _clone_user(copy: DatabaseCopy, user: User) -> tuple[Row, dict[str, str]]:
             changes |= refused
 
 
-def add_second_user(scene: Scene, start: StartState, user: User) -> tuple[Row, dict[str, str]]:
-    """Add a user with the same password and rights to the copy. Raises SceneError.
+def _digest(value: object) -> str:
+    """Return the checksum by which applications usually look up a token."""
+    return sha256(str(value).encode()).hexdigest()
 
-    Return their row, and for each name and token of the first user that of the second.
+
+@dataclass(eq=False)
+class OwnedRow:
+    """A row of the first user, and its copy for the second."""
+
+    table: str
+    row: Row
+    copy: Row | None = None
+    parents: dict[str, OwnedRow] = field(default_factory=dict)
+    """The other rows of that user to which it refers, by its columns."""
+
+    def key_for(self, value: object) -> str:
+        """Return the column that a foreign key with this value refers to, or "" if it means another row."""
+        names = self.row if _TOKEN.fullmatch(str(value)) else [key_column(self.row)]
+        return next((name for name in names if value is not None and self.row[name] == value), "")
+
+
+def _owned_rows(scene: Scene, start: StartState, user: User, everything: bool) -> list[OwnedRow]:
+    """Return a user's row and those that say what they may do, or else all that lead to it."""
+    found = [OwnedRow(user.table, user.row)]
+    known: dict[tuple[str, int], OwnedRow] = {}
+    for parent in found:  # It grows meanwhile.
+        for table, rows in start.rows[user.database].items():
+            name = statement_name(table)
+            is_wanted = not _RECORD_TABLE.search(name) if everything else _OWNED_TABLE.search(name)
+            columns = _owner_columns(scene, user.database, table, parent.table)
+            for column in columns if is_wanted and table != user.table else ():
+                for index in (n for n, row in enumerate(rows) if parent.key_for(row.get(column))):
+                    if (table, index) not in known:
+                        found.append(known.setdefault((table, index), OwnedRow(table, rows[index])))
+                    known[table, index].parents[column] = parent
+        if not everything:
+            break
+        if len(found) > OWNED_ROWS_MAX:
+            raise SceneError(f"its user has more than {OWNED_ROWS_MAX} rows")
+    return found
+
+
+def add_second_user(
+    scene: Scene, start: StartState, user: User, everything: bool = False
+) -> list[OwnedRow]:
+    """Add a user with the same password and rights to the copy, and return the copied rows, theirs first.
+
+    With `everything`, they also get a copy of the first one's basket, devices and so on. Raises SceneError.
     """
-    copy, key = scene.databases[user.database], key_column(user.row)
-    twin, changes = _clone_user(copy, user)
-    renamed = {user.row[column]: value for column, value in changes.items()}
-    for table, rows in start.rows[user.database].items():
-        is_owned = table != user.table and _OWNED_TABLE.search(statement_name(table))
-        for column in (
-            _owner_columns(scene, user.database, table, user.table)[:1] if is_owned else ()
-        ):
-            for row in (row for row in rows if row.get(column) == user.row[key]):
-                changes = other_values(row)
-                # Another column may be unique too. If the row is needed, a request will say so.
-                with suppress(SceneError):
-                    clone_row(copy, table, row, {**changes, column: twin[key]})
-                    renamed |= {row[name]: value for name, value in changes.items()}
-    return twin, renamed
+    database = scene.databases[user.database]
+    first, *waiting = owned = _owned_rows(scene, start, user, everything)
+    first.copy = _clone(database, user.table, user.row, {})
+    while waiting:
+        # Of rows that refer to each other, the first keeps its reference to the original.
+        ready = (row for row in waiting if not any(map(waiting.__contains__, row.parents.values())))
+        waiting.remove(entry := next(ready, waiting[0]))
+        links = {
+            column: parent.copy[parent.key_for(entry.row[column])]
+            for column, parent in entry.parents.items()
+            if parent.copy is not None
+        }
+        with suppress(SceneError):  # If the row is needed, a request will say so.
+            entry.copy = _clone(database, entry.table, entry.row, links) if links else None
+    return [entry for entry in owned if entry.copy is not None]

@@ -13,7 +13,7 @@ from demi.databases.sql_parser import load_parser
 from demi.webapp.accepted import load_accepted
 from demi.webapp.baseline import Baseline
 from demi.webapp.outside.rules import load_rules
-from demi.webapp.scenes.capture import django_hooks, mocks, sqlalchemy_hooks, sqlite_hooks
+from demi.webapp.scenes.capture import django_hooks, mocks, signers, sqlalchemy_hooks, sqlite_hooks
 from demi.webapp.scenes.capture.changes import affects_all, changed_files
 from demi.webapp.scenes.capture.clients import ClientHooks
 from demi.webapp.scenes.capture.effects import hook_mail
@@ -50,7 +50,7 @@ def _install_hooks(recorder: Recorder, root: str) -> None:
         "redis.asyncio.connection": hook_redis,
     }
     if recorder.version >= WITH_EFFECTS:
-        hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module()
+        hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module() | signers.by_module()
         hooks["django.core.mail.backends.locmem"] = hook_mail
     ImportHooks(hooks).install()
 

@@ -37,6 +37,11 @@ class Origin(IntEnum):
     PLUMBING = 3
 
 
+def is_compiled_source(filename: str) -> bool:
+    """Return whether a frame of a traceback comes from Cython, which names a file of the build machine."""
+    return filename.endswith((".pyx", ".pxi", ".pxd", ".c", ".cpp"))
+
+
 @cache
 def _classify(filename: str, root: str) -> tuple[Origin, str]:
     """Return the origin of a file and its name for reports."""
@@ -44,7 +49,7 @@ def _classify(filename: str, root: str) -> tuple[Origin, str]:
         name = filename[installed.end() :]
         is_plumbing = _PLUMBING.match(name) or filename.startswith(_DEMI)
         return Origin.PLUMBING if is_plumbing else Origin.LIBRARY, name
-    if filename.startswith((_DEMI, _STANDARD_LIBRARY, "<")):
+    if filename.startswith((_DEMI, _STANDARD_LIBRARY, "<")) or is_compiled_source(filename):
         return Origin.PLUMBING, filename
     name = os.path.relpath(filename, root)
     return Origin.TEST if _TEST_FILE.search(name) else Origin.APPLICATION, name

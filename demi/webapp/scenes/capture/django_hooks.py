@@ -134,11 +134,22 @@ def authenticated_user(request: object) -> tuple[str, str, str] | None:
     return None
 
 
-def log_in(key: str) -> Answer:
-    """In a worker, open a session for a user as `force_login` does, and return its cookie."""
-    client = sys.modules["django.test.client"].Client()
+def log_in(key: str, cookies: str) -> Answer:
+    """In a worker, open a session for a user as `force_login` does, and return its cookie.
+
+    It gets the data of the session in `cookies`, such as the steps of a checkout.
+    """
+    client, earlier = (sys.modules["django.test.client"].Client() for _ in range(2))
     model = sys.modules["django.contrib.auth"].get_user_model()
     client.force_login(model._base_manager.get(pk=key))
+    if cookies:
+        earlier.cookies.load(cookies)
+        session = client.session
+        session.update({**dict(earlier.session.items()), **dict(session.items())})
+        session.save()
+        client.cookies[import_module("django.conf").settings.SESSION_COOKIE_NAME] = (
+            session.session_key
+        )
     return Answer(RETURNED, cookies=[cookie.OutputString() for cookie in client.cookies.values()])
 
 

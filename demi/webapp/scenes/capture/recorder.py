@@ -16,6 +16,7 @@ from demi.databases.model import SceneError, Snapshot
 from demi.webapp.scenes.bodies import fields_of
 from demi.webapp.scenes.capture.django_hooks import log_in
 from demi.webapp.scenes.capture.fork import SceneFork
+from demi.webapp.scenes.capture.signers import sign_again
 from demi.webapp.scenes.capture.tasks import run_task
 from demi.webapp.scenes.capture.tracking import TRACKER, Source, is_local
 from demi.webapp.scenes.capture.worker import Sender
@@ -24,6 +25,7 @@ from demi.webapp.scenes.messages import (
     FAULTS,
     FUNCTION,
     LOGIN,
+    SIGN,
     TASKS,
     WITH_EFFECTS,
     Channel,
@@ -326,6 +328,8 @@ def _send(own: Sender | None, context: contextvars.Context, request: Request) ->
     if request.is_task:
         return run_task(request, context)
     if request.method == LOGIN:
-        return log_in(request.path)
+        return log_in(request.path, request.header("cookie"))
+    if request.method == SIGN:
+        return sign_again(request)
     assert own is not None, "a request is a partner only after it was sent"
     return own(request)
