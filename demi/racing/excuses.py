@@ -91,8 +91,12 @@ def is_session_table(table: str) -> bool:
 
 
 def _is_session(difference: Difference, evidence: Evidence) -> bool:
-    """Return whether sessions differ, although no request got in that is refused sequentially."""
-    return evidence.statuses_agree and is_session_table(difference.table)
+    """Return whether sessions differ, and are not the only sign that a request got in wrongly."""
+    has_other_sign = any(
+        table and not (is_session_table(table) or _HISTORY_TABLE.fullmatch(table))
+        for table in evidence.differing_tables
+    )
+    return (evidence.statuses_agree or has_other_sign) and is_session_table(difference.table)
 
 
 def _is_cache_flag(difference: Difference, evidence: Evidence) -> bool:
@@ -131,7 +135,12 @@ HISTORY = Excuse(
 EXCUSES = (
     DELETION,
     HISTORY,
-    Excuse("session", "only sessions differ, and no status", _is_session, shows_in_reads=True),
+    Excuse(
+        "session",
+        "a session follows the last request that writes it",
+        _is_session,
+        shows_in_reads=True,
+    ),
     Excuse("turned away", "it has changed only its session, as a refusal does", _is_turned_away),
     Excuse("cache flag", "the field only tells of a cache", _is_cache_flag),
     Excuse("duration", "the number looks like a measured time", _is_duration, shows_in_reads=True),

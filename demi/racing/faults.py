@@ -327,7 +327,9 @@ class FaultChecker:
                 "Store it in an outbox table in the same transaction, and let a periodic task send it.",
             )
         if is_half_done:
-            first = (costly or from_once)[0]
+            # What the first attempt has left says more than what the retry has not done.
+            left = [entry for entry in (*costly, *from_once) if entry.table in stored]
+            first = (left or costly or from_once)[0]
             refusal = f", which got status {seen.statuses[-1]}," * is_refused
             is_possible = bool(costly or is_stuck) and not outbox
             yield FaultFinding(

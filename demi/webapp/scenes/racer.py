@@ -19,7 +19,7 @@ from demi.history.serial import OTHERS
 from demi.racing.checker import INVARIANT
 from demi.racing.confirm import confirm
 from demi.racing.excuses import is_session_table
-from demi.racing.faults import Fault
+from demi.racing.faults import Fault, FaultKind
 from demi.racing.schedules import Schedule
 from demi.racing.search import RaceSearch, Suspect
 from demi.trace.codec import encode
@@ -95,6 +95,7 @@ class Racer:
         self._donors: list[Donor] = []
         self._paired: set[frozenset[str]] = set()
         self._reported: list[Race] = []
+        self._damages: set[tuple[str, str, Severity]] = set()
         self._racy_inserts: set[tuple[str, str]] = set()
         """The table and the source line of each lazily created row whose race has been found."""
 
@@ -353,8 +354,11 @@ class Racer:
         if detail is None:
             return
         race = Race(f"{INVARIANT}/{detail.key}", detail.severity, pair.config.test, b"")
-        if any(known.covers(race) for known in self._reported):
+        # Crashes at several points of one request that leave the same table wrong are one defect.
+        damage = pair.requests[0].operation, detail.key.partition(" in ")[0], detail.severity
+        if damage in self._damages or any(known.covers(race) for known in self._reported):
             return
+        self._damages.update([damage] if fault.kind is FaultKind.CRASH else ())
         with self._scene.workers.reusing(False):
             is_proved = detail.severity in (Severity.FAILURE, Severity.POSSIBLE)
             trace = record_fault(FaultRuns(self._renew(pair)) if is_proved else runs, fault)

@@ -4,7 +4,8 @@ import subprocess
 import sys
 
 import pytest
-from test_races import Project
+from scratch_servers import run_client, scratch_server
+from test_races import Project, postgres_folder
 
 from demi.core.errors import ExitCode
 from demi.trace.codec import load
@@ -131,6 +132,64 @@ def test_only_requests_that_run_a_changed_file_are_raced(tmp_path):
     project.edit("market.py", "A shop", "The shop")
     assert project.race(*selection, "HEAD").returncode == ExitCode.VIOLATION
     assert project.race(*selection, "missing").returncode == pytest.ExitCode.USAGE_ERROR
+
+
+def club(folder, **variables):
+    for module in ("httpx", "jwt"):
+        pytest.importorskip(module)
+    return Project("club", folder, **variables)
+
+
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize("test", ["web_token", "flask_session"])
+def test_a_second_user_gets_a_signed_token_and_the_rows_that_a_fixture_made(tmp_path, test):
+    project = club(tmp_path)
+    project.race("-k", test, "--demi-races-without", "faults")
+    path, trace = only(project, "wrong state: table stock")
+    assert trace.header.config["second_client"] == "owner"
+    assert project.demi("replay", str(path)).returncode == ExitCode.VIOLATION
+
+
+def test_an_unknown_signer_is_listed_and_a_polite_refusal_is_a_note(tmp_path):
+    project = club(tmp_path)
+    done = project.race("-k", "handmade or invite", "--demi-races-without", "faults")
+    assert "second client, because its token was not signed by" in words(done)
+    assert done.returncode == ExitCode.OK and not found(project)
+    assert found(project, notes=True) == {"note: table session": "note"}
+
+
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize("route", ["rpc", "form"])
+def test_methods_and_actions_at_one_url_are_operations(tmp_path, route):
+    project = club(tmp_path)
+    done = project.race("-k", f"test_{route}")
+    assert "2 of 2 writing operations" in done.stdout
+    assert f"POST /{route}#add" in only(project, "wrong state")[1].violation.detail.rows[0][1]
+
+
+@pytest.mark.sweep_after(2)
+@pytest.mark.parametrize("library", ["stripe", "client", "coroutine", "function"])
+def test_a_response_is_lost_in_mocks_of_httpx_and_of_a_provider(tmp_path, library):
+    project = club(tmp_path, FIXED="1")
+    done = project.race("-k", f"test_pay and {library}", "--demi-strict")
+    assert "1 fault injected" in words(done) and not found(project, notes=True)
+    del project.environment["FIXED"]
+    project.race("-k", f"test_pay and {library}")
+    call = "stripe/Charge.create" if library == "stripe" else "pay.invalid/charges"
+    assert found(project) == {f"sent twice: POST {call}": "possible"}
+
+
+@pytest.mark.needs("postgres")
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize("test", ["replaced", "mirror"])
+def test_a_replica_of_django_uses_the_copy_of_its_primary(tmp_path, test):
+    pytest.importorskip("pytest_django")
+    with scratch_server("postgres") as client:
+        assert not run_client(client, "create role app login createdb;")
+        folder = postgres_folder(client)
+        project = Project("replica", tmp_path, "-p pytest_django.plugin", POSTGRES_FOLDER=folder)
+        project.race("-k", test)
+    assert found(project) == {"wrong state: table page": "failure"}
 
 
 @pytest.fixture(scope="module")
