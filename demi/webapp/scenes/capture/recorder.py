@@ -7,10 +7,11 @@ import os
 import signal
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 
 from demi.databases.model import SceneError, Snapshot
 from demi.webapp.scenes.bodies import fields_of
@@ -76,6 +77,9 @@ class Recorder:
         self._scenes: list[_Scene] = []
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._failed_once: set[str] = set()
+        self._raced: set[str] = set()
+        self._unraced: defaultdict[str, dict[object, list[str]]] = defaultdict(dict)
+        """For each operation, why some of its ways of writing have not been raced."""
         self._fruitless: Counter[str] = Counter()
         self._bodies: defaultdict[str, set[frozenset[str]]] = defaultdict(set)
         self._latest_client: Sender | None = None
@@ -297,12 +301,21 @@ class Recorder:
             self.report.add(report)
             operation = observed.request.operation
             is_done = report.raced or report.faulted or scene.is_other_body
+            self._list_other_ways(observed, [] if is_done else sorted(report.skips))
             if not is_done and operation not in self._failed_once:  # Another test may do better.
                 self._failed_once.add(operation)
                 self._forget(scene)
         else:
             reason = "demi's scheduling process has ended"
             self.report.skips.add(Skip(reason, observed.request.operation, True, is_failure=True))
+
+    def _list_other_ways(self, observed: Observation, skips: Sequence[Skip]) -> None:
+        """Keep a scene that was raced from hiding that another one of its operation was skipped."""
+        operation, unraced = observed.request.operation, self._unraced[observed.request.operation]
+        unraced[_shape(observed)] = [skip.reason for skip in skips if not skip.is_partial]
+        self._raced.update(() if skips else [operation])
+        for reason in chain(*unraced.values()) if operation in self._raced else ():
+            self._skip(observed, f"one of its ways of writing was not raced: {reason}", True)
 
 
 def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
