@@ -223,7 +223,9 @@ class Racer:
                 warm = known
                 config = PairConfig(warm_tables=warm, manage_py=self._options.manage_py)
                 warmed = self._pair(Partner(Donor(self._scene.observed)), config)
-                if not _succeeds(warmed.sequential((0, 1)), 0):
+                again = warmed.sequential((0, 1))
+                # A form that refuses a row which exists may still redirect, and write its session.
+                if not _succeeds(again, 0) or _updated(twice) - {*warm} - again.writes_of(0):
                     break
                 pair = warmed
             tables = self._search(pair)
@@ -535,6 +537,14 @@ def _succeeds(record: RunRecord, request: int) -> bool:
     return 0 < record.responses[request].status < FIRST_REFUSAL_STATUS and bool(
         record.writes_of(request)
     )
+
+
+def _updated(record: RunRecord) -> set[str]:
+    """Return the tables other than sessions in which the first request has changed or deleted rows."""
+    changes = (
+        entry.statement for entry in record.accesses_of(0) if entry.statement.verb != "INSERT"
+    )
+    return {table for change in changes for table in change.writes if not is_session_table(table)}
 
 
 def _lazy_inserts(twice: RunRecord) -> list[tuple[str, str]]:

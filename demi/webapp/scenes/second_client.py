@@ -39,6 +39,7 @@ from demi.webapp.scenes.second_user import (
     add_second_user,
     basic_credentials,
     find_user,
+    names_for_registration,
     other_values,
     signed_claims,
 )
@@ -93,6 +94,8 @@ def kinds_of_client(scene: Scene, start: StartState) -> list[tuple[str, ...]]:
     if not scene.observed.request.is_http:
         return []
     user = find_user(scene, start, [*earlier, scene.observed])
+    if user is None and earlier and names_for_registration([*earlier, scene.observed]):
+        return [(USER, SESSION)]
     opens_session = bool(earlier) and not _has_session(earlier[0].request)
     is_logged_in_first = user is not None and not (
         opens_session and _has_session(scene.observed.request)
@@ -136,6 +139,8 @@ def build_second_client(scene: Scene, start: StartState, kind: str) -> tuple[Sta
             else:
                 client.become(add_second_user(scene, start, user, everything=kind == OWNER))
                 _log_in(client, [*earlier, own], send, keeps_session=kind == OWNER)
+        elif kind == USER:
+            client.names = names_for_registration([*earlier, own])
         for entry in earlier:
             client.learn_ids(entry, send(client.adapt(entry.request), entry.status))
     return scene.capture(start), Partner(Donor(replace(own, request=client.adapt(own.request))))

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from demi.databases.copies import DatabaseCopy
 from demi.databases.model import Row, SceneError, statement_name
 from demi.racing.signed_values import signed_payload
-from demi.webapp.scenes.bodies import rewrite_fields
+from demi.webapp.scenes.bodies import fields_of, rewrite_fields
 from demi.webapp.scenes.messages import Observation, Request
 from demi.webapp.scenes.partners import CREDENTIAL_HEADER
 from demi.webapp.scenes.row_edits import PLAIN_TEXT, clone_row, key_column
@@ -140,6 +140,19 @@ def other_values(row: Row) -> dict[str, str]:
             if (sign or _NAME.search(column)) and "last" not in column:
                 changes[column] = f"{name}2nd{sign}{domain}"
     return changes
+
+
+def names_for_registration(sent: Sequence[Observation]) -> dict[str, str]:
+    """If the last of some requests creates a user, return other names for those that were entered."""
+    if not any(verb == "INSERT" and _USER_TABLE.fullmatch(name) for verb, name in sent[-1].writes):
+        return {}
+    forms = (fields_of(entry.request) for entry in sent)
+    return {
+        form[name]: text
+        for form in forms
+        if isinstance(form, dict) and any("pass" in name.lower() for name in form)
+        for name, text in other_values(form).items()
+    }
 
 
 def _clone(copy: DatabaseCopy, table: str, row: Row, links: Row) -> Row:
