@@ -31,6 +31,7 @@ _COMMENT_OR_VALUE = re.compile(
     r"|\$\d+|%s|%\(\w+\)s|(?<![\w.])-?\d+(?:\.\d+)?(?:e[+-]?\d+)?\b",
     re.IGNORECASE | re.DOTALL,
 )
+_PARAMETER = re.compile(r"('[^']*')|\$\d+|%s|%\(\w+\)s|(?<!:):[a-zA-Z_]\w*")
 _ROW_LOCK = re.compile(r"\bFOR (NO KEY |KEY )?(UPDATE|SHARE)\b|\bLOCK IN SHARE MODE", re.I)
 _OTHER_LOCK = re.compile(
     r"^LOCK\b|^BEGIN (IMMEDIATE|EXCLUSIVE)|advisory_\w*lock|\b(GET|RELEASE)_LOCK", re.I
@@ -100,6 +101,11 @@ def read_tables(sql: str) -> set[str]:
     """Return the tables that a statement names and only reads."""
     statement = parse_sql(sql)
     return {*statement.reads} - statement.writes - {ANY_TABLE}
+
+
+def with_question_marks(sql: str) -> str:
+    """Return SQL with a question mark for each parameter, however its driver spells those."""
+    return _PARAMETER.sub(lambda found: found[1] or "?", sql)
 
 
 def _without_values(sql: str) -> str:

@@ -6,12 +6,12 @@ race that fits none has no name.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
-from demi.databases.statements import read_tables, written_tables
+from demi.databases.clauses import PLACEHOLDER, Clause, read_clauses
+from demi.databases.statements import parse_sql, read_tables, written_tables
 
 
 class Pattern(NamedTuple):
@@ -37,18 +37,8 @@ RETRY_AFTER_LOST_RESPONSE = Pattern(
     "make the request idempotent, for example with an idempotency key",
 )
 
-_FLAGS = re.I | re.S
-_UPDATE = re.compile(r"\s*UPDATE\b.*?\bSET\b(.*?)(?:\bWHERE\b(.*?))?(?:\bRETURNING\b.*)?$", _FLAGS)
-_SELECT = re.compile(r"\s*SELECT\b(.*?)\bFROM\b.*?(?:\bWHERE\b(.*))?$", _FLAGS)
-_ASSIGNED = re.compile(r"""(?:^|,)\s*["`]?(\w+)["`]?\s*=""")
-_PLAIN_INSERT = re.compile(r"\s*INSERT\s+INTO\b(?!.*\bON\s+(?:CONFLICT|DUPLICATE)\b)", _FLAGS)
-_LOCKING = re.compile(r"\bFOR\s+(?:NO\s+KEY\s+)?(?:UPDATE|SHARE)\b", _FLAGS)
-_TOTAL = re.compile(r"\b(?:count|sum)\s*\(", _FLAGS)
-_EXISTENCE = re.compile(r"\s*SELECT\s+(?:1|\?)\s", _FLAGS)
-_BY_PARENT = re.compile(r"\bWHERE\s+\S+_id\W*=\s*\S+\s*$", _FLAGS)
 ELIDED = "…"
 """Stands for a long list of columns in the statements of some reports."""
-_PLACEHOLDER = re.compile(r"\?|%s|%\(|\$\d|(?<!:):[a-z_]", _FLAGS)
 
 
 class _Attempt(NamedTuple):
@@ -80,9 +70,21 @@ def _attempts(statements: Sequence[tuple[str, str]]) -> Iterator[_Attempt]:
     """Yield each unlocked read together with a later write of the same request."""
     for write_at, (request, write) in enumerate(statements):
         for read_at, (reader, read) in enumerate(statements[:write_at]):
-            is_plain_read = _SELECT.match(read) and not _LOCKING.search(read)
-            if reader == request and is_plain_read and written_tables(write):
+            if reader == request and written_tables(write) and _is_plain_read(read):
                 yield _Attempt(request, read_at, read, write_at, write)
+
+
+def _is_plain_read(sql: str) -> bool:
+    """Return whether a statement is a query of a table that takes no lock."""
+    clauses = read_clauses(sql)
+    return clauses.verb == "select" and bool(clauses["from"]) and not parse_sql(sql).locks
+
+
+def _is_plain_insert(sql: str) -> bool:
+    """Return whether a statement is an INSERT that does nothing about a conflict."""
+    tokens = read_clauses(sql).all
+    handles_conflict = tokens.has("on", "conflict") or tokens.has("on", "duplicate")
+    return tokens[:2] == ("insert", "into") and not handles_conflict
 
 
 def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
@@ -95,8 +97,7 @@ def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
     if tables != written_tables(second.write):
         return WRITE_SKEW
     if all(
-        _PLAIN_INSERT.match(attempt.write) and _is_check(attempt.read)
-        for attempt in (first, second)
+        _is_plain_insert(attempt.write) and _is_check(attempt.read) for attempt in (first, second)
     ):
         return CHECK_THEN_INSERT
     return _classify_updates(first, second)
@@ -104,39 +105,41 @@ def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
 
 def _is_check(read: str) -> bool:
     """Return whether a query tests for rows or counts them, rather than computing a next number."""
-    if _TOTAL.search(read) or _EXISTENCE.match(read):
+    clauses = read_clauses(read)
+    if _is_total(clauses.all) or clauses["select"][:1] in (("1",), (PLACEHOLDER,)):
         return True
-    may_hide_maximum = ELIDED in read and _BY_PARENT.search(read)
-    return "where" in _words(read) and "max" not in _words(read) and not may_hide_maximum
+    condition = clauses["where"]
+    # A column list that was left out may hide the maximum among the rows of one parent.
+    is_by_parent = condition[-2:-1] == ("=",) and "".join(condition[-3:-2]).endswith("_id")
+    may_hide_maximum = ELIDED in clauses.all and is_by_parent and "and" not in condition
+    return "where" in clauses.all and "max" not in clauses.all and not may_hide_maximum
+
+
+def _is_total(tokens: Clause) -> bool:
+    """Return whether a piece of SQL counts or adds up rows."""
+    return tokens.has("count", "(") or tokens.has("sum", "(")
 
 
 def _classify_updates(first: _Attempt, second: _Attempt) -> Pattern | None:
     """Classify two read-then-UPDATE attempts on the same table, or return None if no pattern fits."""
-    earlier, later = _UPDATE.match(first.write), _UPDATE.match(second.write)
-    read = _SELECT.match(second.read)
-    if earlier is None or later is None or read is None:
+    earlier, later, read = map(read_clauses, (first.write, second.write, second.read))
+    if not earlier.verb == later.verb == "update":
         return None
-    columns = {*_ASSIGNED.findall(earlier[1].lower())} & {*_ASSIGNED.findall(later[1].lower())}
-    is_literal = not _PLACEHOLDER.search(f"{earlier[2]} {later[2]}")
-    is_same_row = is_literal and earlier[2] == later[2]
-    is_total = bool(_TOTAL.search(read[1]))
-    if not is_same_row and (is_total or is_literal):
+    assigned, values = later.assignments()
+    columns, condition, selected = (
+        assigned & earlier.assignments()[0],
+        later["where"],
+        read["select"],
+    )
+    is_literal = PLACEHOLDER not in (*earlier["where"], *condition)
+    is_same_row = is_literal and earlier["where"] == condition
+    if not is_same_row and (_is_total(selected) or is_literal):
         # Conditions on different columns may still select the same row.
-        is_same_key = _shape(earlier[2] or "") == _shape(later[2] or "")
-        return WRITE_SKEW if is_same_key and columns & _words(second.read) else None
+        is_same_key = earlier["where"].names == condition.names
+        return WRITE_SKEW if is_same_key and columns & read.all.names else None
     # A column that the UPDATE itself reads, in a new value or in its condition, is not overwritten blindly.
-    blind = columns - _words(_ASSIGNED.sub(" ", later[1])) - _words(later[2] or "")
-    stale = blind if "*" in read[1] or ELIDED in read[1] else blind & _words(read[1])
-    reads_one_row = bool(read[2]) and not columns & _words(read[2])
-    is_guarded = bool(columns & _words(later[2] or ""))
+    blind = columns - values.names - condition.names
+    stale = blind if "*" in selected or ELIDED in selected else blind & selected.names
+    reads_one_row = bool(read["where"]) and not columns & read["where"].names
+    is_guarded = bool(columns & condition.names)
     return LOST_UPDATE if stale and not is_guarded and (is_same_row or reads_one_row) else None
-
-
-def _words(sql: str) -> set[str]:
-    """Return the names in a piece of SQL, without those of parameters and without strings."""
-    return set(re.findall(r"\w+", re.sub(r"'[^']*'|%\(\w+\)s|:\w+", " ", sql.lower())))
-
-
-def _shape(condition: str) -> set[str]:
-    """Return the names in a WHERE condition, ignoring its numbers."""
-    return {word for word in _words(condition) if not word.isdecimal()}

@@ -94,6 +94,11 @@ def test_statements_on_other_tables_are_folded_and_the_racing_lines_are_annotate
         (READ, "UPDATE posts SET title = ? WHERE id = ?", None),
         (f"{READ} FOR UPDATE", WRITE, None),
         (READ, "DELETE FROM posts WHERE id = ?", None),
+        ("SELECT * FROM posts WHERE title = 'FOR UPDATE'", WRITE, LOST_UPDATE),
+        (READ, "UPDATE posts SET likes = ?, title = 'a WHERE likes' WHERE id = ?", LOST_UPDATE),
+        (READ, "UPDATE [posts] SET [likes] = $1 WHERE [id] = $2", LOST_UPDATE),
+        (READ, "UPDATE posts SET likes = ?, a = ?, b … = ?, order = ? WHERE id = ?", LOST_UPDATE),
+        (READ, "UPDATE posts SET likes = (SELECT n FROM t WHERE k = ?) + likes WHERE id = ?", None),
         ("SELECT 1 FROM users WHERE name = ?", "INSERT INTO users VALUES (?)", CHECK_THEN_INSERT),
         (
             "SELECT 1 FROM users WHERE name = ?",
