@@ -18,6 +18,7 @@ from demi.databases.drivers import OwnConnection, QueryError
 from demi.databases.model import Address, SceneError, Snapshot, quote_name
 from demi.databases.mysql.copy import RESTORE_MODE, MysqlCopy
 from demi.databases.postgres.copy import PostgresCopy
+from demi.databases.postgres.restore import refresh
 from demi.databases.redis.copy import RedisCopy, connect_redis
 
 
@@ -122,8 +123,8 @@ class ScratchPostgres(PostgresCopy):
     def restore(self, snapshot: Snapshot) -> None:
         """Bring the tables and sequences to the state of a snapshot."""
         super().restore(snapshot)
-        for view in self._stale_views:
-            self.query(f"refresh materialized view {self._quoted[view]}")
+        for statement in refresh({self._quoted[view]: True for view in self._stale_views}):
+            self.query(statement)
         if self._stale_views:
             self._restored_signatures = self._signatures()
 
@@ -186,6 +187,7 @@ class ScratchRedis(RedisCopy):
     """One numbered database of a Redis scratch server, whose socket is the host of `address`."""
 
     min_lifetime_ms = 0  # A test may wait for a key to expire.
+    flush_command = "FLUSHDB"
 
     def __init__(self, address: Address, others: dict[str, Any] | None = None) -> None:
         ServerCopy.__init__(self, address)
@@ -211,10 +213,6 @@ class ScratchRedis(RedisCopy):
         """Return all present keys."""
         self.product = f"Redis {self.client.info('server')['redis_version']}"
         return super().snapshot()
-
-    def _queue_flush(self, commands: Any) -> None:
-        """Empty only this database."""
-        commands.flushdb()
 
     def _signatures(self) -> Mapping[str, object]:
         """Count every key pattern as changed."""

@@ -9,6 +9,7 @@ from pathlib import Path
 from demi.databases.catalog import Catalog
 from demi.databases.copies import DatabaseCopy
 from demi.databases.model import Row, SchemaObject, Snapshot, quote_name
+from demi.databases.sqlite_files import connect, read_rows, table_names
 
 WHOLE_FILE = ""
 """The key of `Snapshot.tables` under which the serialized database is."""
@@ -58,11 +59,9 @@ class SqliteCopy(DatabaseCopy):
         virtual = tuple(
             f"{name}_" for _, name, _, sql in objects if "CREATE VIRTUAL" in (sql or "")
         )
-        self.tables = sorted(
-            name
-            for kind, name, _, _ in objects
-            if kind == "table" and not f"{name}_".startswith(("sqlite_", *virtual))
-        )
+        self.tables = [
+            name for name in table_names(self._connection) if not name.startswith(virtual)
+        ]
         for table in self.tables:
             keys = self._connection.execute(f"pragma foreign_key_list({quote_name(table)})")
             self.references[table] = {key[3]: key[2] for key in keys}
@@ -71,8 +70,7 @@ class SqliteCopy(DatabaseCopy):
         """Rewrite the database file from a snapshot, and reopen it in WAL mode."""
         self.close()
         self.path.write_bytes(_with_version(snapshot.tables[WHOLE_FILE], 2))
-        self._connection = sqlite3.connect(self.path, timeout=0, isolation_level=None)
-        self._connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
+        self._connection = connect(self.path)
         # While this connection is open, workers neither create the WAL file nor checkpoint it.
         self._connection.executescript("pragma synchronous = off; pragma journal_mode = wal")
         self._read_catalog()
@@ -124,16 +122,3 @@ def _with_version(data: bytes, version: int) -> bytes:
     if changed:
         changed[_VERSION_BYTES] = version, version
     return bytes(changed)
-
-
-def read_rows(connection: sqlite3.Connection, table: str) -> list[Row]:
-    """Return the rows of a table, with binary values in hexadecimal."""
-    cursor = connection.execute(f"select * from {quote_name(table)}")
-    columns = [column[0] for column in cursor.description]
-    return [
-        {
-            column: value.hex() if isinstance(value, bytes) else value
-            for column, value in zip(columns, row, strict=True)
-        }
-        for row in cursor
-    ]

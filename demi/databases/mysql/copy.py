@@ -19,6 +19,7 @@ from demi.databases.drivers import OwnConnection, QueryError
 from demi.databases.janitor import Janitor
 from demi.databases.model import Address, Login, Query, Row, SceneError, SchemaObject, Snapshot
 from demi.databases.mysql.guard import find_outside_effect
+from demi.databases.mysql.restore import SavedTable, refill
 from demi.databases.mysql.snapshot import (
     BINARY_TYPE,
     as_text,
@@ -221,19 +222,19 @@ class MysqlCopy(ServerCopy):
         triggers = [e for e in self._objects if e.kind == "trigger" and e.used_as in outdated]
         versioned = [e.name for e in self._objects if "WITH SYSTEM VERSIONING" in e.definition]
         self._restored_signatures = {}  # If this fails halfway, the next restore does everything.
-        for trigger in triggers:
-            query(f"drop trigger if exists {quote(trigger.name)}")
-        for table in outdated:
-            query(f"delete from {quote(table)}")
-            if table in versioned:
-                query(f"delete history from {quote(table)}")
-            if rows := snapshot.tables[table]:
-                columns = ", ".join(quote(column) for column, _ in self._columns[table])
-                query(f"insert into {quote(table)} ({columns}) values {rows.decode()}")
-            if table in snapshot.counters:
-                query(f"alter table {quote(table)} auto_increment = {snapshot.counters[table]}")
-        for sequence in self._sequences:
-            query(f"alter sequence {quote(sequence)} restart with {snapshot.counters[sequence]}")
+        tables = [
+            SavedTable(
+                table,
+                [column for column, _ in self._columns[table]],
+                f"values {rows.decode()}" if (rows := snapshot.tables[table]) else "",
+                snapshot.counters.get(table),
+                table in versioned,
+            )
+            for table in outdated
+        ]
+        sequences = {name: snapshot.counters[name] for name in self._sequences}
+        for statement in refill(tables, sequences, [trigger.name for trigger in triggers]):
+            query(statement)
         for trigger in triggers:
             self._create(trigger)
         self._restored, self._restored_signatures = snapshot, self._signatures()

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
-from demi.databases.model import quote_name
+from demi.databases.mysql.restore import SavedTable, refill
+from demi.databases.mysql.snapshot import quote
 from demi.databases.rows import DONE, KEPT, Ask
 
 # JSON aggregates are cut at this length, by default at 1 MB, which would hide rows.
@@ -35,11 +35,6 @@ def _one_message(*statements: str) -> str:
     return "; ".join([*statements, f"select '{DONE}'"]) + " //"
 
 
-def _name(name: str) -> str:
-    """Quote an identifier for MariaDB."""
-    return quote_name(name, "`")
-
-
 def _text(text: str) -> str:
     """Return a string literal in hexadecimal, which needs no escaping in any SQL mode."""
     return f"_utf8mb4 x'{text.encode().hex()}'"
@@ -48,8 +43,8 @@ def _text(text: str) -> str:
 def _as_json_value(column: str, data_type: str) -> str:
     """Return an expression that shows a column without loss, since JSON cannot hold raw bytes."""
     if data_type == "bit":
-        return f"{_name(column)} + 0"
-    return f"hex({_name(column)})" if data_type in _BINARY_TYPES else _name(column)
+        return f"{quote(column)} + 0"
+    return f"hex({quote(column)})" if data_type in _BINARY_TYPES else quote(column)
 
 
 class MariadbRows:
@@ -69,24 +64,19 @@ class MariadbRows:
         for table, column, data_type in self._query(_COLUMNS):
             columns.setdefault(table, {})[column] = data_type
         save = [f"drop database if exists {self._place}", f"create database {self._place}"]
-        restore, reads = [], []
+        tables, sequences, reads = [], {}, []
         for name, table_type, next_id in self._query(_TABLES):
             self._known_tables.add(name)
-            table = _name(name)
+            table = quote(name)
             if table_type == "SEQUENCE":
                 # Only drawing a number tells which is next, since a sequence caches a thousand.
                 ((number,),) = self._query(f"select json_array(nextval({table}))")
-                save.append(f"alter sequence {table} restart with {number}")
-                restore.append(save[-1])
+                sequences[name] = number
                 continue
-            copy, listed = f"{self._place}.{table}", ", ".join(map(_name, columns[name]))
+            copy, listed = f"{self._place}.{table}", ", ".join(map(quote, columns[name]))
             save.append(f"create table {copy} as select {listed} from {table}")
-            restore.append(f"delete from {table}")
-            if table_type == "SYSTEM VERSIONED":
-                restore.append(f"delete history from {table}")
-            restore.append(f"insert into {table} ({listed}) select {listed} from {copy}")
-            if next_id is not None:
-                restore.append(f"alter table {table} auto_increment = {next_id}")
+            source, is_versioned = f"select {listed} from {copy}", table_type == "SYSTEM VERSIONED"
+            tables.append(SavedTable(name, [*columns[name]], source, next_id, is_versioned))
             pairs = ", ".join(
                 f"{_text(column)}, {_as_json_value(column, data_type)}"
                 for column, data_type in columns[name].items()
@@ -94,8 +84,12 @@ class MariadbRows:
             reads.append(
                 f"{_text(name)}, (select json_arrayagg(json_object({pairs})) from {table})"
             )
-        self._ask(_one_message(*save))
-        self._restore_statements = list(self._without_triggers(restore))
+        self._ask(_one_message(*save, *refill((), sequences, ())))
+        triggers = self._query(_TRIGGERS)
+        self._restore_statements = [*refill(tables, sequences, [name for name, *_ in triggers])]
+        for name, timing, event, table, body in triggers:
+            head = f"create trigger {quote(name)} {timing} {event} on {quote(table)} for each row"
+            self._restore_statements.append(f"execute immediate {_text(f'{head} {body}')}")
         self.question = _one_message(_NO_TRUNCATION, f"select json_object({', '.join(reads)})")
 
     def restore(self) -> None:
@@ -110,7 +104,7 @@ class MariadbRows:
             if table_type == "BASE TABLE" and name not in self._known_tables
         ]
         if new:
-            deletions = [f"delete from {_name(name)}" for name in new]
+            deletions = [*refill([*map(SavedTable, new)], {}, ())]
             self._ask(_one_message(*self._unchecked(deletions)))
             self._restore_statements += deletions
             self._known_tables.update(new)
@@ -123,15 +117,6 @@ class MariadbRows:
     def _query(self, statement: str) -> list[Any]:
         """Run a statement whose rows are JSON arrays, and return them."""
         return [json.loads(line) for line in self._ask(_one_message(" ".join(statement.split())))]
-
-    def _without_triggers(self, statements: list[str]) -> Iterator[str]:
-        """Drop the triggers around the statements, since MariaDB cannot disable them."""
-        triggers = self._query(_TRIGGERS)
-        yield from (f"drop trigger {_name(name)}" for name, *_ in triggers)
-        yield from statements
-        for name, timing, event, table, body in triggers:
-            head = f"create trigger {_name(name)} {timing} {event} on {_name(table)} for each row"
-            yield f"execute immediate {_text(f'{head} {body}')}"
 
     @staticmethod
     def _unchecked(statements: list[str]) -> list[str]:

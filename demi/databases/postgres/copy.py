@@ -29,6 +29,14 @@ from demi.databases.model import (
     statement_name,
 )
 from demi.databases.postgres.guard import find_outside_effect
+from demi.databases.postgres.restore import (
+    SavedTable,
+    literal,
+    refill,
+    refresh,
+    set_sequences,
+    signatures_of,
+)
 from demi.databases.postgres.schema import RESTORING, SAVED, SCHEMA_VERSION, TABLES, read_objects
 from demi.databases.postgres.snapshot import aggregate_rows, dump_tables, read_counters
 
@@ -233,7 +241,7 @@ class PostgresCopy(ServerCopy):
             by_oid[oid], self._quoted[table] = table, quoted
             if is_view:
                 ((self._views[table],),) = self.query(
-                    f"select '{SAVED}.v' || md5({_literal(quoted)})"
+                    f"select '{SAVED}.v' || md5({literal(quoted)})"
                 )
             if is_forced:
                 self._forced.append(quoted)
@@ -250,16 +258,11 @@ class PostgresCopy(ServerCopy):
         self._obstacles: defaultdict[str, list[tuple[str, str]]] = defaultdict(list)
         for oid, lift, put_back in self.query(_OBSTACLES):
             self._obstacles[by_oid.get(oid, "")].append((lift, put_back))
-        # Every new or updated row has a newer transaction id, so the count or the sum changes.
-        parts = (
-            f" union all select {index}, count(*), sum(xmin::text::bigint) from only {quoted}"
-            for index, quoted in enumerate(self._quoted.values())
-        )
         # A function keeps its plan like a prepared statement, and no driver deallocates it.
-        body = f"begin return query select 0, 0::bigint, 0.0 where false{''.join(parts)}; end"
+        body = f"begin return query {signatures_of([*self._quoted.values()])}; end"
         self.query(
-            "create or replace function pg_temp.signatures() returns table (demi_table int, demi_rows bigint,"
-            f" demi_sum numeric) language plpgsql as {_literal(body)}"
+            "create or replace function pg_temp.signatures() returns table (demi_table int,"
+            f" demi_signature text) language plpgsql as {literal(body)}"
         )
         self.product = f"PostgreSQL {self.query('show server_version')[0][0].split()[0]}"
         self.query("set default_transaction_isolation = 'read committed'")
@@ -287,52 +290,31 @@ class PostgresCopy(ServerCopy):
         """Bring the tables and sequences to the state of a snapshot, without triggers and rules."""
         tables = self._tables_to_restore(snapshot)
         self._restored_signatures = {}  # If this fails halfway, the next restore does everything.
-        filled = [table for table in tables if snapshot.tables.get(table, b"[]") != b"[]"]
         with self._seeing_all_rows(), ExitStack() as lifted:
             for table in tables:
                 for lift, put_back in self._obstacles[table]:
                     self.query(f"alter table {self._quoted[table]} {lift}")
                     lifted.callback(self.query, f"alter table {self._quoted[table]} {put_back}")
-            # Foreign keys are checked at the end of a statement, so one statement needs no order of tables.
-            self._execute_together([f"delete from only {self._storage(table)}" for table in tables])
-            self._execute_together(
-                [self._insert(table, snapshot.tables[table]) for table in filled]
-            )
-        for view in sorted(self._views.keys() & tables):
-            self.query(f"refresh materialized view {self._quoted[view]}")
-        for (view,) in self._unpopulated:
-            self.query(f"refresh materialized view {view} with no data")
-        counters = _literal(json.dumps(snapshot.counters))
-        self.query(
-            f"select setval(to_regclass(key), value::bigint, false) from json_each_text({counters})"
-        )
+            for statement in refill([self._saved(table, snapshot) for table in tables]):
+                self.query(statement)
+        views = {self._quoted[view]: True for view in sorted(self._views.keys() & tables)}
+        views |= {view: False for (view,) in self._unpopulated}
+        for statement in (*refresh(views), set_sequences(snapshot.counters)):
+            self.query(statement)
         self._restored, self._restored_signatures = snapshot, self._signatures()
 
     def _tables_to_restore(self, snapshot: Snapshot) -> list[str]:
         """Return the tables that differ from a snapshot, and those into which their deletion cascades."""
         return self.with_dependents(self._outdated_tables(snapshot))
 
-    def _storage(self, table: str) -> str:
-        """Return the table into which the rows of a table or materialized view are restored."""
-        return self._views.get(table, self._quoted[table])
-
-    def _execute_together(self, statements: list[str]) -> None:
-        """Run several modifying statements as one, so that foreign keys are checked only after all
-        of them.
-        """
-        if statements:
-            parts = (f"part{index} as ({text})" for index, text in enumerate(statements))
-            self.query(f"with {', '.join(parts)} select 1")
-
-    def _insert(self, table: str, rows: bytes) -> str:
-        """Return the INSERT statement that fills a table with the rows of a snapshot."""
-        name, columns = self._storage(table), self._columns[table]
-        return (
-            f"insert into {name} ({', '.join(columns)}) overriding system value"
-            f" select {', '.join(f'(typed).{column}' for column in columns)}"
-            f" from (select value::{name} as typed"
-            f" from json_array_elements_text({_literal(rows.decode())}) offset 0) as source"
+    def _saved(self, table: str, snapshot: Snapshot) -> SavedTable:
+        """Return the rows that a snapshot has for a table. Those of a materialized view go to its table."""
+        name, rows = self._views.get(table, self._quoted[table]), snapshot.tables.get(table, b"[]")
+        source = (
+            f"(select (typed).* from (select value::{name} as typed"
+            f" from json_array_elements_text({literal(rows.decode())}) offset 0) as parsed)"
         )
+        return SavedTable(name, self._columns[table], source if rows != b"[]" else "")
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
         """Return the rows of these tables."""
@@ -386,8 +368,3 @@ def _drop_when_abandoned(address: Address, name: str) -> None:
         ):
             pass
         _drop(server.query, name, "with (force)")
-
-
-def _literal(text: str) -> str:
-    """Quote text as a PostgreSQL string literal."""
-    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"

@@ -7,10 +7,18 @@ later is compared too. A restore bypasses triggers and foreign keys, and skips u
 from __future__ import annotations
 
 import json
+from typing import Any, NamedTuple
 
+from demi.databases.postgres.restore import (
+    SIGNATURE,
+    SavedTable,
+    refill,
+    refresh,
+    set_sequences,
+    signatures_of,
+)
 from demi.databases.rows import DONE, KEPT, Ask
 
-# ONLY appears in every statement: without it, the rows of inheriting tables would count twice.
 _RELATIONS = f"""
 select c.oid, c.relkind, c.relispopulated, format('%I.%I', s.nspname, c.relname) as name,
   case s.nspname when 'public' then '' else s.nspname || '.' end || c.relname as title
@@ -18,67 +26,24 @@ from pg_class c join pg_namespace s on s.oid = c.relnamespace
 where c.relkind in ('r', 'm', 'S') and s.nspname !~ '^(pg_|information_schema$|{KEPT})'
 """
 
-# Every inserted or updated row has a newer transaction id than the row it replaces, so the count and the
-# sum of these ids change with any write.
-_SIGNATURE = (
-    "execute format('select count(*) || '' '' || coalesce(sum(xmin::text::bigint), 0) from only %s',"
-    " r.name) into signature"
-)
-
-_KEEP = f"""
-do $$ declare r record; signature text; begin
-  set local client_min_messages = warning;
-  drop schema if exists PLACE cascade;
-  create schema PLACE;
-  create table PLACE.relations (id oid, signature text);
-  create table PLACE.large_objects as select oid as id, lo_get(oid) as data from pg_largeobject_metadata;
+# The columns of a table that a restore can fill, and the signature of a table or the state of a sequence.
+_STATE = f"""
+do $$ declare r record; state jsonb; result jsonb[] := '{{}}'; begin
   for r in {_RELATIONS} order by c.oid loop
     if r.relkind = 'r' then
-      execute format('create table PLACE.%I as table only %s', r.oid, r.name);
-      {_SIGNATURE};
+      execute format($q$select to_jsonb({SIGNATURE}) from only %s$q$, r.name) into state;
     elsif r.relkind = 'S' then
-      execute format('select last_value || '', '' || is_called from %s', r.name) into signature;
+      execute format('select jsonb_build_array(last_value, is_called, (select seqstart from pg_sequence'
+        || ' where seqrelid = %s)) from %s', r.oid, r.name) into state;
     else
-      signature := case when r.relispopulated then 'with data' else 'with no data' end;
+      state := to_jsonb(r.relispopulated);
     end if;
-    insert into PLACE.relations values (r.oid, signature);
+    result := result || jsonb_build_array(r.oid::bigint, r.relkind, r.name, state, (
+      select jsonb_agg(quote_ident(attname)) from pg_attribute a
+      where attrelid = r.oid and attnum > 0 and not attisdropped
+      and coalesce(to_jsonb(a) ->> 'attgenerated', '') = ''));
   end loop;
-end $$
-"""
-
-# Rows go by DELETE, because TRUNCATE creates new files, which costs more than a run. A table that was
-# created after the copy is emptied but not dropped: the application may remember that it has created it.
-_RESTORE = f"""
-do $$ <<restore>> declare r record; signature text; columns text; begin
-  set local session_replication_role = replica;
-  set local lock_timeout = '2s';
-  for r in select found.*, kept.signature from ({_RELATIONS}) found
-    left join PLACE.relations kept on kept.id = found.oid order by found.relkind = 'm', found.oid loop
-    if r.relkind = 'S' and r.signature is null then
-      perform setval(r.oid, seqstart, false) from pg_sequence where seqrelid = r.oid;
-    elsif r.relkind = 'S' then
-      execute format('select setval(%s, %s)', r.oid, r.signature);
-    elsif r.relkind = 'm' then
-      execute format('refresh materialized view %s %s', r.name, r.signature);
-    else
-      {_SIGNATURE};
-      continue when signature = r.signature;
-      execute format('delete from only %s', r.name);
-      continue when r.signature is null;
-      select string_agg(quote_ident(attname), ', ') into columns from pg_attribute a
-        where attrelid = r.oid and attnum > 0 and not attisdropped
-        and coalesce(to_jsonb(a) ->> 'attgenerated', '') = ''
-        and attname in (select attname from pg_attribute
-          where attrelid = format('PLACE.%I', r.oid)::regclass);
-      continue when columns is null;
-      execute format('insert into %s (%s) overriding system value select %2$s from PLACE.%I',
-        r.name, columns, r.oid);
-      {_SIGNATURE};
-      update PLACE.relations set signature = restore.signature where id = r.oid;
-    end if;
-  end loop;
-  perform lo_unlink(oid) from pg_largeobject_metadata;
-  perform lo_from_bytea(id, data) from PLACE.large_objects;
+  perform set_config('demi.state', to_jsonb(result)::text, true);
 end $$
 """
 
@@ -111,7 +76,12 @@ select jsonb_build_array(
 
 def _one_message(*statements: str) -> str:
     """Join statements so that psql sends them in one message, and so in one transaction."""
-    return r"\; ".join(" ".join(text.split()) for text in statements) + f";\n\\echo {DONE}"
+    return r"\; ".join(statements) + f";\n\\echo {DONE}"
+
+
+def _one_line(text: str) -> str:
+    """Return a statement of this module without its line breaks and indentation."""
+    return " ".join(text.split())
 
 
 def _read_query(newest_saved_oid: int) -> str:
@@ -119,7 +89,16 @@ def _read_query(newest_saved_oid: int) -> str:
     saved copy.
     """
     read = _READ.replace("NEWEST", str(newest_saved_oid))
-    return _one_message(read, "select current_setting('demi.rows')")
+    return _one_message(_one_line(read), "select current_setting('demi.rows')")
+
+
+class _Relation(NamedTuple):
+    """A table, sequence or materialized view, as `_STATE` describes it."""
+
+    kind: str
+    name: str
+    state: Any
+    columns: list[str] | None
 
 
 class PostgresRows:
@@ -130,10 +109,26 @@ class PostgresRows:
         self._ask, self._place = ask, place
         self.question = _read_query(0)
         self.limits: list[str] = []
+        self._saved: dict[int, _Relation] = {}
 
     def keep(self) -> None:
         """Copy all rows into a schema of their own."""
-        lines = self._ask(_one_message(_KEEP.replace("PLACE", self._place), _SURVEY))
+        self._saved, place = self._read_state(), self._place
+        lines = self._ask(
+            _one_message(
+                "set local client_min_messages = warning",
+                f"drop schema if exists {place} cascade",
+                f"create schema {place}",
+                f"create table {place}.large_objects as"
+                " select oid as id, lo_get(oid) as data from pg_largeobject_metadata",
+                *(
+                    f"create table {place}.t{oid} as table only {relation.name}"
+                    for oid, relation in self._saved.items()
+                    if relation.kind == "r"
+                ),
+                _one_line(_SURVEY),
+            )
+        )
         newest_oid, databases, foreign_tables = json.loads(lines[-1])
         self.question = _read_query(newest_oid)
         self.limits = [
@@ -144,4 +139,41 @@ class PostgresRows:
 
     def restore(self) -> None:
         """Bring all changed tables and all sequences back to the saved state."""
-        self._ask(_one_message(_RESTORE.replace("PLACE", self._place)))
+        tables: dict[int, SavedTable] = {}
+        views: dict[str, bool] = {}
+        sequences: dict[bool, dict[str, int]] = {False: {}, True: {}}
+        for oid, (kind, name, state, columns) in self._read_state().items():
+            saved = self._saved.get(oid)
+            if kind == "m":
+                views[name] = saved.state if saved else True
+            elif kind == "S":
+                value, is_called = saved.state[:2] if saved else (state[2], False)
+                sequences[is_called][name] = value
+            elif (
+                saved is None
+            ):  # It is not dropped: the application may remember that it has created it.
+                tables[oid] = SavedTable(name)
+            elif state != saved.state:
+                common = [column for column in columns or () if column in (saved.columns or ())]
+                tables[oid] = SavedTable(name, common, f"{self._place}.t{oid}")
+        lines = self._ask(
+            _one_message(
+                "set local session_replication_role = replica",
+                "set local lock_timeout = '2s'",
+                *refill([*tables.values()]),
+                *refresh(views),
+                *(set_sequences(values, is_called) for is_called, values in sequences.items()),
+                "select count(lo_unlink(oid)) from pg_largeobject_metadata",
+                f"select count(lo_from_bytea(id, data)) from {self._place}.large_objects",
+                "select coalesce(jsonb_agg(signature order by place), '[]') from"
+                f" ({signatures_of([table.name for table in tables.values()])}) found(place, signature)",
+            )
+        )
+        for oid, signature in zip(tables, json.loads(lines[-1]), strict=True):
+            if oid in self._saved:
+                self._saved[oid] = self._saved[oid]._replace(state=signature)
+
+    def _read_state(self) -> dict[int, _Relation]:
+        """Return the relations that exist now, by their ids."""
+        lines = self._ask(_one_message(_one_line(_STATE), "select current_setting('demi.state')"))
+        return {oid: _Relation(*rest) for oid, *rest in json.loads(lines[-1])}

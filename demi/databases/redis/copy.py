@@ -16,6 +16,7 @@ from typing import Any
 from demi.databases.copies import ServerCopy
 from demi.databases.janitor import Janitor
 from demi.databases.model import Address, Row, SceneError, Snapshot
+from demi.databases.redis.restore import RESTORE
 from demi.databases.statements import redis_table
 
 MAX_KEYS = 10_000
@@ -72,6 +73,7 @@ class RedisCopy(ServerCopy):
     """A private copy of a Redis database, in a server process of its own."""
 
     min_lifetime_ms = MIN_LIFETIME_MS
+    flush_command = "FLUSHALL"  # A script may have written to another database.
 
     def __init__(self, snapshot: Snapshot, path: Path, program: str) -> None:
         """Start the Redis or Valkey server `program`, empty, on the Unix socket `path`."""
@@ -99,21 +101,13 @@ class RedisCopy(ServerCopy):
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace all keys by those of a snapshot."""
-        commands = self.client.pipeline(transaction=False)
-        self._queue_flush(commands)
+        arguments: list[object] = []
         for key, value in snapshot.tables.items():
             lifetime = snapshot.counters[key]
-            commands.restore(
-                key.encode("latin-1"),
-                max(lifetime, self.min_lifetime_ms) if lifetime > 0 else 0,
-                value,
-            )
-        commands.execute()
+            lifetime = max(lifetime, self.min_lifetime_ms) if lifetime > 0 else 0
+            arguments += self.address.database, key.encode("latin-1"), lifetime, value
+        self.client.eval(RESTORE, 0, self.flush_command, *arguments)
         self.tables = self._present_tables()
-
-    def _queue_flush(self, commands: Any) -> None:
-        """Add to a pipeline the command that empties the server, to which a script may have written."""
-        commands.flushall()
 
     def snapshot(self) -> Snapshot:
         """Return all present keys."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 
+from demi.databases.redis.restore import RESTORE
 from demi.databases.rows import DONE, KEPT, Ask
 
 TABLE = "redis keys"
@@ -36,16 +37,6 @@ each_key(function(db, key)
   saved[#saved + 1] = {{db, hex(key, '%02x'), ttl < 0 and 0 or math.max(ttl, 1), hex(dump, '%02x')}}
 end)
 return {{cjson.encode(saved), ARGV[1]}}
-"""
-
-_RESTORE = """
-redis.call('FLUSHALL')
-for index = 1, #ARGV - 1, 4 do
-  redis.call('SELECT', ARGV[index])
-  redis.call('RESTORE', ARGV[index + 1], ARGV[index + 2], ARGV[index + 3])
-end
-redis.call('SELECT', 0)
-return ARGV[#ARGV]
 """
 
 # `text` leaves UTF-8 as it is. In anything else, such as a pickle, it escapes the other bytes, because
@@ -119,7 +110,7 @@ class RedisRows:
         self._ask = ask
         self.question = _evaluate(_READ)
         self.limits: list[str] = []
-        self._restore_command = _evaluate(_RESTORE)
+        self._restore_command = _evaluate(RESTORE, "FLUSHALL")
 
     def keep(self) -> None:
         """Fetch a dump of every key, with the time that it has left to live."""
@@ -131,7 +122,7 @@ class RedisRows:
                 str(int(milliseconds)),
                 _bytes_argument(dump),
             ]
-        self._restore_command = _evaluate(_RESTORE, *arguments)
+        self._restore_command = _evaluate(RESTORE, "FLUSHALL", *arguments)
 
     def restore(self) -> None:
         """Delete all keys and load the saved ones."""

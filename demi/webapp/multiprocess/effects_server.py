@@ -24,6 +24,7 @@ from copy import deepcopy
 from pathlib import Path
 from typing import Any, TypeVar
 
+from demi.databases.sqlite_files import connect, read_rows, restore, save, table_names
 from demi.webapp.outside.peers import HttpPeer, SmtpPeer
 from demi.webapp.outside.sqlite_statements import StatementPeer
 from demi.webapp.outside.stub import Stub, StubRule
@@ -58,25 +59,31 @@ class EffectStore:
             used = self.stub.default_destinations, self.stub.used_rules, self._problems
             return [*map(sorted, used)]
         if command == "keep":
-            self._saved[place] = deepcopy(self.stub.messages), self._for_each_file(_copy)
+            self._saved[place] = (
+                deepcopy(self.stub.messages),
+                self._for_each_file(lambda _, live: save(live)),
+            )
             return None
         if command == "restore":
             messages, copies = self._saved[place]
             self._runs += 1
             self.stub.begin_again(deepcopy(messages), salt=str(self._runs))
-            self._for_each_file(lambda path: _restore(path, copies.get(path)))
+            self._for_each_file(lambda path, live: restore(live, copies.get(path)))
             return None
         shown = {f"outgoing {name}": rows for name, rows in self.stub.messages.items()}
-        for path, tables in self._for_each_file(_read_tables).items():
+        for path, tables in self._for_each_file(lambda _, live: _read_tables(live)).items():
             shown |= {f"{path.stem}.{name}": rows for name, rows in tables.items()}
         return shown
 
-    def _for_each_file(self, action: Callable[[Path], Result]) -> dict[Path, Result]:
+    def _for_each_file(
+        self, action: Callable[[Path, sqlite3.Connection], Result]
+    ) -> dict[Path, Result]:
         """Apply an action to the SQLite files, and note those for which it fails."""
         results = {}
         for path in self._files():
             try:
-                results[path] = action(path)
+                with closing(connect(path)) as live:
+                    results[path] = action(path, live)
             except sqlite3.Error as error:
                 self._problems.add(f"{path.name} was not always restored and compared: {error}.")
         return results
@@ -118,47 +125,9 @@ def _is_database(path: Path) -> bool:
         return file.read(15) == b"SQLite format 3"
 
 
-def _copy(path: Path) -> sqlite3.Connection:
-    """Return an in-memory copy of an SQLite database."""
-    copy = sqlite3.connect(":memory:")
-    with closing(sqlite3.connect(path, timeout=0)) as live:
-        _table_names(live)  # raises if the file is locked, where a backup would wait for ever
-        live.backup(copy)
-    return copy
-
-
-def _restore(path: Path, copy: sqlite3.Connection | None) -> None:
-    """Restore an SQLite file from a copy, or empty its tables if there is no copy."""
-    with closing(sqlite3.connect(path, timeout=0)) as live:
-        live.execute("BEGIN EXCLUSIVE").execute("ROLLBACK")  # raises where a backup would wait
-        if copy is not None:
-            copy.backup(live)
-        else:  # The file was made on first use, and the application may remember making its tables.
-            for name in _table_names(live):
-                live.execute(f"DELETE FROM {_quote(name)}")
-            live.commit()
-
-
-def _quote(name: str) -> str:
-    """Quote an SQL identifier."""
-    return '"' + name.replace('"', '""') + '"'
-
-
-def _table_names(connection: sqlite3.Connection) -> list[str]:
-    """Return the sorted names of a database's own tables."""
-    query = "SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
-    return sorted(name for (name,) in connection.execute(query))
-
-
-def _read_tables(path: Path) -> dict[str, list[dict[str, Any]]]:
-    """Return the rows of every table in an SQLite file, by table name."""
-    with closing(sqlite3.connect(path, timeout=0)) as connection:
-        connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
-        connection.row_factory = sqlite3.Row
-        return {
-            name: [dict(row) for row in connection.execute(f"SELECT * FROM {_quote(name)}")]
-            for name in _table_names(connection)
-        }
+def _read_tables(connection: sqlite3.Connection) -> dict[str, list[dict[str, Any]]]:
+    """Return the rows of every table of an SQLite database, by table name."""
+    return {name: read_rows(connection, name) for name in table_names(connection)}
 
 
 def main() -> None:
@@ -201,7 +170,7 @@ def _answer(store: EffectStore, line: str) -> str:
         data = store.execute(line)
     except OSError as error:
         return f"ERROR: cannot use the application's SQLite files: {error}"
-    return DONE if data is None else f"{json.dumps(data, default=bytes.hex)}\n{DONE}"
+    return DONE if data is None else f"{json.dumps(data)}\n{DONE}"
 
 
 def _relay(connection: socket.socket, peer: Peer) -> bool:

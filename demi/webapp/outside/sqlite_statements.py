@@ -12,7 +12,6 @@ import _socket
 import os
 import struct
 from collections.abc import Callable
-from functools import cache
 from typing import Any
 
 _ANNOUNCED = ("SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "COMMIT")
@@ -78,9 +77,9 @@ def make_announcer(address: tuple[str, int]) -> Callable[[object], None]:
     return announce
 
 
-def announce_statements(announce: Callable[[object], None]) -> None:
+def announce_statements(announce: Callable[[object], None], intercept: Callable[..., Any]) -> None:
     """Patch SQLite, for the rest of this process's life, to call `announce` before each statement. This
-    must happen before `sqlite3` is imported.
+    must happen before `sqlite3` is imported. `intercept` is `sqlite_classes.intercepting_connection`.
     """
     try:
         module: Any = __import__("_sqlite3")
@@ -88,62 +87,19 @@ def announce_statements(announce: Callable[[object], None]) -> None:
         return
     connect = module.connect
 
-    @cache
-    def announcing_cursor(base: Any) -> object:
-        """Return a subclass of a cursor class that announces its statements."""
-
-        class Cursor(base):  # type: ignore[misc]
-            """An SQLite cursor that announces each statement before it runs."""
-
-            def execute(self, sql: str, /, *arguments: object, **options: object) -> Any:
-                """Announce a statement, then execute it."""
-                announce(sql)
-                return super().execute(sql, *arguments, **options)
-
-            def executemany(self, sql: str, /, *arguments: object, **options: object) -> object:
-                """Announce a statement once, then execute it for all rows."""
-                announce(sql)
-                return super().executemany(sql, *arguments, **options)
-
-        return Cursor
-
-    @cache
-    def announcing_connection(base: Any) -> object:
-        """Return a subclass of a connection class that announces its statements."""
-
-        class Connection(base):  # type: ignore[misc]
-            """An SQLite connection that announces each statement before it runs."""
-
-            def cursor(self, factory: Any = None) -> object:
-                """Return a cursor that announces its statements."""
-                if factory is None and base.cursor is not module.Connection.cursor:
-                    return super().cursor()  # the application's own class chooses the cursor
-                factory = factory or module.Cursor
-                is_class = isinstance(factory, type)
-                return super().cursor(announcing_cursor(factory) if is_class else factory)
-
-            def execute(self, sql: str, /, *arguments: object, **options: object) -> Any:
-                """Announce a statement, then execute it."""
-                announce(sql)
-                return super().execute(sql, *arguments, **options)
-
-            def executemany(self, sql: str, /, *arguments: object, **options: object) -> object:
-                """Announce a statement once, then execute it for all rows."""
-                announce(sql)
-                return super().executemany(sql, *arguments, **options)
-
-            def commit(self) -> None:
-                """Announce the commit of an open transaction, then commit."""
-                announce(self.in_transaction and "COMMIT")
-                super().commit()
-
-        return Connection
+    def around(connection: Any, method: str, call: Callable[..., Any], *arguments: object) -> Any:
+        """Announce a statement or the commit of an open transaction, then execute it."""
+        if method in ("execute", "executemany"):
+            announce(arguments[0])
+        elif method == "commit" and connection.in_transaction:
+            announce("COMMIT")
+        return call(*arguments)
 
     def announcing_connect(*arguments: object, **options: object) -> object:
         """Call `sqlite3.connect` with a connection class that announces its statements."""
         factory = options.get("factory", module.Connection)
         if len(arguments) < 6 and isinstance(factory, type):  # the factory is the sixth argument
-            options["factory"] = announcing_connection(factory)
+            options["factory"] = intercept(factory, around)
         return connect(*arguments, **options)
 
     module.connect = announcing_connect

@@ -30,4 +30,6 @@ if "DEMI_STUB_ADDRESS" in os.environ:
     if not _MIGRATES.intersection(getattr(sys, "orig_argv", ())):
         _sqlite = runpy.run_path(os.path.join(_folder, "sqlite_statements.py"))
         _peer = os.environ["DEMI_STUB_ADDRESS"], int(os.environ["DEMI_STATEMENT_PORT"])
-        _sqlite["announce_statements"](_sqlite["make_announcer"](_peer))
+        _classes = runpy.run_path(os.path.join(_folder, "../../databases/sqlite_classes.py"))
+        _announce = _sqlite["make_announcer"](_peer)
+        _sqlite["announce_statements"](_announce, _classes["intercepting_connection"])

@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 from demi.databases.model import SQLITE, Address, SceneError, Snapshot
 from demi.databases.sqlite import WHOLE_FILE
+from demi.databases.sqlite_classes import intercepting_connection
 from demi.webapp.scenes.capture.tracking import TRACKER, Source
 
 MAX_DATABASE_BYTES = 200_000_000
@@ -161,63 +162,33 @@ class _ConnectionState(Source):
             self.has_read = connection.in_transaction
 
 
-@cache
-def _observed_cursor(base: Any) -> Any:
-    """Return a subclass of a cursor class whose statements pass through demi."""
+def _usable(connection: Any) -> Any:
+    """Return the connection to which statements go. While it is being created, that is itself."""
+    return connection._demi.usable_connection() if hasattr(connection, "_demi") else connection
 
-    class Cursor(base):  # type: ignore[misc]
-        """An `sqlite3` cursor that reports each statement and, in a worker, waits for the scheduler."""
 
-        def execute(self, sql: str, *parameters: Any) -> Any:
-            """Report a statement and execute it."""
-            return self.connection._demi.execute(
-                sql, lambda text: base.execute(self, text, *parameters)
-            )
-
-        def executemany(self, sql: str, rows: Any) -> Any:
-            """Report a statement and execute it for all rows."""
-            rows = list(rows) if TRACKER.gate else rows  # It may have to be repeated.
-            return self.connection._demi.execute(
-                sql, lambda text: base.executemany(self, text, rows)
-            )
-
-        def executescript(self, script: str) -> Any:
-            """Report a script and execute it."""
-            return self.connection._demi.execute(script, lambda _: base.executescript(self, script))
-
-    return Cursor
+def _around(connection: Any, method: str, call: Callable[..., Any], *arguments: Any) -> Any:
+    """Report a statement and execute it, in a worker only when the scheduler allows it."""
+    if not hasattr(connection, "_demi"):
+        return call(*arguments)
+    if not arguments:  # the end of a transaction
+        is_event = TRACKER.gate is not None and connection.in_transaction
+        return connection._demi.execute(method.upper(), lambda _: call()) if is_event else call()
+    sql, *rest = arguments
+    if method == "executemany" and TRACKER.gate is not None:
+        rest[:1] = map(list, rest[:1])  # It may have to be repeated.
+    is_script = method == "executescript"
+    return connection._demi.execute(sql, lambda text: call(sql if is_script else text, *rest))
 
 
 @cache
 def _observed_connection(base: Any) -> Any:
     """Return a subclass of a connection class whose statements and transactions pass through demi."""
 
-    class Connection(base):  # type: ignore[misc]
+    class Connection(intercepting_connection(base, _around, _usable)):  # type: ignore[misc]
         """An `sqlite3` connection that reports each statement and, in a worker, uses the database copy."""
 
         _demi: _ConnectionState
-
-        def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
-            """Return a cursor that reports its statements."""
-            if not hasattr(self, "_demi") or not isinstance(factory, type):
-                return base.cursor(self, factory)
-            return base.cursor(self._demi.usable_connection(), _observed_cursor(factory))
-
-        def commit(self) -> None:
-            """Report a COMMIT and commit."""
-            self._end_transaction("COMMIT", base.commit)
-
-        def rollback(self) -> None:
-            """Report a ROLLBACK and roll back."""
-            self._end_transaction("ROLLBACK", base.rollback)
-
-        def _end_transaction(self, sql: str, end: Callable[[Any], None]) -> None:
-            """Commit or roll back, in a worker only when the scheduler allows it."""
-            connection = self._demi.usable_connection()
-            if TRACKER.gate is not None and connection.in_transaction:
-                connection._demi.execute(sql, lambda _: end(connection))
-            else:
-                end(connection)
 
         def __exit__(self, kind: Any, *error: Any) -> Any:
             if TRACKER.gate is None:
@@ -231,31 +202,20 @@ def _observed_connection(base: Any) -> Any:
                     self.rollback()
             base.close(self._demi.usable_connection())
 
-    def delegate(method: str) -> Callable[..., Any]:
-        """Return the replacement for a connection method that runs statements or configures the
-        connection.
-        """
-
-        def to_cursor(connection: Any, *arguments: Any) -> Any:
-            """Run the method on a new, observed cursor."""
-            return getattr(connection.cursor(), method)(*arguments)
+    def remembering(method: str) -> Callable[..., Any]:
+        """Return the replacement for a method that configures the connection."""
 
         def remember(connection: Any, *arguments: Any, **options: Any) -> Any:
-            """Make a configuration call, and record it so that it can be repeated on a worker's
-            connection.
-            """
-            if not hasattr(connection, "_demi"):
-                return getattr(base, method)(connection, *arguments, **options)
-            connection._demi.setup.append((method, arguments, options))
-            return getattr(base, method)(
-                connection._demi.usable_connection(), *arguments, **options
-            )
+            """Make the call, and record it so that it can be repeated on a worker's connection."""
+            if hasattr(connection, "_demi"):
+                connection._demi.setup.append((method, arguments, options))
+            return getattr(base, method)(_usable(connection), *arguments, **options)
 
-        return remember if method in _CONNECTION_SETUP else to_cursor
+        return remember
 
-    for method in ("execute", "executemany", "executescript", *_CONNECTION_SETUP):
+    for method in _CONNECTION_SETUP:
         if getattr(base, method) is getattr(sqlite3.Connection, method):
-            setattr(Connection, method, delegate(method))
+            setattr(Connection, method, remembering(method))
     return Connection
 
 
