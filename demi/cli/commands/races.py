@@ -18,7 +18,7 @@ from demi.console.messages import notice, summary
 from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line
 from demi.core.errors import ExitCode, UsageError
-from demi.engine.python_runners import with_races
+from demi.engine.python_runners import make_runnable, with_races
 from demi.interpose.python.sandbox import allowed
 
 if TYPE_CHECKING:
@@ -165,6 +165,9 @@ def races(
             if only_pytest and "--demi-races" not in words:
                 remedy = "set `out` under [tool.demi] in pyproject.toml"
                 raise UsageError("Django's runner takes neither --out nor --profile", remedy=remedy)
+            words, text = make_runnable(words)
+            if text:
+                session.writer.emit(notice("note", text, "warn"))
             return _run_python(session, words)
     if since:
         raise UsageError(

@@ -206,6 +206,19 @@ class CommandSearch:
         name = "REDIS_URL" if not run.stores[0].user else "DATABASE_URL"
         if run.exit_code == NOT_STARTED and not report.requests:
             report.no_pair = "the command did not start", "correct what its last line says"
+        elif run.exit_code and not report.requests:
+            reached = "had reached" if run.traffic.accepted else "never reached"
+            advice = (
+                f"if it lacks its tables, create them in the command, since demi's {run.stores[0].engine}"
+                " starts empty, or use --copy URL"
+                if run.traffic.accepted
+                else f"if it could not reach its database, let it read {name}, or use --env NAME"
+            )
+            report.no_pair = (
+                f"the command failed with exit code {run.exit_code} before it sent a request, and"
+                f" {reached} demi's database",
+                f"correct what its output above says; {advice}",
+            )
         elif not report.database_requests and (report.requests or not run.traffic.accepted):
             seen = f"none of {plural(report.requests, 'request')}" if report.requests else "nothing"
             report.no_pair = (

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import venv
 from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.request import Request, urlopen
@@ -21,6 +22,8 @@ from imitations import like_docker, macos_environment
 from scratch_servers import run_client, scratch_server
 
 from demi.confinement.child import available_enforcement
+from demi.core.errors import UsageError
+from demi.engine.python_runners import make_runnable, with_races
 
 HERE = Path(__file__).parent
 EXAMPLES = HERE.parents[2] / "examples"
@@ -130,6 +133,13 @@ def test_what_cannot_be_raced_is_inconclusive_and_says_what_to_change(shop, comm
     summary, _, _ = demi(shop, "races", "--", *command)
     assert (summary["exit"], summary["command_exit"]) == (5, 0)
     assert word in summary["why"] + summary["remedy"]
+
+
+@pytest.mark.needs("redis")
+def test_a_command_that_crashes_at_its_start_is_told_so(tmp_path):
+    summary, _, _ = demi(tmp_path, "races", "--with", "redis", "--", "sh", "-c", "exit 7")
+    assert (summary["exit"], summary["command_exit"]) == (5, 7)
+    assert "exit code 7" in summary["why"] and "HTTP_PROXY" not in summary["remedy"]
 
 
 @on_node
@@ -288,13 +298,46 @@ def test_go_with_fixed_addresses_and_a_client_that_obeys_no_variable(tmp_path):
     assert (summary["command_exit"], summary["raced"]) == (0, ["POST /book", "POST /visit"])
 
 
+def environment_without_demi(folder):
+    venv.create(folder / ".other")
+    script = folder / ".other/bin/pytest"
+    script.write_text(f"#!{script.with_name('python')}\nraise SystemExit(4)\n")
+    script.chmod(0o755)
+    return script.parent
+
+
+@pytest.mark.parametrize("runner", [["pytest"], ["python", "manage.py", "test"]])
+def test_an_environment_that_is_named_and_lacks_demi_is_not_replaced(tmp_path, monkeypatch, runner):
+    folder = environment_without_demi(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    with pytest.raises(UsageError) as raised:
+        make_runnable(with_races([str(folder / runner[0]), *runner[1:]], [], []))
+    assert raised.value.where == str(folder / "python")
+    assert f"install --python {folder / 'python'} " in raised.value.remedy
+
+
+def test_the_runner_of_django_is_raced_in_its_own_process(tmp_path):
+    for module in ("django", "flask"):
+        pytest.importorskip(module)
+    shutil.copytree(HERE.parents[1] / "racing/project", tmp_path, dirs_exist_ok=True)
+    source = "from applications import build\napp = build('sqlite:///shop.db', ['lost_update'])\n"
+    (tmp_path / "app.py").write_text(source)
+    command = sys.executable, "manage.py", "test", "check_applications"
+    summary, found, _ = demi(tmp_path, "races", "--without", "faults", "--", *command)
+    assert (summary["exit"], found) == (1, ["wrong state: table likes in lost_update"])
+
+
 def test_pytest_is_raced_in_its_own_process(tmp_path):
     pytest.importorskip("fastapi")
     for name in ("seats_app.py", "test_seats_app.py"):
         shutil.copy(EXAMPLES / name, tmp_path)
-    summary, _, lines = demi(
-        tmp_path, "races", "--out", "found", "--", sys.executable, "-m", "pytest", "-q"
-    )
+    # The pytest on the PATH lacks demi, and no plug-in is loaded unless it is named.
+    path = f"{environment_without_demi(tmp_path)}{os.pathsep}{os.environ['PATH']}"
+    env = os.environ | {"PATH": path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
+    env.pop("PYTHONPATH", None)
+    summary, _, lines = demi(tmp_path, "races", "--out", "found", "--", "pytest", "-q", env=env)
+    assert sys.executable in lines[0]["text"]
     saved = [tmp_path / line["saved"] for line in lines if line["type"] == "violation"]
     assert summary["exit"] == 1 and summary["raced"]
     assert saved and {*saved} <= {*tmp_path.glob("found/pytest-races-*")}
