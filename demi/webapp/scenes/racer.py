@@ -69,9 +69,8 @@ READERS_TRIED = 1
 PAIRS_IN_BUDGET = 4
 """One pair may use this share of a scene's runs, and more only if the others leave some."""
 _BUDGET_ENDED = "only its likeliest schedules were tried; raise --demi-races-runs"
-_COUNTS = re.compile(
-    r"\b(count|sum)\(|= ?\(?(\w+\.)?\w+ ?[+-] ?\?|^(H?INCR|DECR|[SZ]CARD|LLEN)", re.I
-)
+_COUNTS = re.compile(r"\b(count|sum)\(|^(H?INCR|DECR|[SZ]CARD|LLEN)", re.I)
+_INCREMENTS = re.compile(r"= ?\(?(\w+\.)?\w+ ?[+-] ?\?")
 
 
 class _Unfinished(NamedTuple):
@@ -240,12 +239,7 @@ class Racer:
         copies of it for the last allowed use.
         """
         twice = pair.sequential((0, 1))
-        written = twice.writes_of(0)
-        counts = any(
-            _COUNTS.search(access.statement.text) and access.statement.tables & written
-            for access in twice.accesses_of(0)
-        )
-        if not counts or not _succeeds(twice, 1):
+        if not _may_have_limit(twice) or not _succeeds(twice, 1):
             return
         requests = [pair.requests[0]] * (MAX_REPEATS + 1)
         with closing(Execution(self._scene, pair.start, requests, (), "repeat")) as execution:
@@ -545,6 +539,23 @@ def _updated(record: RunRecord) -> set[str]:
         entry.statement for entry in record.accesses_of(0) if entry.statement.verb != "INSERT"
     )
     return {table for change in changes for table in change.writes if not is_session_table(table)}
+
+
+def _may_have_limit(twice: RunRecord) -> bool:
+    """Return whether a request looks at a number that it changes. It cannot be refused by way of a race
+    for a counter that it only raises, such as one of page views.
+    """
+    statements, written = [access.statement for access in twice.accesses_of(0)], twice.writes_of(0)
+    queried = {table for one in statements if not one.writes for table in one.reads}
+    return any(
+        _COUNTS.search(one.text)
+        or (
+            _INCREMENTS.search(one.text)
+            and (one.tables & queried or "RETURNING" in one.text.upper())
+        )
+        for one in statements
+        if one.tables & written
+    )
 
 
 def _lazy_inserts(twice: RunRecord) -> list[tuple[str, str]]:
