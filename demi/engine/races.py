@@ -22,7 +22,7 @@ from demi.engine.findings import save_violation
 from demi.engine.hunt_store import current_commit, timestamp
 from demi.engine.project import Project
 from demi.engine.settings import Settings
-from demi.racing.cause import defect_of
+from demi.racing.cause import defect_names
 from demi.store import findings
 from demi.store.database import Purpose, begin, open_store
 from demi.trace.codec import digest, loads
@@ -81,10 +81,10 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     for race in report.races:
         trace = loads(race.trace)
         assert trace.violation is not None
-        defect = race.severity, defect_of(trace.violation.detail)
-        if defect in shown and race.tables <= shown[defect]:
+        names = {(race.severity, name) for name in defect_names(trace.violation.detail)}
+        if any(race.tables <= shown[name] for name in names & shown.keys()):
             continue
-        shown[defect] = race.tables
+        shown |= dict.fromkeys(names, race.tables)
         entry = KeptRace(race, trace, mask_violation(Masker(), trace.violation))
         if trace.violation.severity is not Severity.ACCEPTED:
             # The search has minimized it, which the store recognizes by a parent.

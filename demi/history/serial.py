@@ -153,6 +153,8 @@ class ServiceRun:
     """The exceptions of the concurrent requests by their position, if the backend sees them."""
     read_tables: frozenset[str] | None = None
     """The tables that the concurrent requests queried, if the backend sees that but not `statements`."""
+    is_inferred: bool = False
+    """`statements` may be incomplete or given to the wrong request, so they only name a cause."""
 
     def as_data(self) -> list[Any]:
         """Return the responses, the state, the clock and the queried tables as JSON data."""

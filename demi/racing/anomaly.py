@@ -6,11 +6,11 @@ import json
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Any
 
-from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, ServiceRun
+from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, ServiceRun, Statement
 
 
 class Grade(IntEnum):
@@ -58,6 +58,8 @@ class Difference:
     """For state, what the concurrent and what the sequential run left."""
     shows_in_responses: bool = False
     """For state, whether responses differ as well, which is not listed as a difference of its own."""
+    keys: str = ""
+    """For the keys of a Redis server that runs as a process, the name by which statements know them."""
 
     @property
     def place(self) -> str:
@@ -73,7 +75,7 @@ class Difference:
             return ""
         name = self.part.removeprefix(TABLE)
         if name == _REDIS_KEYS:
-            return self.field
+            return self.keys or self.field
         return re.sub(r"^redis\d*\.|^.*\.", "", name).lower()
 
 
@@ -142,6 +144,25 @@ class Anomaly:
     def text(self) -> str:
         """A sentence that describes the worst difference."""
         return self.differences[0].text
+
+    def with_statements(self, statements: tuple[Statement, ...]) -> Anomaly:
+        """Return the anomaly with the statements of its run, which have played no part in its grade."""
+        written = sorted({table for entry in statements for table in entry.access.writes})
+
+        def matched(difference: Difference) -> Difference:
+            """Give a difference in Redis keys the name that the statements on them have."""
+            if difference.part != TABLE + _REDIS_KEYS:
+                return difference
+            pattern = ".*".join(map(re.escape, difference.field.lower().split("*")))
+            names = (name for name in written if re.fullmatch(pattern, name))
+            return replace(difference, keys=next(names, ""))
+
+        return replace(
+            self,
+            seen=replace(self.seen, statements=statements),
+            differences=tuple(map(matched, self.differences)),
+            accepted=tuple(map(matched, self.accepted)),
+        )
 
 
 def describe_response(result: HttpResult) -> str:

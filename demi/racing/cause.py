@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from zlib import crc32
 
 from demi.core.invariant import Detail
+from demi.databases.clauses import read_clauses
 from demi.databases.statements import ANY_TABLE, written_tables
 from demi.history.report_rows import RACE
 from demi.history.serial import MEMORY, TABLE, Raised, Statement
@@ -23,7 +24,6 @@ STATEMENTS_MAX = 12
 ALL_STATEMENTS_MAX = 8
 """If no more different statements use the racing tables, the report shows all of them."""
 _DEFINITION = re.compile(r"(\s*)(?:async\s+)?def\s+(\w+)")
-_ASSIGNED_COLUMN = re.compile(r"""(?:\bSET|,)\s+["`\[]?(\w+)["`\]]?\s*=""", re.I)
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +236,7 @@ def _responsible_frames(write: Statement, read: Statement) -> Sequence[str]:
     table_words = re.split(r"[\W_]+", write.access.table)
     names = [
         *(word.removesuffix("s") for word in table_words),
-        *_ASSIGNED_COLUMN.findall(write.sql),
+        *sorted(read_clauses(write.sql).assignments()[0]),
     ]
     words = [name.lower() for name in names if len(name) > 2]
     for depth, frame in enumerate(write.frames):
@@ -339,17 +339,32 @@ def name_frames(frames: Collection[str]) -> str:
     return f"{'+'.join(sorted(functions))}:{crc32(repr(sorted(texts)).encode()) & 0xFFFF:04x}"
 
 
-def defect_of(detail: Detail) -> object:
-    """Return what two findings share if they are two lines of one function that write one table."""
+def defect_names(detail: Detail) -> set[object]:
+    """Return names of which two findings share one if they show the same defect.
+
+    That is so if they have one grade and one line, or two lines of one function that write one table.
+    """
     headline, _, digest = detail.key.rpartition(":")
-    name, places = headline.rpartition(" in ")[2], set()
+    if not re.fullmatch("[0-9a-f]{4}", digest):
+        return {detail.key}
+    title, _, rest = headline.partition(": ")
+    subject, _, name = rest.rpartition(" in ")
+    is_about_table, functions = subject.startswith(TABLE), set()
     for label, left, _ in detail.rows:
         for frame in left.partition(": ")[2].split(" < ") if label == RACE else ():
-            start = _function_start(_lines_up_to(source_of(frame)))
-            if frame.endswith(f" {name}") and start is not None:
-                places.add((source_of(frame).rpartition(":")[0], start))
-    is_about_table = f": {TABLE}" in headline and re.fullmatch("[0-9a-f]{4}", digest)
-    return (headline, *places) if is_about_table and len(places) == 1 else detail.key
+            if frame.endswith(f" {name}"):
+                file = source_of(frame).rpartition(":")[0]
+                is_python = file.endswith(".py")
+                start = _function_start(_lines_up_to(source_of(frame))) if is_python else 0
+                functions.add((file, start))
+    if len(functions) != 1 or not (is_about_table or not subject):
+        return {detail.key}
+    # Which request writes last decides whether a headline has the table, but it is the same line.
+    return {
+        detail.key,
+        (title, name, digest, *functions),
+        (headline, *functions) if subject else detail.key,
+    }
 
 
 def _lines_up_to(source: str) -> list[str]:

@@ -105,6 +105,8 @@ class RaceChecker:
         if isinstance(self._checker, SerialChecker):
             detail = self._checker.verdict(scenario, seen)
             return [Finding(scenario, detail)] if detail else []
+        inferred = seen.statements if seen.is_inferred else ()
+        seen = replace(seen, statements=()) if inferred else seen
         anomaly = (self._screen or self._checker).check(scenario, seen)
         if self._screen is not None and anomaly is not None and anomaly.grade > Grade.ERROR:
             anomaly = self._checker.check(scenario, seen)
@@ -117,6 +119,7 @@ class RaceChecker:
         self._checker.ignored.clear()
         if anomaly is None:
             return []
+        anomaly = anomaly.with_statements(inferred) if inferred else anomaly
         causes = find_causes(anomaly, separately=self.rules >= COMMON_RULES)
         return [self._describe(cause, anomaly, causes) for cause in causes]
 

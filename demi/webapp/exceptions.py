@@ -6,15 +6,20 @@ import logging
 import os
 import re
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from demi.core.errors import is_user_file
+from demi.core.locations import CodePoint
+from demi.history.serial import Raised
 from demi.interpose.asyncio.serving import error_listeners
 from demi.webapp.scenes.capture.call_sites import is_compiled_source
 
 TEXT_MAX = 160
-_FRAME = re.compile(r'File "([^"]+)", line (\d+)')
+FRAMES_MAX = 6
+_INSTALLED = re.compile(r"/(site-packages|dist-packages|node_modules|vendor)/")
+_LAST_LINE = re.compile(r"[\s|]*(?:\w+\.)*(\w+(?:: .*)?)")
+_FRAME = re.compile(r'File "([^"]+)", line (\d+)(?:, in (\S+))?')
 _EXCEPTION_LINE = re.compile(
     r"[\s|]*((?:\w+\.)*)(\w*(?:Error|Exception|Violation|Exist|Found)\b.*)"
 )
@@ -46,6 +51,42 @@ def exception_in_output(lines: Sequence[str]) -> str:
     return found
 
 
+def own_frames(stack: Iterable[CodePoint]) -> tuple[str, ...]:
+    """Return the first frames of a stack that lie in the project, as `file:line function`."""
+    frames = [
+        f"{os.path.relpath(path)}:{line} {function.rpartition('.')[2]}"
+        for path, line, function in stack
+        if is_user_file(path) and not _INSTALLED.search(path) and os.path.isfile(path)
+    ]
+    return tuple(frames[:FRAMES_MAX])
+
+
+def raised_as(error: BaseException) -> Raised:
+    """Return an exception with the frames of the project that it has passed, the innermost first."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    stack = [
+        CodePoint(frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name)
+        for frame, _ in traceback.walk_tb(error.__traceback__)
+    ]
+    text = f"{type(error).__name__}: {' '.join(str(error).split())[:TEXT_MAX]}"
+    return Raised(text, own_frames(reversed(stack)))
+
+
+def printed_exceptions(lines: Iterable[str]) -> Iterator[tuple[str, list[CodePoint]]]:
+    """Yield the text and the stack, innermost frame first, of each traceback that Python has printed."""
+    stack: list[CodePoint] = []
+    indent = 0
+    for line in lines:
+        depth = len(line) - len(line.lstrip(" |"))
+        if frame := _FRAME.search(line):
+            stack.insert(0, CodePoint(frame[1], int(frame[2]), frame[3] or "<unknown>"))
+            indent = depth
+        elif stack and depth < indent and (last := _LAST_LINE.fullmatch(line)):
+            yield last[1][:TEXT_MAX], stack
+            stack = []
+
+
 def _with_place(text: str, frames: Sequence[tuple[str, int]]) -> str:
     """Add the innermost frame of the project, or else that of an installed package."""
     foreign = [
@@ -61,33 +102,50 @@ def _with_place(text: str, frames: Sequence[tuple[str, int]]) -> str:
 
 @contextmanager
 def collect_exceptions() -> Iterator[list[str]]:
-    """Collect the exceptions that an in-process application lets through or logs.
+    """Collect the descriptions of the exceptions that an in-process application lets through or logs."""
+    found: list[str] = []
+    stop = watch_exceptions(lambda error: found.append(describe_exception(error)))
+    try:
+        yield found
+    finally:
+        stop()
+
+
+def watch_exceptions(listener: Callable[[BaseException], None]) -> Callable[[], None]:
+    """Show a listener each exception that an in-process application lets through or logs, until the
+    returned function is called.
+    """
+    if not isinstance(logging.getLogRecordFactory(), _NotingFactory):
+        logging.setLogRecordFactory(_NotingFactory(logging.getLogRecordFactory()))
+    error_listeners.append(listener)
+
+    def stop() -> None:
+        """Remove the listener, and the factory with the last one."""
+        if listener in error_listeners:
+            error_listeners.remove(listener)
+        factory = logging.getLogRecordFactory()
+        if not error_listeners and isinstance(factory, _NotingFactory):
+            logging.setLogRecordFactory(factory.make_record)
+
+    return stop
+
+
+class _NotingFactory:
+    """Creates log records, and reports their exceptions.
 
     Frameworks catch a handler's exception and log it, often to a logger that does not propagate, so
     records are intercepted where they are made.
     """
-    found: list[str] = []
-    make_record = logging.getLogRecordFactory()
 
-    def note(error: BaseException) -> None:
-        """Record the description of an exception."""
-        found.append(describe_exception(error))
+    def __init__(self, make_record: Callable[..., logging.LogRecord]) -> None:
+        self.make_record = make_record
 
-    def noting_factory(*args: object, **options: object) -> logging.LogRecord:
-        """Create a log record as usual, and record the exception attached to it, if any."""
-        record = make_record(*args, **options)
+    def __call__(self, *args: object, **options: object) -> logging.LogRecord:
+        record = self.make_record(*args, **options)
         if isinstance(record.exc_info, tuple) and record.exc_info[1] is not None:
-            note(record.exc_info[1])
+            for listener in error_listeners:
+                listener(record.exc_info[1])
         return record
-
-    logging.setLogRecordFactory(noting_factory)
-    error_listeners.append(note)
-    try:
-        yield found
-    finally:
-        error_listeners.remove(note)
-        if logging.getLogRecordFactory() is noting_factory:
-            logging.setLogRecordFactory(make_record)
 
 
 _MISSING_VARIABLE = re.compile(

@@ -53,6 +53,27 @@ def needs(database):
     return [] if database == "sqlite" else [pytest.mark.needs(database)]
 
 
+HEADLINES = {
+    "lost_update": "wrong state: table likes in lost_update",
+    "transaction_without_lock": "wrong state: table stock in transaction_without_lock",
+    "bracketed_table": "wrong state: table parts in bracketed_table",
+    "check_then_insert": "wrong state: table subscribers in check_then_insert",
+    "unhandled_conflict": "error: IntegrityError in unhandled_conflict",
+    "coupon_used_twice": "extra success: table coupons in coupon_used_twice",
+    "column_named_elapsed": "wrong state: table tasks in column_named_elapsed",
+    "table_named_revisions": "wrong state: table revisions in table_named_revisions",
+    "get_then_set": "wrong state: table views in get_then_set",
+    "exists_then_set": "extra success: table seat in exists_then_set",
+    "bounded_list": "wrong state: table waiting in bounded_list",
+}
+"""What every entrance that sees source lines prints, before the digest of the line."""
+
+
+def check_headline(name, group):
+    if name in HEADLINES:
+        assert group.rpartition(":")[0] == f"Serial/{HEADLINES[name]}"
+
+
 def run(folder, url, names, *arguments):
     shutil.copytree(PROJECT, folder, dirs_exist_ok=True)
     source = f"from applications import build\n\nURL = {url!r}\napp = build(URL, {names!r})\n"
@@ -64,6 +85,7 @@ def run(folder, url, names, *arguments):
         env=os.environ | plugins,
         capture_output=True,
         text=True,
+        timeout=1800,
         check=False,
     )
     print(done.stdout, done.stderr)
@@ -116,6 +138,7 @@ def test_in_a_test_suite(tmp_path, runner, database):
     for trace in map(load, tmp_path.glob("traces/*.jsonl")):
         name = trace.header.config["test"].rpartition("test_")[2]
         found[name] += (grade_of(trace.violation.group),)
+        check_headline(name, trace.violation.group)
     assert found == {name: () if grade == "clean" else (grade,) for name, grade in expected.items()}
     assert done.returncode == 1 and f"{len(expected)} of {len(expected)} writing" in done.stdout
 
@@ -147,10 +170,13 @@ def test_behind_proxies(tmp_path, database):
 def check_search(folder, name, database, *arguments):
     options = "--seed", "1", "-j", "1", "--no-minimize"
     done = run(folder, URLS[database], [name], "-m", "demi", "--json", "fuzz", *arguments, *options)
-    lines = map(json.loads, done.stdout.splitlines())
+    lines = [*map(json.loads, done.stdout.splitlines())]
     grades = [
         grade_of(line["group"]) for line in lines if line["type"] in ("violation", "advisory")
     ]
+    for line in lines:
+        if line["type"] == "violation":
+            check_headline(name, line["group"])
     expected = TABLE[name].grade
     worst = min(grades, key=[*FAILURES, "note"].index, default="clean")
     assert (worst, done.returncode) == (expected, int(expected in FAILURES))
@@ -185,4 +211,7 @@ def test_inside_demi(tmp_path, name):
 )
 def test_as_processes(tmp_path, name, database):
     target = f"{sys.executable} -m flask --app app run" if database == "sqlite" else "app:app"
-    assert "runs as a process" in check_search(tmp_path, name, database, target, "-n", "1")
+    # Otherwise demi first tries the application in its own process, and learns the server from that.
+    is_named = database != "sqlite" and (name, database) not in ALWAYS_AS_PROCESSES
+    options = "-n", "1", *(("--with", database) if is_named else ())
+    assert "runs as a process" in check_search(tmp_path, name, database, target, *options)

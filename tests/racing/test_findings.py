@@ -12,7 +12,7 @@ import pytest
 
 from demi.core.invariant import Detail
 from demi.history.report_rows import RACE
-from demi.racing.cause import defect_of
+from demi.racing.cause import defect_names
 from demi.racing.report import curl_command
 from demi.trace.codec import load
 from demi.webapp.multiprocess.project import with_preparation
@@ -243,9 +243,21 @@ def test_two_lines_of_one_function_are_one_defect(tmp_path):
 
     def defect(line, digest):
         rows = ((RACE, f"A: {source}:{line} add", "UPDATE lines SET n = ?"),)
-        return defect_of(Detail((), "", f"wrong state: table lines in add:{digest}", rows=rows))
+        return defect_names(Detail((), "", f"wrong state: table lines in add:{digest}", rows=rows))
 
-    assert defect(2, "2f65") == defect(3, "ebc2") != defect(6, "77aa")
+    assert defect(2, "2f65") & defect(3, "ebc2")
+    assert not defect(3, "ebc2") & defect(6, "77aa")
+
+
+def test_one_line_is_one_defect_whether_or_not_the_headline_has_its_table():
+    def defect(key, file="users.js"):
+        return defect_names(Detail((), "", key, rows=((RACE, f"A: {file}:351 logOut", "DELETE"),)))
+
+    plain = defect("extra success: logOut:ab5c")
+    assert plain & defect("extra success: table sessions in logOut:ab5c")
+    assert not plain & defect("extra success: table sessions in logOut:ab5c", "admins.js")
+    assert not plain & defect("extra success: logOut:0001")
+    assert not plain & defect("wrong state: table sessions in logOut:ab5c")
 
 
 @pytest.mark.parametrize(

@@ -166,6 +166,20 @@ def test_a_nul_in_a_setup_file_is_refused_with_its_line(tmp_path):
             marks=[pytest.mark.needs("postgres"), pytest.mark.sweep],
             id="postgres",
         ),
+        pytest.param(
+            "mariadb",
+            COUPONS.replace("psycopg", "pymysql")
+            .replace(
+                '"postgresql://shop@localhost/shop"',
+                'host="127.0.0.1", port=3344, user="bo", password="x", database="mart"',
+            )
+            .replace("cursor = connection.execute(", "(cursor := connection.cursor()).execute(")
+            % 0
+            + "if __name__ == '__main__': app.run(port=8000)",
+            "mysql://localhost:3344/mart",
+            marks=[pytest.mark.needs("mariadb"), pytest.mark.sweep],
+            id="mariadb",
+        ),
     ],
 )
 def test_a_server_answers_where_the_application_dials(project, kind, source, learned):

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from demi.history.serial import (
     MEMORY,
     PLAIN,
     RESEEDED,
     HttpResult,
+    Raised,
     ServiceRun,
     Statement,
 )
-from demi.interpose.asyncio.host import Host
+from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.outside import OutsidePeer
-from demi.interpose.asyncio.request_scope import REQUEST_HEADER
+from demi.interpose.asyncio.request_scope import REQUEST_HEADER, request_label
 from demi.racing.rules import COMMON_RULES
 from demi.webapp.config import AT_ONCE
+from demi.webapp.exceptions import raised_as
 from demi.webapp.inprocess.faults import LosingStub
 from demi.webapp.inprocess.memory import VALUES_MAX, read_variables
 from demi.webapp.outside.notices import describe_calls
@@ -48,6 +50,8 @@ class GradedRun:
     """The virtual time at which the application started."""
     rules: int
     variant: int = PLAIN
+    errors: dict[str, Raised] = field(default_factory=dict)
+    """The last exception of each request, by its label."""
 
     def __call__(self, host: str, port: int, label: str) -> OutsidePeer | None:
         """Open a connection to the stub that stands for an external service."""
@@ -67,6 +71,14 @@ def graded_run(host: Host) -> GradedRun | None:
     """Return the `GradedRun` of a host's run, or None if the run uses the older, ungraded comparison."""
     outside = host.loop.outside
     return outside if isinstance(outside, GradedRun) else None
+
+
+def note_exception(error: BaseException) -> None:
+    """Remember the exception of the request that is being served, so that it can name a finding."""
+    host = HOST.get(None)
+    run = None if host is None else graded_run(host)
+    if run is not None and run.rules >= COMMON_RULES:
+        run.errors[request_label()] = raised_as(error)
 
 
 def select_variant(host: Host, variant: int) -> None:
@@ -117,14 +129,20 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
 
 
 def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int]) -> ServiceRun:
-    """Add to the responses of a run the SQL statements of the concurrent requests at some positions."""
+    """Add to the responses of a run the SQL statements and the exceptions of its concurrent requests."""
     indexes = {f"{AT_ONCE} {position}": index for index, position in enumerate(positions)}
     statements = (
         Statement(indexes[entry.request], entry.sql, entry.frames, entry.changed)
         for entry in host.loop.threads.databases.statements
         if entry.request in indexes
     )
-    return replace(responses, statements=tuple(statements))
+    run = graded_run(host)
+    errors = {
+        index: run.errors[label]
+        for label, index in indexes.items()
+        if run and label in run.errors and (result := responses.at_once[index]) and result.is_error
+    }
+    return replace(responses, statements=tuple(statements), errors=errors)
 
 
 def _relative(path: str) -> str:

@@ -44,6 +44,7 @@ from demi.webapp.config import (
     WORKER,
     lines_of_setting,
 )
+from demi.webapp.exceptions import watch_exceptions
 from demi.webapp.funnel import EARLY_RUNS, describe_start
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.clients import (
@@ -55,6 +56,7 @@ from demi.webapp.inprocess.clients import (
     serial_invariant,
 )
 from demi.webapp.inprocess.discovery import AppInfo, StartError, inspect_app, prepare_process
+from demi.webapp.inprocess.effects import note_exception
 from demi.webapp.inprocess.forked_backend import ForkedBackend
 from demi.webapp.inprocess.preemption_points import CallSite, choose_preemption_points, overtake
 from demi.webapp.inprocess.programs import as_program, asked_again
@@ -234,7 +236,7 @@ class ApplicationBuilder(TargetBuilder):
                 {name: value for name, value in config.items() if name not in unlisted}
             )
             self._worlds += 1
-            world.closes_too.append(self._closed)
+            world.closes_too += self._closed, watch_exceptions(note_exception)
             if isinstance(backend := self._backend(config), ForkedBackend):
                 backend.offer_world(world)
             return world

@@ -57,6 +57,7 @@ from demi.webapp.multiprocess.traffic import (
     is_job_statement,
     is_write,
 )
+from demi.webapp.multiprocess.witness import Witness
 from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
@@ -142,6 +143,7 @@ class ProcessBackend:
         self._jobs = JobGate(self._is_job_statement)
         self._listener: Heard | None = None
         self._heard: Heard | None = None
+        self._witness: Witness | None = None
 
     def restart(self) -> None:
         """Return the deployment to its freshly started state, from a checkpoint if possible, and renew
@@ -232,7 +234,7 @@ class ProcessBackend:
         """Discard the saved logins, held jobs and clock shift of earlier runs."""
         self._logins.clear()
         self._jobs.open()
-        self._skew = 0.0
+        self._skew, self._witness = 0.0, None
 
     def _drop_checkpoint(self) -> None:
         """Close the checkpoint of the started system, if there is one."""
@@ -325,10 +327,13 @@ class ProcessBackend:
         """Execute an event; raise NoAnswerError if a program fails."""
         if self._observer is not None:
             self._observer.before(event, self.world.enabled())
-        if event[0] == Kind.DELIVER:
-            self._note_traffic(event)
+        statement = self._note_traffic(event) if event[0] == Kind.DELIVER else None
+        if self._witness is not None:
+            self._witness.before(event, statement)
         self._last = step = self.session.take(event)
         self.steps += 1
+        if self._witness is not None:
+            self._witness.after(step)
         if self._observer is not None:
             self._observer.after(step)
         if step.failure is not None:
@@ -344,8 +349,10 @@ class ProcessBackend:
         finally:
             self._listener = self._heard = None
 
-    def _note_traffic(self, event: Event) -> None:
-        """Record a message between two of the deployment's servers, if somebody is listening."""
+    def _note_traffic(self, event: Event) -> Mapping[str, object] | None:
+        """Record a message between two of the deployment's servers, if somebody is listening. Return
+        its content then, if it is sent to a database.
+        """
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
         database, prepared = self.deployment.databases.get(receiver), None
         if database is not None and sender in self.deployment.servers:
@@ -354,17 +361,19 @@ class ProcessBackend:
             prepared = self._prepared.read(
                 (sender, event[3] >> LANE_BITS), self.world.packet(event).data
             )
-        if self._heard is None:
-            return
+        if self._heard is None and self._witness is None:
+            return None
         is_sqlite = receiver == looks_into(EFFECTS) and "sql" in self._fields_of(event)
         if not (is_sqlite or {receiver, sender} <= self.deployment.servers.keys()):
-            return
+            return None
         to_server = is_sqlite or receiver in self.deployment.databases
         node = sender if to_server else receiver
         if node in self.deployment.workers and to_server and not self._is_job_statement(event):
-            return
+            return None
         fields = self._fields_of(event) if prepared is None else {"sql": prepared}
-        self._heard.messages.append({**fields, "to_server": to_server, "node": node})
+        if self._heard is not None:
+            self._heard.messages.append({**fields, "to_server": to_server, "node": node})
+        return fields if to_server else None
 
     def _accesses_in(self, heard: Heard) -> Iterator[Access]:
         """Yield the accesses of the application, and then those of each worker."""
@@ -624,12 +633,15 @@ class ProcessBackend:
             return Observation.of_unanswered(scenario, exception)
         return Observation(run, tuple(self._accesses_in(heard)), exception_in_output(heard.output))
 
-    def at_once(self, scenario: Scenario, switch: Switch) -> ServiceRun:
+    def at_once(
+        self, scenario: Scenario, switch: Switch, finds_sources: bool = False
+    ) -> ServiceRun:
         """Run a scenario with one context switch among its concurrent requests and jobs.
 
-        If a request gets no response, no state is read and the system must be restarted.
+        If a request gets no response, no state is read and the system must be restarted. With
+        `finds_sources`, the run has its statements and exceptions, which makes it slower.
         """
-        return self._retry_if_rate_limited(lambda: self._at_once(scenario, switch))
+        return self._retry_if_rate_limited(lambda: self._at_once(scenario, switch, finds_sources))
 
     def run_with_crash(self, scenario: Scenario, node: str, writes: int) -> bool:
         """Send one request, crash and restart a node after so many writes, and read the state.
@@ -712,9 +724,11 @@ class ProcessBackend:
             self._heard = None
             self._shift_clocks(-shift)
 
-    def _at_once(self, scenario: Scenario, switch: Switch) -> ServiceRun:
+    def _at_once(self, scenario: Scenario, switch: Switch, finds_sources: bool) -> ServiceRun:
         """Send a scenario's concurrent requests with one switch, and return the responses and final state."""
         session, setup = self._set_up(scenario)
+        witness = Witness(self.world, self.deployment, scenario) if finds_sources else None
+        self._witness = witness
         jobs = [job_result(request) for request in scenario.at_once if "job" in request]
         if jobs:
             pending = self._switch_with_jobs(session, scenario, switch)
@@ -724,16 +738,20 @@ class ProcessBackend:
             pending = self._begin_requests(session, scenario.at_once)
         try:
             self._await_responses(pending)
+            if witness is not None and jobs:  # A job that was stopped has yet to write.
+                self._settle()
         except WorkerEndedError:
             raise
         except NoAnswerError:
             pass  # the missing response is the result
         finally:
+            self._witness = None
             self._choose_as(Switch())
         concurrent = (*(request.result(session, None, self._rules) for request in pending), *jobs)
         if not all(result.status for result in concurrent):
             return ServiceRun(setup, concurrent, ())
-        return ServiceRun(setup, concurrent, self._finish(scenario, session))
+        run = ServiceRun(setup, concurrent, self._finish(scenario, session))
+        return run if witness is None else witness.describe(run)
 
     def _set_up(
         self, scenario: Scenario, log_in_again: bool = False

@@ -22,6 +22,7 @@ LEVELS_MAX = 3
 _LEFT_OUT = (".git", ".hg", "__pycache__", ".tox", ".nox", ".*_cache", ".demi", "traces")
 _LINKED = ("node_modules", ".venv", "venv")
 """Installed packages, which are many files and are only read."""
+_originals: dict[Path, Path] = {}
 
 
 def base_environment() -> dict[str, str]:
@@ -50,11 +51,19 @@ def copy_project(folder: Path, root: Path | None = None) -> str:
     return str(_copy(folder.resolve(), (root or folder).resolve()))
 
 
+def original_of(path: str) -> str:
+    """Return the project's file of which a path is a copy, or else the path itself."""
+    for top, root in _originals.items():
+        if Path(path).is_relative_to(top):
+            return str(root / Path(path).relative_to(top))
+    return path
+
+
 @cache
 def _copy(folder: Path, root: Path) -> Path:
     """Copy a project to a temporary folder, linking its dependencies, and return the top folder."""
     top = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
-    copy = top / folder.relative_to(root)
+    copy, _originals[top] = top / folder.relative_to(root), root
     # The temporary folder may lie inside the project, and the copy must not contain itself.
     ignored = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED, top.name)
     try:

@@ -19,7 +19,9 @@ from demi.databases.statements import Statement
 from demi.fuzzer.driver import is_same_violation
 from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.racing.accepted import AcceptedList
+from demi.racing.anomaly import Grade
 from demi.racing.checker import Finding, RaceChecker
+from demi.racing.rules import COMMON_RULES
 from demi.racing.schedules import Schedule, Step
 from demi.racing.search import Suspect
 from demi.scheduler.execute import Recording, Subject
@@ -29,7 +31,7 @@ from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import CHOSEN, Trace
 from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import ProcessBackend
-from demi.webapp.multiprocess.recorded import ORDERS
+from demi.webapp.multiprocess.recorded import ORDERS, clues_as_data
 
 RUNS_BEFORE_RESTART = 2000
 """After about so many runs the system is restarted, because its databases are full of dead rows."""
@@ -56,6 +58,8 @@ class ProcessRacer:
     ) -> None:
         self.target, self.config, self.system, self._accepted = target, config, system, accepted
         self.checker = self._make_checker(system.serial)
+        self.finds_sources = config[RULES] >= COMMON_RULES
+        """False if no run is compared with sequential ones."""
         self._ways: dict[int, Sequence[tuple[int, str]]] = {}
         """For each request, the node and label of its messages when it was last run without a stop."""
 
@@ -74,11 +78,26 @@ class ProcessRacer:
         return [Step(depth) for depth, (node, _) in enumerate(way[:-1], 1) if node != service], ()
 
     def run_concurrently(self, scenario: Scenario, schedule: Schedule) -> ServiceRun:
-        """Run a scenario with one switch, restarting the system after a hang or after many runs."""
+        """Run a scenario with one switch. A run that fails is made again, to find its source lines."""
+        run = self._run(scenario, schedule)
+        if self.finds_sources and not hangs(run) and self._fails(scenario, run):
+            again = self._run(scenario, schedule, finds_sources=True)
+            if not hangs(again) and self._fails(scenario, again):
+                return again
+        return run
+
+    def _fails(self, scenario: Scenario, run: ServiceRun) -> bool:
+        """Return whether a run shows more than a note."""
+        return any(found.detail.rank > Grade.NOTE for found in self.check(scenario, run))
+
+    def _run(
+        self, scenario: Scenario, schedule: Schedule, finds_sources: bool = False
+    ) -> ServiceRun:
+        """Run a schedule, restarting the system after a hang or after many runs."""
         system, switch = self.system, _as_switch(schedule)
         if system.steps - system.steps_at_start > RUNS_BEFORE_RESTART * MAX_SWITCH_DEPTH:
             system.restart()
-        run = system.at_once(scenario, switch)
+        run = system.at_once(scenario, switch, finds_sources)
         if not schedule.stops:
             self._ways[schedule.first] = switch.way
         if hangs(run):
@@ -106,6 +125,11 @@ class ProcessRacer:
             "gave": checker.evidence(scenario),
             "clients": len(scenario.at_once),
             "databases": stores,
+            **(
+                {"clues": clues_as_data(run), "finding": suspect.finding.headline}
+                if run.is_inferred
+                else {}
+            ),
         }
         config = {**self.config, ORDERS: json.dumps(recorded, separators=(",", ":"))}
         with Subject(self.target, config) as subject:

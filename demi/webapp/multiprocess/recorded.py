@@ -11,8 +11,17 @@ from typing import Any
 from demi.core.invariant import Detail, Memory, View
 from demi.core.target import Config
 from demi.databases.redis.rows import TABLE as REDIS_KEYS
+from demi.databases.statements import Statement as TableAccess
 from demi.history.operations import INVOKE
-from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, ServiceRun
+from demi.history.serial import (
+    OUTGOING,
+    HttpResult,
+    Raised,
+    Scenario,
+    ServiceRequest,
+    ServiceRun,
+    Statement,
+)
 from demi.history.serial_invariant import Serial
 from demi.history.serial_runs import SequentialRunNotRecorded
 from demi.importers.http_session import HttpSession
@@ -100,6 +109,7 @@ class RecordedSerialCheck:
         self._clients = CLIENTS[: recorded.get("clients", 0)]
         self._stores = recorded.get("databases", ())
         self._rules = config[RULES]
+        self._clues, self._headline = recorded.get("clues", {}), recorded.get("finding", "")
         evidence = recorded.get("gave", {})
         self._checker = RaceChecker(None, self._rules, load_accepted(Path.cwd()), evidence)
         # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
@@ -127,12 +137,12 @@ class RecordedSerialCheck:
         state = [
             result for text in shown for result in state_results(json.loads(text), self._rules)
         ]
+        run = _with_clues(replace(run, then=(*run.then, *state)), self._clues)
         try:
-            detail = self._checker.verdict(self._scenario, replace(run, then=(*run.then, *state)))
+            detail = self._checker.verdict(self._scenario, run, self._headline)
         except SequentialRunNotRecorded:
-            detail = (
-                None  # The replay has left the recorded run, so there is nothing to compare with.
-            )
+            # The replay has left the recorded run, so there is nothing to compare with.
+            detail = None
         return (count, moments), detail and replace(detail, nodes=self._clients)
 
     def _read_responses(
@@ -175,3 +185,31 @@ class RecordedSerialCheck:
             result(0, index, request) for index, request in enumerate(scenario.then, reads_begin)
         ]
         return ServiceRun(tuple(setup), tuple(concurrent), tuple(reads), clock=self._clock)
+
+
+def clues_as_data(run: ServiceRun) -> dict[str, Sequence[object]]:
+    """Return the statements and exceptions of a run as JSON data. A replay could not observe them."""
+    statements = []
+    for entry in run.statements:
+        access = entry.access
+        tables = [sorted(names) for names in (access.reads, access.writes, access.locks)]
+        statements.append(
+            [entry.request, entry.frames, access.verb, access.text, access.table, tables]
+        )
+    return {"statements": statements, "errors": [[n, *error] for n, error in run.errors.items()]}
+
+
+def _with_clues(run: ServiceRun, clues: Mapping[str, Any]) -> ServiceRun:
+    """Return a run with what `clues_as_data` has stored."""
+    statements = []
+    for request, frames, verb, text, table, (reads, writes, locks) in clues.get("statements", ()):
+        access = TableAccess(
+            verb, text, table, frozenset(reads), frozenset(writes), frozenset(locks)
+        )
+        statements.append(Statement(request, text, tuple(frames), described=access))
+    errors = {
+        position: Raised(text, tuple(frames))
+        for position, text, frames in clues.get("errors", ())
+        if (result := run.at_once[position]) and result.is_error
+    }
+    return replace(run, statements=tuple(statements), errors=errors, is_inferred=True)

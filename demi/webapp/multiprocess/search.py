@@ -109,6 +109,7 @@ class ServiceHunt:
         ]
         own = [entry for entry in checked if isinstance(entry, StoredDataInvariant)]
         self._checks_serial = len(own) < len(checked) or not own
+        self._racer.finds_sources &= self._checks_serial
         self._own = InvariantSearch(target, self._config, self._system, self._racer, own)
         self._own_traces: list[Trace] = []
         self._unsteady: set[frozenset[str]] = set()
@@ -325,8 +326,9 @@ class ServiceHunt:
         return True
 
     def _report(self, suspects: Iterable[Suspect], number: int, block: Block) -> bool:
-        """Record the worst confirmed failure and all notes in the results; return whether there was any."""
+        """Record the confirmed failures and all notes in the results; return whether there was any."""
         plan, is_violated, has_failed = self._plan, False, False
+        explained: set[str] = set()
         for suspect in suspects:
             detail = suspect.finding.detail
             # Confirming costs several starts, so a note that does not fail the search is only listed.
@@ -334,11 +336,13 @@ class ServiceHunt:
                 note = Violation(RecordedSerialCheck.name, detail, 0)
                 add_violation(block, plan, FoundRun(number, 0, note, 0), wanted=counts(plan, note))
                 is_violated = True
-            elif not has_failed:
+            # A counter that is lost in a middleware must not stand in for a worse race in another table.
+            elif not has_failed or (plan.each and suspect.finding.wrong_tables - explained):
                 violation, trace = self._confirm_once(suspect)
                 if violation is None:
                     continue
                 is_violated = has_failed = True
+                explained |= suspect.finding.wrong_tables
                 if trace is not None:
                     wanted = counts(plan, violation) and len(trace) >= plan.events_min
                     add_violation(
