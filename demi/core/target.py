@@ -341,6 +341,8 @@ class Target:
             behaviour.
         scope: Describes what its searches cover.
         shared_start: The rule by which a recorded run began like those of other seeds.
+        earlier: Given the nodes of a trace, returns the earlier definition of this target that has
+            recorded it, or None.
     """
 
     name: str
@@ -380,6 +382,7 @@ class Target:
     since: Config = field(default_factory=lambda: _EMPTY)
     scope: Scope | None = None
     shared_start: SharedStart | None = None
+    earlier: Callable[[Sequence[str]], Target | None] = lambda nodes: None
 
     def pipeline_of(self, config: Config) -> str:
         """Return the name of the minimizer's pipeline for a configuration."""

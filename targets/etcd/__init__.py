@@ -5,7 +5,7 @@ still had it (Jepsen: etcd 3.4.3, 2020). With `--set writes=fenced`, each write 
 same transaction, which is safe. With `--set writes=plain`, a late write gets through.
 
 Reads and writes of a key are linearizable under any partition, pause or crash. A serializable read
-(`--consistency=s`) is answered by one server, which may lack the latest write.
+is answered by one server, which may lack the latest write.
 
 Needs the programs `etcd` and `etcdctl` (Debian: etcd-server, etcd-client).
 """
@@ -14,17 +14,14 @@ from __future__ import annotations
 
 import re
 
-from demi.authoring.faults import cut
 from demi.authoring.faults import input as put
-from demi.authoring.inputs import Draw
 from demi.authoring.programs import processes
-from demi.core.events import External, Wait
+from demi.authoring.workloads.builder import replicated
 from demi.core.invariant import View
 from demi.core.target import Bug
-from demi.history.invariants import Linearizable
-from demi.history.models import Register
 from demi.interpose.processes.program import Server
 from demi.targets.etcd.peers import Peers
+from demi.targets.released import with_released_workload
 
 SERVERS = ("n1", "n2", "n3")
 _CLUSTER = ",".join(f"{name}=http://{{{name}}}:2380" for name in SERVERS)
@@ -52,10 +49,10 @@ set -- $(printf "$asked\nget x\nput x $ETCD_LOCK_REV\n\n\n" | etcdctl --endpoint
 if [ $1 = SUCCESS ]; then echo "x was ${3:-0} and is $ETCD_LOCK_REV"; fi
 """
 """The script that a lock holder runs. It writes its lock's revision, so the value must only increase."""
-_CLUSTER_NODES = {name: _server(name) for name in SERVERS}
+NODES = {name: _server(name) for name in SERVERS}
 target = processes(
     "etcd",
-    {**_CLUSTER_NODES, **dict.fromkeys(("c1", "c2"), Server(files={"write.sh": _WRITE}))},
+    {**NODES, **dict.fromkeys(("c1", "c2"), Server(files={"write.sh": _WRITE}))},
     framing={2380: Peers()},
     settings={"ttl": 2, "writes": ""},
     bugs=[
@@ -105,48 +102,21 @@ def no_late_write(view: View) -> str | None:
     return f"the holder of revision {late[0][0]} wrote over revision {late[0][1]}" if late else None
 
 
-def _client_of(server: str) -> Server:
-    """Describe a client node whose `etcdctl` talks to the given server."""
-    return Server(environment={"ETCDCTL_ENDPOINTS": f"http://{{{server}}}:2379"})
-
-
-keys = processes(
+KEY_BUGS = [
+    Bug(
+        "stale_read",
+        "a serializable read misses a completed write, as etcd documents",
+        {"serializable": True},
+        "Linearizability",
+    )
+]
+_keys = replicated(
     "etcd_kv",
-    {**_CLUSTER_NODES, "c1": _client_of("n1"), "c2": _client_of("n2")},
+    NODES,
+    write="operations.py:write",
+    read="operations.py:read",
     framing={2380: Peers()},
     settings={"serializable": False},
-    bugs=[
-        Bug(
-            "stale_read",
-            "a serializable read misses a completed write, as etcd documents",
-            {"serializable": True},
-            "Linearizability",
-        )
-    ],
-    prefix=[Wait(seconds=2)],  # they elect a leader
-    items=(8, 16),
-    spacing=(0, 0),
-    steps=1200,
+    bugs=KEY_BUGS,
 )
-for fault in ("cut", "pause", "crash"):
-    keys.fault(fault, *SERVERS, weight=0.4)
-keys.check(Linearizable(Register()))
-
-
-@keys.external
-def cut_off(draw: Draw) -> list[External]:
-    """Partition one server from the other servers for the rest of the run."""
-    isolated = draw.choice(SERVERS[:2])
-    return [cut(isolated, other) for other in SERVERS if other != isolated]
-
-
-@keys.input("c1", "c2", value=range(1, 100))
-def write(value: int) -> str:
-    """Put a value under the key x."""
-    return f"etcdctl put x {value}"
-
-
-@keys.input("c1", "c2", weight=2)
-def read(serializable: bool) -> str:
-    """Get the value of the key x."""
-    return f"etcdctl get x --print-value-only --consistency={'s' if serializable else 'l'}"
+keys = with_released_workload(_keys, __name__)

@@ -1,4 +1,7 @@
-"""A client of MongoDB without a library: `client.py HOSTS add VALUE` and `client.py HOSTS read`.
+"""A client of MongoDB without a library.
+
+Its last functions are the operations of the replica set's workload. As a program, it is
+`client.py HOSTS add VALUE` and `client.py HOSTS read`.
 
 HOSTS are one server, or the members of a replica set with a comma between them, which `client.py HOSTS
 initiate` makes of them.  WRITE_CONCERN in the environment: when a write is acknowledged.
@@ -69,17 +72,20 @@ class Connection:
         self.socket = socket.create_connection((host, 27017), 10)
 
     def ask(self, database: str = "demi", **command: Any) -> dict[str, Any]:
-        """Send a command and return the reply. On an error, exit the program, leaving the outcome unknown."""
+        """Send a command and return the reply. An error leaves the outcome unknown."""
         body = bytes(5) + document({**command, "$db": database})
         self.socket.sendall(struct.pack("<4i", 16 + len(body), 1, 0, 2013) + body)
         answers = self.socket.makefile("rb")
         size = answers.read(4)
         if len(size) < 4:
-            sys.exit("the connection is closed")
+            raise RuntimeError("the connection is closed")
         answer = decoded(answers.read(int.from_bytes(size, "little") - 4), 17)
         if not answer["ok"] or "writeErrors" in answer or "writeConcernError" in answer:
-            sys.exit(json.dumps(answer))
+            raise RuntimeError(json.dumps(answer))
         return answer
+
+    def close(self) -> None:
+        self.socket.close()
 
 
 def started(host: str) -> Connection:
@@ -91,11 +97,14 @@ def started(host: str) -> Connection:
             time.sleep(0.2)
 
 
-def initiated(first: Connection, config: dict[str, Any]) -> bool:
+def initiated(first: Connection, hosts: list[str]) -> bool:
     """Try to initiate the replica set, and return whether it now exists."""
+    listed = [{"_id": at, "host": f"{host}:27017"} for at, host in enumerate(hosts)]
+    soon = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 500}
+    config = {"_id": "set", "members": listed, "settings": soon}
     try:
         first.ask(database="admin", replSetInitiate=config)
-    except (OSError, SystemExit) as why:
+    except (OSError, RuntimeError) as why:
         return "AlreadyInitialized" in str(why)
     return True
 
@@ -113,21 +122,52 @@ def primary(hosts: list[str]) -> Connection:
         time.sleep(0.5)
 
 
-hosts, what, *rest = sys.argv[1:]
-members = hosts.split(",")
-concern = json.loads(os.environ.get("WRITE_CONCERN", "{}"))
-if what == "initiate":
-    listed = [{"_id": at, "host": f"{host}:27017"} for at, host in enumerate(members)]
-    first, *_ = map(started, members)
-    soon = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 500}
-    config = {"_id": "set", "members": listed, "settings": soon}
-    while not initiated(first, config):
-        time.sleep(1)
-        first = started(members[0])
-elif what == "add":
-    primary(members).ask(insert="x", documents=[{"_id": rest[0]}], writeConcern=concern)
-    print("true")
-else:
-    level = "linearizable" if concern["w"] == "majority" else "local"
-    found = primary(members).ask(find="x", batchSize=1000, readConcern={"level": level})
-    print(json.dumps([one["_id"] for one in found["cursor"]["firstBatch"].values()]))
+def insert(client: Connection, value: str, concern: object) -> None:
+    client.ask(insert="x", documents=[{"_id": value}], writeConcern=concern)
+
+
+def connect(host: str) -> Connection:
+    """Connect to the member that this one takes for the primary, as a driver does."""
+    member = Connection(host)
+    named = member.ask(hello=1).get("primary", host).partition(":")[0]
+    if named == host:
+        return member
+    member.close()
+    return Connection(named)
+
+
+def initiate(client: Connection, hosts: list[str]) -> None:
+    if not initiated(client, hosts):
+        raise RuntimeError("the replica set could not be initiated")
+
+
+def add_to_set(client: Connection, value: int, majority: bool) -> None:
+    insert(client, str(value), {"w": "majority" if majority else 1})
+
+
+def read_set(client: Connection, majority: bool) -> list[str]:
+    level = "linearizable" if majority else "local"
+    found = client.ask(find="x", batchSize=1000, readConcern={"level": level})
+    return [one["_id"] for one in found["cursor"]["firstBatch"].values()]
+
+
+def main(hosts: str, what: str, value: str = "") -> None:
+    members = hosts.split(",")
+    concern = json.loads(os.environ.get("WRITE_CONCERN", "{}"))
+    if what == "initiate":
+        first, *_ = map(started, members)
+        while not initiated(first, members):
+            time.sleep(1)
+            first = started(members[0])
+    elif what == "add":
+        insert(primary(members), value, concern)
+        print("true")
+    else:
+        print(json.dumps(read_set(primary(members), concern["w"] == "majority")))
+
+
+if __name__ == "__main__":
+    try:
+        main(*sys.argv[1:])
+    except RuntimeError as error:
+        sys.exit(str(error))

@@ -17,7 +17,7 @@ FOUND = [
     ("nats", ["nats-server"], ["--seed", "13"], "nothing_lost"),
     ("zookeeper", ["java", "/usr/share/java/zookeeper.jar"], ["--seed", "4"], "nothing_lost"),
     ("maelstrom", ["python3"], ["--seed", "1", "--bug", "old_read"], "Linearizability"),
-    ("etcd_kv", ["etcd", "etcdctl"], ["--seed", "6", "--bug", "stale_read"], "Linearizability"),
+    ("etcd_kv", ["etcd"], ["--seed", "1", "--bug", "stale_read"], "Linearizability"),
     ("etcd", ["etcd", "etcdctl"], ["--seed", "14"], "one_holder"),
     ("postgres", [], ["--seed", "1"], "Transactions/lost-update"),
     ("postgres", [], ["--seed", "1", "--bug", "write_skew"], "Transactions/G2"),
@@ -26,7 +26,7 @@ FOUND = [
     ("postgres_failover", [], ["--seed", "2"], "nothing_lost"),
     ("nginx", ["nginx", "curl"], ["--seed", "1"], "paid_once"),
     ("mongodb", ["mongod"], ["--seed", "18"], "nothing_lost"),
-    ("consul", ["consul", "curl"], ["--seed", "5", "--bug", "stale_read"], "Linearizability"),
+    ("consul", ["consul"], ["--seed", "1", "--bug", "stale_read"], "Linearizability"),
     ("etcd", ["etcd", "etcdctl"], ["--seed", "64", "--bug", "late_write"], "no_late_write"),
     ("market", ["redis-server", "node"], ["--seed", "2"], "paid_is_sent"),
     (

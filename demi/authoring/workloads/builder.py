@@ -145,7 +145,8 @@ def replicated_in(
             target.external(weight=weight)(_SCENARIOS[word](among, names))
         elif word != "cut" or len(among) > 1:
             target.fault(word, *among, weight=weight)
-    _add_checks(target, LedgerReader(partial(CHECKERS[kind], names, promises)), seconds)
+    checker = CHECKERS[kind]
+    _add_checks(target, LedgerReader(partial(checker, names, promises)), checker.invariant, seconds)
     return target
 
 
@@ -269,7 +270,7 @@ class _Consistency:
     """The invariant that the ledger has no anomaly. Its memory is why the checker has given up, if so."""
 
     read: Callable[[View], Ledger]
-    name: str = "consistent"
+    name: str
     doc: str = "What the clients read is explained by what they have written."
 
     def start(self) -> Memory:
@@ -284,7 +285,7 @@ class _Consistency:
 
 
 def _add_checks(
-    target: TargetBuilder, reader: LedgerReader[Any], seconds: Mapping[str, float]
+    target: TargetBuilder, reader: LedgerReader[Any], invariant: str, seconds: Mapping[str, float]
 ) -> None:
     def read(view: View) -> Ledger:
         ledger: Ledger = reader.read(view)
@@ -299,7 +300,7 @@ def _add_checks(
     def serves_every_operation(view: View) -> str | None:
         return read(view).find_unready()
 
-    target.check(_Consistency(read))
+    target.check(_Consistency(read, invariant))
 
     @target.eventually(within=seconds["recovery"])
     def nothing_lost(view: View) -> Detail | None:

@@ -33,6 +33,9 @@ class Promises:
 
 
 class _Checker(Ledger):
+    invariant = "consistent"
+    """The name under which its anomalies are reported."""
+
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers)
         self.promises = promises
@@ -196,6 +199,7 @@ class RegisterChecker(_Checker):
     """The reads and writes of each key are linearizable."""
 
     operations = "write", "read"
+    invariant = "Linearizability"
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
@@ -217,7 +221,9 @@ class RegisterChecker(_Checker):
         named = {*re.findall(r"\d+", anomaly.text)}
         writes = [write for value, write in self._writes.items() if value in named]
         rows = [("written", str(write), write.outcome) for write in writes]
-        return replace(anomaly, rows=(*rows, ("last read", str(call), call.outcome)))
+        is_read = call.name == "read" and call.status == OK
+        result = f"returns {call.result or 'nothing'}" if is_read else call.outcome
+        return replace(anomaly, rows=(*rows, ("last read", str(call), result)))
 
     def why_stopped(self) -> str:
         return self._invariant.why_stopped(((), self._keys))
@@ -267,6 +273,7 @@ class TransactionChecker(_Checker):
     """List-append transactions satisfy an isolation level, and acknowledged appends stay."""
 
     operations = ("transact",)
+    invariant = "Transactions"
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)

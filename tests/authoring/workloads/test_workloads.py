@@ -36,10 +36,10 @@ def test_a_stale_read_of_a_log_is_found():
     ("name", "defect", "fingerprint"),
     [
         ("as_set", "wedges", "available/hang"),
-        ("as_register", "splits", "consistent/register"),
+        ("as_register", "splits", "Linearizability/register"),
         ("as_queue", "forgets", "nothing_lost/never read/hang"),
         ("as_lock", "splits", "consistent/two holders"),
-        ("as_transactions", "splits", "consistent/"),
+        ("as_transactions", "splits", "Transactions/"),
     ],
 )
 def test_a_planted_defect_is_found(name, defect, fingerprint):
