@@ -30,7 +30,7 @@ _PROBE = f"""
 import importlib.metadata as m, importlib.util as u, json, os, sys
 spec = u.find_spec("demi")
 has_demi = any(os.path.isfile(p + "/pytest_races.py") for p in spec and spec.submodule_search_locations or ())
-is_plugin = any(e.value == {PLUGIN!r} for d in m.distributions(name="demi") for e in d.entry_points)
+is_plugin = any(e.value == {PLUGIN!r} for e in m.entry_points(group="pytest11"))
 print(json.dumps([sys.executable, has_demi, is_plugin, bool(u.find_spec("pip"))]))
 """
 PROBE_SECONDS = 120
