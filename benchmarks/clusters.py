@@ -1,32 +1,46 @@
-"""What a run of a real cluster costs, in this version of demi and another one, measured in alternation.
+"""What real clusters cost, in this version of demi and another one, measured in alternation.
 
-    python benchmarks/clusters.py OTHER_PYTHON [TARGET ...] [--rounds 3] [--runs 2] [--seed 1]
+    python benchmarks/clusters.py [OTHER_PYTHON] [TARGET ...] [--rounds 3] [--runs 2] [--seed 1]
+    python benchmarks/clusters.py OTHER_PYTHON TARGET ... --command "--no-minimize"
     python benchmarks/clusters.py --hashes 20 [TARGET ...]
+    python benchmarks/clusters.py --scale
+    python benchmarks/clusters.py [OTHER_PYTHON] --idle
 
 OTHER_PYTHON is the interpreter of an environment in which the other version is installed. Each round makes
 the first runs of `demi fuzz TARGET` with both versions, from a seed of its own. Two versions may take other
-schedules for one seed, so compare the figures for each virtual second and each event.
+schedules for one seed, so compare the figures for each virtual second and each event. What a search does
+only once (the start, the survey and the search for links) has a column of its own.
 
-`--hashes N` makes N runs with and without the fast paths (`DEMI_MACHINE_CODE=0`), and compares their events.
+`--command` measures all of `demi fuzz TARGET -j 1`, with these further arguments.
+`--hashes N` makes N runs with and without the fast paths, and compares their events. With `--each`, it also
+switches them off one by one.
+`--scale` makes runs of HashiCorp's Raft library that are ten times as long, or have three times the members.
+`--idle` counts the stops of servers that have nothing to do.
 """
 
 from __future__ import annotations
 
 import argparse
+import ctypes
 import hashlib
 import json
 import os
 import resource
+import shlex
+import shutil
 import subprocess
 import sys
+import tempfile
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-TARGETS = "hashicorp_raft", "etcd_kv", "nats_cluster"
+TARGETS = "hashicorp_raft", "etcd_kv", "nats_cluster", "patroni", "rabbitmq"
 Figures = Counter[str]
 COLUMNS = {
+    "once, CPU s": lambda sums: f"{sums['once']:.1f}",
     "events": lambda sums: f"{sums['events']:.0f}",
     "CPU s": lambda sums: f"{sums['cpu']:.1f}",
     "ms/virtual s": lambda sums: f"{1000 * sums['cpu'] / sums['seconds']:.1f}",
@@ -34,85 +48,236 @@ COLUMNS = {
     "stops/event": lambda sums: f"{sums['stops'] / sums['events']:.1f}",
     "CPU/own user": lambda sums: f"{sums['cpu'] / sums['own user']:.1f}",
 }
+SET_CHILD_SUBREAPER = 36
+IDLE_SECONDS = 20
+
+
+def adopt_orphans() -> None:
+    """Become the parent of processes that lose theirs, whose time would otherwise not be counted."""
+    ctypes.CDLL(None).prctl(SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def read_usage() -> Figures:
     """Return what this process and the programs that have ended have used so far."""
+    # A stopped process is a checkpoint, which `waitpid` would not leave alone.
+    with suppress(ChildProcessError):
+        while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and (
+            ended.si_code != os.CLD_TRAPPED
+        ):
+            os.waitpid(ended.si_pid, 0)
     demi, programs = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
     cpu = demi.ru_utime + demi.ru_stime + programs.ru_utime + programs.ru_stime
     # A traced thread gives up its core only to stop for the tracer.
     return Counter({"cpu": cpu, "own user": programs.ru_utime, "stops": programs.ru_nvcsw})
 
 
-def measure(name: str, seed: int, runs: int) -> tuple[Figures, list[str]]:
-    """Make runs of a search with the demi of this interpreter; return their costs and their hashes."""
-    from demi.core.target import configure
+def load(name: str) -> Any:
+    """Return a target by its name, or HashiCorp's Raft library with N members for `raft*N`."""
     from demi.engine.loader import load_target
     from demi.engine.settings import read_configuration
-    from demi.fuzzer.plan import make_plan
-    from demi.fuzzer.run import hunt
+
+    if not name.startswith("raft*"):
+        return load_target(name, read_configuration(Path.cwd())).target
+    import demi
+    from demi.targets.hashicorp_raft.build import compile_node
+    from demi.targets.hashicorp_raft.safety import Agreement
+
+    members = [f"n{number + 1}" for number in range(int(name.removeprefix("raft*")))]
+    peers = [f"{member}={{{member}}}:7000" for member in members]
+    servers = {
+        member: demi.Server([str(compile_node()), member, *peers], shows={"at": r"^state (\d+)"})
+        for member in members
+    }
+    builder = demi.processes("raft", servers, prefix=[demi.Wait(seconds=2)])
+    builder.check(Agreement(members))
+    return builder.target
+
+
+def measure(name: str, seed: int, runs: int, steps: int = 0) -> tuple[Figures, list[str]]:
+    """Make runs of a search with the demi of this interpreter; return their costs and their hashes."""
+    from demi.core.target import configure
+    from demi.fuzzer import plan as plans
+    from demi.fuzzer.run import execute_recipe
+    from demi.fuzzer.survey import prepare_run
+    from demi.fuzzer.warm_up import start_of
     from demi.interpose.processes.world import ProcessWorld
     from demi.scheduler.execute import Subject
 
-    sums, digest, hashes, take = Counter[str](), hashlib.sha256(), [], ProcessWorld._take
+    sums, hashes, take = Counter[str](), [], ProcessWorld._take
+    digest, worlds = hashlib.sha256(), set()
 
     def counted(world: ProcessWorld, event: Any) -> Any:
         before = world.now
         step = take(world, event)
         sums["events"] += 1
         sums["seconds"] += world.now - before
+        worlds.add(world)
         if "HASH" in os.environ:
             sent = [world.packet(one).data for one in step.sent if one in world.links.flight]
             digest.update(repr((event, sent, step.log, world.now)).encode())
         return step
 
     ProcessWorld._take = counted
-    target = load_target(name, read_configuration(Path.cwd())).target
+    adopt_orphans()
+    target = load(name)
     config = configure(target)
-    plan = make_plan(target, config, (), "", 3, 0, seed=seed)
+    plan = plans.make_plan(target, config, (), "", 3, steps, seed=seed)
     with Subject(target, config) as subject:
         before = read_usage()
-        for _ in hunt(subject, plan, range(runs)):
+        start_of(subject)
+        recipes = [prepare_run(subject, plan, number) for number in range(runs)]
+        for world in worlds:  # The time of a program counts when it ends.
+            world.kernel.reset(0)
+        sums.clear()
+        sums["once"] = (prepared := read_usage())["cpu"] - before["cpu"]
+        for recipe in recipes:
+            digest = hashlib.sha256()
+            execute_recipe(subject, *recipe)
             hashes.append(digest.hexdigest()[:12])
-    sums.update(read_usage() - before)
+        for world in worlds:
+            sums["programs MB"] = count_megabytes(world)
+            world.kernel.reset(0)
+        sums.update(read_usage() - prepared)
+    sums["demi MB"] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return sums, hashes
 
 
-def measure_with(python: str, name: str, seed: int, runs: int, variables: Mapping[str, str]) -> Any:
-    """Call `measure` in a new process of an interpreter."""
-    command = [python, __file__, "--measure", name, "--seed", str(seed), "--runs", str(runs)]
+def count_megabytes(world: Any) -> float:
+    """Return the memory of a world's processes, in which pages that they share count once."""
+    kilobytes = 0
+    for node in world.kernel.hosts:
+        for process in node.processes:
+            text = Path(f"/proc/{process.pid}/smaps_rollup").read_text("utf-8")
+            kilobytes += int(text.partition("Pss:")[2].split()[0])
+    return kilobytes / 1024
+
+
+def idle_servers(folder: Path) -> Iterator[tuple[str, Any]]:
+    """Yield a server of each installed runtime."""
+    from demi import Server
+    from demi.targets.sql import postgres
+
+    (folder / "Idle.java").write_text(
+        "class Idle { public static void main(String[] words) throws Exception {"
+        " new java.net.ServerSocket(7000).accept(); } }"
+    )
+    if shutil.which("javac"):
+        subprocess.run(["javac", str(folder / "Idle.java")], check=True)
+        yield "JVM", Server(["java", "-cp", str(folder), "Idle"])
+    if shutil.which("erl"):
+        loop = "gen_tcp:listen(7000, []), timer:send_interval(1000, tick), timer:sleep(infinity)."
+        yield "Erlang", Server(["erl", "-noshell", "-eval", loop])
+    if shutil.which("node"):
+        script = "require('http').createServer().listen(7000); setInterval(Math.random, 1000)"
+        yield "Node", Server(["node", "-e", script])
+    if shutil.which("redis-server"):
+        yield "Redis", Server("redis-server")
+    with suppress(Exception):  # It is not installed.
+        yield "PostgreSQL", postgres.server("")
+
+
+def measure_idle() -> dict[str, tuple[float, float, float]]:
+    """Return the calls, stops and CPU milliseconds of idle servers, for each virtual second."""
+    from demi import Server
+    from demi.interpose.processes.world import ProcessWorld
+
+    def count(world: ProcessWorld) -> tuple[float, ...]:
+        processes = world.kernel.hosts[0].processes
+        # The kernel lists each thread's nanoseconds on a core, and how often it got one.
+        rows = [
+            Path(f"/proc/{tid}/schedstat").read_text("utf-8").split()
+            for process in processes
+            for tid in process.threads
+        ]
+        cpu = sum(int(row[0]) for row in rows) / 1e6 + 1000 * sum(os.times()[:2])
+        return world.now, world.count_system_calls(), sum(int(row[2]) for row in rows), cpu
+
+    found = {}
+    with tempfile.TemporaryDirectory() as folder:
+        for name, server in idle_servers(Path(folder)):
+            # The second node keeps the time going if the first has no timeouts at all.
+            servers = {"n1": server, "clock": Server(["perl", "-e", "sleep 5 while 1"])}
+            with closing(ProcessWorld(servers)) as world, world.batch():
+                world.reset(1)
+                counts = []
+                for until in (IDLE_SECONDS, 2 * IDLE_SECONDS):
+                    while world.now < until:
+                        world.take(world.enabled()[0])
+                    counts.append(count(world))
+            seconds, calls, stops, cpu = (new - old for old, new in zip(*counts, strict=True))
+            found[name] = calls / seconds, stops / seconds, cpu / seconds
+    return found
+
+
+def call_with(python: str, variables: Mapping[str, str], function: str, *arguments: object) -> Any:
+    """Call a function of this file in a new process of an interpreter."""
+    command = [python, __file__, "--call", json.dumps([function, *arguments])]
     done = subprocess.run(
         command, env={**os.environ, **variables}, stdout=subprocess.PIPE, check=True
     )
     return json.loads(done.stdout)
 
 
-def compare_costs(other: str, names: list[str], options: argparse.Namespace) -> None:
-    print(f"{'':22}" + "".join(f"{title:>14}" for title in COLUMNS))
+def print_row(title: str, cells: Any) -> None:
+    print(f"{title:28}" + "".join(f"{cell:>14}" for cell in cells), flush=True)
+
+
+def compare_costs(pythons: Mapping[str, str], names: list[str], options: Any) -> None:
+    print_row("", COLUMNS)
     for name in names:
-        sums = {"other": Counter[str](), "this": Counter[str]()}
+        sums = {version: Counter[str]() for version in pythons}
         for number in range(options.rounds):
             seed = options.seed + 1000 * number
-            for version, python in (("other", other), ("this", sys.executable)):
-                sums[version].update(measure_with(python, name, seed, options.runs, {})[0])
+            for version, python in pythons.items():
+                sums[version].update(call_with(python, {}, "measure", name, seed, options.runs)[0])
         for version, figures in sums.items():
-            cells = "".join(f"{cell(figures):>14}" for cell in COLUMNS.values())
-            print(f"{name:16}{version:6}{cells}", flush=True)
+            print_row(f"{name[-22:]} {version}", [cell(figures) for cell in COLUMNS.values()])
 
 
-def compare_hashes(names: list[str], seed: int, runs: int) -> bool:
+def compare_commands(pythons: Mapping[str, str], names: list[str], options: Any) -> None:
+    adopt_orphans()
+    for name in names:
+        for version, python in pythons.items():
+            command = [python, "-m", "demi", "fuzz", name, "-j", "1", "--seed", str(options.seed)]
+            before = read_usage()
+            with tempfile.TemporaryDirectory() as folder:
+                done = subprocess.run(
+                    [*command, *shlex.split(options.command)], cwd=folder, check=False
+                )
+            seconds = read_usage()["cpu"] - before["cpu"]
+            print(f"{name} {version}: {seconds:.0f} CPU s, exit code {done.returncode}", flush=True)
+
+
+def compare_hashes(names: list[str], seed: int, runs: int, each: bool) -> bool:
+    from demi.interpose.processes.fast_paths import FAST_PATHS, VARIABLE
+
     are_equal = True
     for name in names:
-        fast, slow = (
-            measure_with(sys.executable, name, seed, runs, {"HASH": "", "DEMI_MACHINE_CODE": on})[1]
-            for on in "10"
-        )
-        equal = sum(one == other for one, other in zip(fast, slow, strict=True))
-        print(
-            f"{name}: {equal} of {runs} runs are equal with and without the fast paths", flush=True
-        )
-        are_equal &= equal == runs
+        given = "measure", name, seed, runs
+        fast = call_with(sys.executable, {"HASH": ""}, *given)[1]
+        for off in ("all", *(FAST_PATHS if each else ())):
+            slow = call_with(sys.executable, {"HASH": "", VARIABLE: off}, *given)[1]
+            equal = sum(one == other for one, other in zip(fast, slow, strict=True))
+            print(f"{name}: {equal} of {runs} runs are equal without {off}", flush=True)
+            are_equal &= equal == runs
     return are_equal
+
+
+def compare_sizes(seed: int) -> None:
+    print_row("", ["events", "virtual s", "CPU s", "ms/event", "demi MB", "programs MB"])
+    for members, steps in ((3, 2_000), (3, 20_000), (9, 2_000)):
+        sums = call_with(sys.executable, {}, "measure", f"raft*{members}", seed, 1, steps)[0]
+        cells = [f"{sums[name]:.1f}" for name in ("seconds", "cpu", "demi MB", "programs MB")]
+        cells.insert(2, COLUMNS["ms/event"](sums))
+        print_row(f"{members} members", [sums["events"], *cells])
+
+
+def compare_idle(pythons: Mapping[str, str]) -> None:
+    print_row("for each virtual second", ["calls", "stops", "CPU ms"])
+    found = {version: call_with(python, {}, "measure_idle") for version, python in pythons.items()}
+    for name in found["this"]:
+        for version, figures in found.items():
+            print_row(f"{name} {version}", [f"{figure:.1f}" for figure in figures[name]])
 
 
 def main() -> None:
@@ -121,17 +286,30 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--runs", type=int, default=2, help="in each round")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--command", metavar="ARGUMENTS")
     parser.add_argument("--hashes", type=int, metavar="N")
-    parser.add_argument("--measure", help=argparse.SUPPRESS)
+    parser.add_argument("--each", action="store_true")
+    parser.add_argument("--scale", action="store_true")
+    parser.add_argument("--idle", action="store_true")
+    parser.add_argument("--call", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.measure:
-        print(json.dumps(measure(options.measure, options.seed, options.runs)))
+    words = options.words
+    has_other = words and Path(words[0]).name.startswith("python")
+    pythons = {**({"other": words.pop(0)} if has_other else {}), "this": sys.executable}
+    names = words or [*TARGETS]
+    if options.call:
+        function, *arguments = json.loads(options.call)
+        print(json.dumps(globals()[function](*arguments)))
     elif options.hashes:
-        sys.exit(not compare_hashes(options.words or [*TARGETS], options.seed, options.hashes))
-    elif options.words:
-        compare_costs(options.words[0], options.words[1:] or [*TARGETS], options)
+        sys.exit(not compare_hashes(names, options.seed, options.hashes, options.each))
+    elif options.scale:
+        compare_sizes(options.seed)
+    elif options.idle:
+        compare_idle(pythons)
+    elif options.command is not None:
+        compare_commands(pythons, names, options)
     else:
-        parser.error("name the other version's interpreter, or pass --hashes")
+        compare_costs(pythons, names, options)
 
 
 if __name__ == "__main__":

@@ -149,7 +149,10 @@ class Obligation(PropertyInvariant):
         view.ask_every_step()
         if memory is None and self.premise is not None and not self.premise(view):
             return None, None
-        owed = self.judge.outstanding(view)
+        judge = self.judge
+        # The view of a plug-in's world need not inherit from `View`.
+        recall = getattr(view, "recall", None)
+        owed = recall(id(judge), judge.outstanding) if recall else judge.outstanding(view)
         if owed is None:
             return None, None
         if view.quiescent() and not (self.awaits_repairs and _has_repair_to_come(view)):
@@ -204,5 +207,6 @@ class Obligation(PropertyInvariant):
 
     def _verdict(self, view: View, owed: Detail, how: str, why: str) -> Detail:
         """Build the violation of an open obligation, with the kind `how` and the explanation `why`."""
+        owed = self.judge.outstanding(view) or owed  # It may name the node of the last step.
         owed = self.judge.add_read_fields(owed, view) or owed
         return replace(owed, text=f"{owed.text}; {why}", key=f"{owed.key}/{how}".strip("/"))

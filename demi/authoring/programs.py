@@ -456,7 +456,7 @@ class _Processes:
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
-    unlisted: Sequence[str] = ("search_start", START_DATE)
+    unlisted: Sequence[str] = ("search_start", "share_start", START_DATE)
 
     def __init__(
         self,

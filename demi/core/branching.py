@@ -49,6 +49,17 @@ class SupportsBranching(Protocol):
     def starting_cold(self) -> AbstractContextManager[None]:
         """Return a context in which runs neither use nor take checkpoints."""
 
+    def expect_power_loss(self, is_expected: bool) -> None:
+        """Say whether the coming runs may lose power. A wrong answer costs only time."""
+
+    def expect_repeats(self, seed: int) -> None:
+        """Announce that the next run, which has this seed, will be repeated and needs checkpoints."""
+
+    def repeats_costly_boot(self) -> bool:
+        """Return whether the programs have computed for long at their start, in a way that depends on the
+        seed. The answer rests on real time, so no run may depend on it.
+        """
+
     def count_system_calls(self) -> int:
         """Return the number of intercepted calls in this run, a measure of its cost that repeats."""
 

@@ -11,7 +11,7 @@ the difference, and reports a misspelled field as an error instead of treating i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
@@ -479,6 +479,10 @@ class View:
         With `whole`, it includes the digest of the state, which costs as much as several steps.
         """
         return None
+
+    def recall(self, key: Hashable, compute: Callable[[View], _Value]) -> _Value:
+        """Return `compute(self)`, or its last result under this key if nothing that it read has changed."""
+        return compute(self)
 
     def asks_every_step(self) -> bool:
         """Return whether invariants must be checked even after steps that change no observed state."""

@@ -224,9 +224,11 @@ def minimize_trace(
     If the target is not deterministic, or `repeats` is given, each candidate is run several times
     and the majority decides. The other keyword arguments are those of `minimizer.driver.minimize`.
     """
+    from demi.fuzzer.record import expect_replays
     from demi.minimizer.driver import VERIFYING, minimize
     from demi.minimizer.oracles import REPEATS, minimize_repeated
 
+    expect_replays(subject.world, trace)
     file, rate = ResultFile(path) if path else None, None
     keep = file.save_improvement if file else lambda trace: None
     # A library call, which has no file, must not send signals to its caller's process.

@@ -262,12 +262,12 @@ class _FindingCollector:
             # Workers that minimize their findings are also the only ones that can record them.
             can_record = advisory.first.trace is not None or not self._already_minimal
             if can_record and index < MAX_SAVED_ADVISORIES and not self.interrupted:
+                worth_it = index < MAX_MINIMIZED_ADVISORIES and not self.findings
                 try:
-                    path, trace = self._record(advisory.first)
+                    path, trace = self._record(advisory.first, minimize=worth_it)
                 except DemiError:
                     pass  # it is reported all the same, without a trace
                 else:
-                    worth_it = index < MAX_MINIMIZED_ADVISORIES and not self.findings
                     finding = self._process(path, trace, minimize=worth_it)
                     self.advisories.append(finding)
             yield from self._emit(AdvisoryReported(self._job, advisory, finding))
@@ -276,7 +276,7 @@ class _FindingCollector:
         """Return whether a violation of this severity fails the search."""
         return severity.fails(self._job.plan.strict)
 
-    def _record(self, found: FoundRun) -> tuple[Path, Trace]:
+    def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
         from demi.fuzzer.record import draft_found, record_found, records_in_workers
 
@@ -295,10 +295,10 @@ class _FindingCollector:
                 self._listener(Notice(STILL_RECORDING, is_warning=True))
                 trace = record(subject, plan, found)
         if has_draft:
-            self._confirm(trace)
+            self._confirm(trace, minimize and self._job.minimize and not self._already_minimal)
         return self._save(trace), trace
 
-    def _confirm(self, draft: Trace) -> None:
+    def _confirm(self, draft: Trace, is_minimized: bool) -> None:
         """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""
         from demi.fuzzer.record import confirm_draft
 
@@ -309,7 +309,7 @@ class _FindingCollector:
         try:
             if not self.interrupted:
                 report(0)
-                confirm_draft(self._job.subject, draft, report)
+                confirm_draft(self._job.subject, draft, report, is_minimized=is_minimized)
                 return
         except KeyboardInterrupt:
             self.interrupted = True

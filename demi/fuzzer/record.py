@@ -30,9 +30,10 @@ from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, execute_recipe
 from demi.fuzzer.survey import prepare_run
 from demi.interpose.python.process_setup import begin_worker
+from demi.machine.disk import CRASHES
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay_cold
+from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
@@ -78,24 +79,42 @@ def record_run(
     return trace
 
 
-def _confirm(subject: Subject, trace: Trace, after: StepCallback = nothing) -> None:
-    """Replay a new trace from a cold start, and raise DivergenceError if it differs."""
-    divergence = replay_cold(subject, trace, after)
+def expect_replays(world: World, trace: Trace) -> None:
+    """Announce that a trace is about to be replayed many times, so that the first replay leaves
+    checkpoints for the others.
+    """
+    if supports(world, SupportsBranching):
+        world.expect_power_loss(any(entry.name.label in CRASHES for entry in trace))
+        world.expect_repeats(trace.header.seed)
+
+
+def _confirm(
+    subject: Subject, trace: Trace, after: StepCallback = nothing, is_minimized: bool = False
+) -> None:
+    """Replay a new trace, and raise DivergenceError if it differs; see `confirm_draft`."""
+    expect_replays(subject.world, trace)
+    if is_minimized:
+        divergence = replay(subject, trace, exact=True, after=after).divergence
+    else:
+        divergence = replay_cold(subject, trace, after)
     if divergence is not None:
         raise nondeterminism_error(subject, trace, divergence)
 
 
-def confirm_draft(subject: Subject, draft: Trace, after: StepCallback = nothing) -> None:
+def confirm_draft(
+    subject: Subject, draft: Trace, after: StepCallback = nothing, *, is_minimized: bool = False
+) -> None:
     """Replay a trace that a worker has recorded from a cold start; raise DivergenceError if it differs.
 
-    `after` is called with the number of each step, to show progress.
+    `after` is called with the number of each step, to show progress. If the trace `is_minimized` next, this
+    replay leaves the minimizer's checkpoints; the minimizer replays its own result without any.
     """
     # Beside the settings of the run, a trace has those that the world has derived.
     world = subject.world
     derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
     is_same = draft.header.config == {**subject.config, **derived}
     with with_config(subject, subject.config if is_same else draft.header.config) as own:
-        _confirm(own, draft, after)
+        _confirm(own, draft, after, is_minimized)
 
 
 def records_in_workers(subject: Subject) -> bool:

@@ -8,7 +8,8 @@ One trial run measures the start in system calls, a number that is the same in e
 - A target without inputs does its work by itself, and that must not be taken for its start. The work begins
   when a program that is meant to end first reaches another node, or when an obligation opens.
 - If only starting its programs is expensive, the runs share that, and all events are searched.
-- Otherwise every run starts in its own way.
+- Otherwise every run starts in its own way. No measure of computation repeats exactly, so it cannot decide
+  what runs share. But `BranchingWorld` skips a costly start by itself where no run can tell the difference.
 
 The runs are the same whether checkpoints are possible or not.
 """
@@ -40,6 +41,7 @@ from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import is_hang_check
 from demi.fuzzer.work import WorkWatch
 from demi.interpose.notices import add_notice
+from demi.machine.disk import CRASHES
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.script import NEVER, Script
@@ -49,6 +51,8 @@ from demi.scheduler.strategies.deviate import OrdinaryOrder
 
 SEARCH_START = "search_start"
 """The setting that, if true, gives every run a start of its own and searches it, too."""
+SHARE_START = "share_start"
+"""The setting that, if true, shares the start of the programs however few system calls it makes."""
 EXPENSIVE_BOOT_CALLS = 2_500
 EXPENSIVE_START_CALLS = 20_000
 SEEDS_PER_BOOT = 32
@@ -87,15 +91,28 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
     world = subject.world
     if not supports(world, SupportsBranching) or subject.target.machine:
         return Start()
-    if str(subject.config.get(SEARCH_START, "")).lower() == "true":
-        return Start()
     if subject.world not in _starts:
+        world.expect_power_loss(_may_lose_power(subject.target.profile(subject.config)))
+        if _is_set(subject, SEARCH_START):
+            return _starts.setdefault(subject.world, Start())
         with keeping_start_rule(subject.world), in_phase("measuring the start-up"):
             try:
                 _starts[subject.world] = _measure_start(subject, world, observer)
             except DemiError:
                 return Start()  # The search will meet the same error, and report it with its seed.
     return _starts[subject.world]
+
+
+def _is_set(subject: Subject, setting: str) -> bool:
+    return str(subject.config.get(setting, "")).lower() == "true"
+
+
+def _may_lose_power(profile: Profile) -> bool:
+    """Return whether a target names a power loss. One of its own scenarios may still have one."""
+    fixed = [
+        item.label for item in (*profile.prefix, *profile.postfix) if isinstance(item, External)
+    ]
+    return not CRASHES.keys().isdisjoint([*fixed, *(choice.name for choice in profile.choices)])
 
 
 @contextmanager
@@ -143,7 +160,13 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
         is_over = session.violation or diagnostics_of(world).finished_programs
         calls = 0 if works_alone and is_over else watch.calls_until_last_new
     if calls < EXPENSIVE_START_CALLS:
-        is_expensive = watch.boot_calls >= EXPENSIVE_BOOT_CALLS
+        is_expensive = watch.boot_calls >= EXPENSIVE_BOOT_CALLS or _is_set(subject, SHARE_START)
+        if not is_expensive and meter.repeats_costly_boot():
+            add_notice(
+                world,
+                "the programs compute for long at their start, and draw random numbers there, so each run"
+                f" repeats it; --set {SHARE_START}=true makes it once for {SEEDS_PER_BOOT} runs",
+            )
         return Start(SharedStart(SEEDS_PER_BOOT, AFTER_BOOT) if is_expensive else None)
     mark_branch_point(world)
     if trial.session.steps:

@@ -56,7 +56,10 @@ class Pipe:
 
     def has(self, *, writes: bool) -> bool:
         """Return whether any open end writes, or with `writes` false, reads."""
-        return any(end.writes if writes else end.reads for end in self.ends)
+        for end in self.ends:  # noqa: SIM110 - a generator would take longer than the whole loop
+            if end.writes if writes else end.reads:
+                return True
+        return False
 
 
 class PipeEnd:

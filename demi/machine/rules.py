@@ -44,6 +44,8 @@ class Rules:
     """Processes get no ANTITHESIS_OUTPUT_DIR, and an assertion counts only once a line feed follows."""
     changes_rights_of_placeholders: bool = False
     """`fchmod` and `fchown` of a socket or pipe go to the kernel, which may refuse them."""
+    counts_links_of_syncs: bool = False
+    """A file that has been synced, or that a node had at its start, shows one hard link too many."""
     journals_via: bool = False
     """An input's argument `via` is part of the value of its operation in a client's history."""
     lacks_native_aio: bool = False
@@ -154,6 +156,7 @@ _VERSION_3 = Rules(
     machine=3,
     all_threads_nap=True,
     changes_rights_of_placeholders=True,
+    counts_links_of_syncs=True,
     journals_via=True,
     lacks_native_aio=True,
     lists_no_sockets=True,

@@ -121,6 +121,10 @@ class SyncedFiles:
         self._failed.pop(inode, None)
         self._sync(path, inode)
 
+    def has_link_to(self, inode: int) -> bool:
+        """Return whether one of a file's hard links is the one that keeps its inode from being reused."""
+        return inode in self._content
+
     def fail(self, inode: int, date: int) -> None:
         """Record a failed `fsync`: the written data now counts as clean, and the next sync skips it.
 

@@ -6,9 +6,10 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
-from demi.core.branching import share_start, starting_cold
+from demi.core.branching import SupportsBranching, share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
+from demi.core.world import supports
 from demi.minimizer.certificate import (
     EXPLANATION,
     RemovalResult,
@@ -160,8 +161,10 @@ class RecordedRun:
 
     def record_improvement(self, run: ShorterRun) -> None:
         """Record a better run as a trace and pass it to `keep`."""
-        trace = _record_result(self._problem, run, self._original)
-        self._last = self._problem.subject, run, trace
+        # A run that reads source locations cannot use the checkpoints of the replays, so only the last does.
+        is_complete = not supports(self._problem.subject.world, SupportsBranching)
+        trace = _record_result(self._problem, run, self._original, locate=is_complete)
+        self._last = (self._problem.subject, run, trace) if is_complete else None
         assert self._keep is not None  # else nobody calls this
         self._keep(add_certificate(trace, ()))
 
@@ -283,10 +286,12 @@ def _verify(
     return minimal
 
 
-def _record_result(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
+def _record_result(
+    problem: Problem, run: ShorterRun, original: Trace, locate: bool = True
+) -> Trace:
     """Execute a minimized run once more and return its trace, linked to the original."""
     choices = [want.choice for want in run.plan]
-    trace = record(problem.subject, choices, problem.seed, strategy="minimized")
+    trace = record(problem.subject, choices, problem.seed, strategy="minimized", locate=locate)
     if run.chosen is not None and trace.footer is not None:
         chosen = [trace.entries[position].id for position in run.chosen]
         footer = replace(trace.footer, extra={**trace.footer.extra, CHOSEN: chosen})

@@ -11,6 +11,7 @@ from demi.interpose.random_stream import Stream
 from demi.machine.tcp import IN, OUT
 
 RANDOM_DEVICES = ("/dev/urandom", "/dev/random")
+_BOOT_ID, _UUID_BYTES = "/proc/sys/kernel/random/boot_id", 16
 _UUID = "/proc/sys/kernel/random/uuid"
 _OLD_DEVICE_BYTES = 65536
 """Up to machine version 2, the random devices were a regular file of this size."""
@@ -116,10 +117,9 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
         **({} if is_old else CONSTANT_COUNTERS),
         "/etc/hosts": "".join(["127.0.0.1 localhost\n", *hosts]),
         "/etc/hostname": f"{node.name}\n",
-        _UUID: _draw_uuid(node.random, version_4=not is_old),
-        "/proc/sys/kernel/random/boot_id": _draw_uuid(node.random, version_4=not is_old),
     }
-    old_device = node.random.set_aside(_OLD_DEVICE_BYTES)
+    # These numbers are drawn at their first use, so that most starts do not depend on the seed.
+    node.reserve_random(2 * _UUID_BYTES + _OLD_DEVICE_BYTES)
     written: dict[str, str] = {}
     has_folder = False
 
@@ -135,6 +135,9 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
         """Return the file to open in place of a system file, writing it on first use; None if there
         is none.
         """
+        if path in (_UUID, _BOOT_ID, *(RANDOM_DEVICES if is_old else ())) and _UUID not in texts:
+            for name in (_UUID, _BOOT_ID):
+                texts[name] = _draw_uuid(node.reserved_random, version_4=not is_old)
         if path == _UUID and path in written and not is_old:
             # A program that still has it open keeps the earlier value.
             Path(written.pop(path)).unlink()
@@ -146,7 +149,7 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
             Path(written[path]).write_text(texts[path], "utf-8")
         elif path in RANDOM_DEVICES and is_old:
             written.update(dict.fromkeys(RANDOM_DEVICES, room(path.replace("/", "_"))))
-            Path(written[path]).write_bytes(old_device.randbytes(_OLD_DEVICE_BYTES))
+            Path(written[path]).write_bytes(node.reserved_random.randbytes(_OLD_DEVICE_BYTES))
         return written.get(path)
 
     node.substitute, node.room = substitute, room

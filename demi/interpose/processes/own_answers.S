@@ -25,6 +25,14 @@
    112   the virtual thread id
    120   a third register
    128   the address of a private futex on which exactly one thread waits; 0: none
+   144   a bit for each of the first 64 descriptors that is simulated
+   152   the same for those that are not
+   160   the same for the epoll descriptors
+   168   a timer descriptor; 0: none
+   176   a bit for the descriptor of a pipe that takes whatever fits in the page
+   184   1 if `fsync` has no effect
+   188   1 if the descriptors at 20 and 64 are no sockets
+   192   1 if the timer has been set; the time, the flags and the setting of the last such call follow
 
    Only `rounds.c` sets the words from 40 to 56, and there is no data to read then.  */
 
@@ -34,6 +42,13 @@
         .set    WRITTEN, 2048
         .set    ROOM, 2048
         .set    WAKE, -1
+        .set    SIMULATED, 144
+        .set    REAL, 152
+        .set    EPOLLS, 160
+        .set    TIMER, 168
+        .set    PIPES, 176
+        .set    FREE_SYNCS, 184
+        .set    SETTING, 192
 
 unseen: syscall                         /* `filter_of` in ptrace.py lets this call pass */
         jmp     *behind(%rip)
@@ -45,6 +60,12 @@ unseen: syscall                         /* `filter_of` in ptrace.py lets this ca
         bt      %r11, (%rcx)
         jnc     1f
         cmp     $8, %eax                /* lseek */
+        je      file
+        cmp     $16, %eax               /* ioctl */
+        je      file
+        cmp     $19, %eax               /* readv */
+        je      file
+        cmp     $20, %eax               /* writev */
         je      file
         cmp     $3, %eax                /* close; read and write */
         ja      1f
@@ -72,6 +93,16 @@ unseen: syscall                         /* `filter_of` in ptrace.py lets this ca
         je      sendto
         cmp     $54, %eax               /* setsockopt */
         je      option
+        cmp     $74, %eax               /* fsync */
+        je      sync
+        cmp     $75, %eax               /* fdatasync */
+        je      sync
+        cmp     $233, %eax              /* epoll_ctl */
+        je      watch
+        cmp     $286, %eax              /* timerfd_settime */
+        je      timer
+        cmp     $16, %eax               /* ioctl */
+        je      isatty
         cmp     $61, %eax               /* wait4 */
         je      child
         cmp     $186, %eax              /* gettid */
@@ -93,6 +124,84 @@ file:   sub     $104, %rcx
         incq    32(%rcx)
         jmp     unseen
 
+isatty: movabs  $PAGE, %rcx
+        cmpq    $0, 8(%rcx)
+        jle     ask
+        cmp     $0x5401, %esi           /* TCGETS */
+        jne     ask
+        cmp     $64, %r11d
+        jae     ask
+        bt      %r11, SIMULATED(%rcx)
+        jnc     ask
+        mov     $-25, %rax              /* ENOTTY */
+        jmp     answered
+
+timer:  movabs  $PAGE, %rcx
+        cmpq    $0, 8(%rcx)
+        jle     ask
+        test    %edi, %edi
+        je      ask
+        cmp     TIMER(%rcx), %edi
+        jne     ask
+        test    %r10, %r10              /* it wants the old setting */
+        jne     ask
+        test    %rdx, %rdx
+        je      ask
+        movq    $1, SETTING(%rcx)
+        mov     (%rcx), %rax
+        mov     %rax, SETTING + 8(%rcx)
+        mov     %rsi, SETTING + 16(%rcx)
+        mov     $24, %r11d
+1:      mov     (%rdx, %r11), %rax
+        mov     %rax, SETTING + 24(%rcx, %r11)
+        sub     $8, %r11
+        jns     1b
+        xor     %eax, %eax
+        jmp     answered
+
+sync:   movabs  $PAGE, %rcx
+        cmpl    $0, FREE_SYNCS(%rcx)
+        jne     real
+        jmp     ask
+
+watch:  movabs  $PAGE, %rcx             /* Go tries to watch every file that it opens */
+        cmp     $64, %r11d
+        jae     ask
+        bt      %r11, EPOLLS(%rcx)
+        jnc     ask
+        cmp     $1, %rsi                /* EPOLL_CTL_ADD */
+        jne     ask
+        mov     %edx, %r11d
+
+real:   cmpq    $0, 8(%rcx)             /* The result is known if r11 is an open, real file. */
+        jle     ask
+        cmp     $64, %r11d
+        jae     ask
+        bt      %r11, REAL(%rcx)
+        jnc     ask
+        mov     %rdi, 88(%rcx)
+        mov     %rdx, 96(%rcx)
+        mov     %r10, 120(%rcx)
+        mov     %eax, TIMER + 4(%rcx)
+        mov     %r11d, %edi
+        xor     %edx, %edx
+        xor     %r10d, %r10d
+        mov     $221, %eax              /* fadvise64(POSIX_FADV_NORMAL), which is not trapped */
+        syscall
+        mov     %rax, %r11
+        movabs  $PAGE, %rcx
+        mov     88(%rcx), %rdi
+        mov     96(%rcx), %rdx
+        mov     120(%rcx), %r10
+        mov     TIMER + 4(%rcx), %eax
+        test    %r11, %r11
+        jne     ask
+        cmp     $233, %eax
+        mov     $0, %eax
+        jne     answered
+        dec     %rax                    /* EPERM */
+        jmp     answered
+
 child:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         jle     ask
@@ -108,6 +217,8 @@ read:   test    %rdx, %rdx              /* a read of 0 bytes */
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         jle     ask
+        test    %eax, FREE_SYNCS + 4(%rcx) /* the number of recvfrom is odd */
+        jne     ask
         cmp     20(%rcx), %edi
         jne     unread
         mov     $-11, %rax              /* EAGAIN */
@@ -160,8 +271,13 @@ write:  movabs  $PAGE, %rcx
         cmp     $64, %r11d
         jae     ask
         bt      %r11, 72(%rcx)
+        jc      2f
+        bt      %r11, PIPES(%rcx)
         jnc     ask
-        cmp     $20, %eax
+        cmp     $20, %eax               /* a pipe is no socket */
+        ja      ask
+        movq    $0, 16(%rcx)            /* the process may poll or read its other end */
+2:      cmp     $20, %eax
         je      vector
         cmp     $1, %eax
         je      1f

@@ -3,30 +3,31 @@
 Programs poll constantly, and a stop costs more than the work in between. While a thread runs nothing
 else does, so the results of such calls are known when it resumes. demi leaves them in the shared page,
 where injected machine code (`own_answers.S`) looks them up. The page also holds a short incoming
-message, and buffers the thread's writes, output, socket options and wake-ups of another thread, which take
-effect at its next stop. Calls on real files go straight to the kernel.
+message, and buffers the thread's writes, output, socket options, timer settings and wake-ups of another
+thread, which take effect at its next stop. Calls on real files go straight to the kernel.
 
 A `syscall` instruction and a short jump both take two bytes. The instruction is replaced with a jump to
 unused padding between two functions, and from there to the injected code; all other instructions stay
 in place.
 
 The ordinary handlers in `syscalls` define the results of these calls. They still answer them under a
-debugger, in an interrupted step, and with `DEMI_MACHINE_CODE=0`.
+debugger, in an interrupted step, and with `DEMI_WITHOUT=answers`.
 """
 
 from __future__ import annotations
 
 import errno
-import os
 import re
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any
 
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes import fast_paths
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.node import ProcessNode, ProcessOutput
+from demi.interpose.processes.node import ProcessNode, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import (
     NON_BLOCKING,
     OpenFileDescription,
@@ -45,42 +46,55 @@ from demi.interpose.processes.ptrace import (
     SYSCALL_SIZE,
 )
 from demi.interpose.processes.stops import wake_futex
-from demi.interpose.processes.syscalls.basic import node_of
+from demi.interpose.processes.syscalls.basic import PASS, node_of
+from demi.interpose.processes.syscalls.descriptors import set_timer
+from demi.interpose.processes.syscalls.pipes import NodePipe
+from demi.interpose.processes.syscalls.readiness import Epoll
 from demi.interpose.processes.syscalls.transfer import has_read, has_written
 from demi.machine.tcp import OPEN
 
-OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
+OFF = fast_paths.is_off(fast_paths.ANSWERS)
 CODE = bytes.fromhex(
-    "0f05ff255005000048b968000000ff6f00004189fb4183fb40731d4c0fa319731783f8080f84b100000083f8037709"
-    "83f8020f85a30000003d190100000f84d403000085c00f84d700000083f8010f84a001000083f8140f849701000083"
-    "f8230f84110400003dca0000000f840e0400003de80000000f849b0300003de60000000f84e003000083f82d0f8492"
-    "00000083f82c0f844501000083f8360f841101000083f83d74503dba000000740983f8270f859704000048b9000000"
-    "00ff6f000048837908000f8e8204000083f8278b41180f454170e9650400004883e96848837908000f8e6404000048"
-    "ff490848ff4120e909ffffff48b900000000ff6f000048837908000f8e4204000083791c000f843804000048c7c0f6"
-    "ffffffe91e0400004885d20f842304000085ff0f841b04000048b900000000ff6f000048837908000f8e060400003b"
-    "7914750c48c7c0f5ffffffe9e70300003b79400f85ec03000048837950000f85e103000085c074124585d20f85d403"
-    "00004d85c00f85cb0300008b41444989c34c39da4c0f42da44295944750389791448897158488979604889f7488db1"
-    "000800004829c6e9e00000004983f8040f85910300004883fe0175064883fa09742b4883fe060f857b0300004883fa"
-    "0d761be97003000041f7c2bfbfffff0f85630300004d85c00f855a03000048b900000000ff6f000048837908000f8e"
-    "450300004189fb4183fb400f83380300004c0fa359480f832d03000083f8140f848100000083f801741283ff020f86"
-    "1603000083f8360f84990100004c8d5aff4981fb000800000f83fc0200004c8b59504d8d5c13104981fb000800000f"
-    "87e6020000488b41504c895950488d8401000800004c8b194c891889780889500c4889715848897960488d78104989"
-    "d34c89d84c87d9f3a44c89d9488b7158488b7960e995020000488d42ff4883f8100f839800000048c1e0044531db48"
-    "817c0608000800000f87820000004c035c06084883e81079e64d85db7472488b41504a8d441810483d000800007761"
-    "488971584889796048895178488b715048894150488db43100080000488b01488906897e0844895e0c488d7e104c89"
-    "d84c8b5958498b33498b4b08f3a44983c31048ffca75ee48b900000000ff6f0000488b7158488b7960488b5178e9ef"
-    "010000b814000000e9f301000048b900000000ff6f000048837908000f8ede0100004885ff0f84d5010000483bb980"
-    "0000000f85c801000083fa010f85bf0100004c8b59504981fbf00700000f87ae010000488341501048c78180000000"
-    "000000004a89bc190008000042c7841908080000ffffffff42c784190c08000000000000b801000000e9660100004c"
-    "8b59504981fbf00700000f876301000048834150104e8d9c1900080000418b02418903664189730466418953064189"
-    "7b0831c04189430ce92901000048b900000000ff6f000048837908000f8e220100003b79100f85190100004189c344"
-    "89d085c00f84fd0000000f88f20000004181fb1901000075094d85c00f85e00000004869c040420f00e99200000085"
-    "f60f85df0000004189c34889d1eb374189c34889f9eb2f81fe810000000f84d0feffff81fe800000000f85b7000000"
-    "39170f85af0000004c89d14885c90f84a30000004189c3837904000f858300000048690100ca9a3b480341087e7648"
-    "89c148c1e920756d48b900000000ff6f000048837908007e5c4181fbca0000007411483d809698007709480301483b"
-    "4138eb07480301483b413073394883795000753248ff4928782848890148c74108c7000000488341200231c04181fb"
-    "ca000000750748c7c092ffffffff252100000048ff41284489d8eb0e48ff490848ff4120ff250a0000000f05ff2502"
-    "0000000000"
+    "0f05ff254807000048b968000000ff6f00004189fb4183fb4073384c0fa319733283f8080f84fd00000083f8100f84"
+    "f400000083f8130f84eb00000083f8140f84e200000083f803770983f8020f85d40000003d190100000f84b2050000"
+    "85c00f848e02000083f8010f846303000083f8140f845a03000083f8230f84ef0500003dca0000000f84ec0500003d"
+    "e80000000f84790500003de60000000f84be05000083f82d0f844902000083f82c0f840803000083f8360f84d40200"
+    "0083f84a0f843801000083f84b0f842f0100003de90000000f843c0100003d1e0100000f84a300000083f810745983"
+    "f83d0f84d60100003dba000000740983f8270f854406000048b900000000ff6f000048837908000f8e2f06000083f8"
+    "278b41180f454170e9120600004883e96848837908000f8e1106000048ff490848ff4120e9bdfeffff48b900000000"
+    "ff6f000048837908000f8eef05000081fe015400000f85e30500004183fb400f83d90500004c0fa399900000000f83"
+    "cb05000048c7c0e7ffffffe9b105000048b900000000ff6f000048837908000f8eaa05000085ff0f84a20500003bb9"
+    "a80000000f85960500004d85d20f858d0500004885d20f848405000048c781c000000001000000488b01488981c800"
+    "00004889b1d000000041bb180000004a8b041a4a898419d80000004983eb0879ee31c0e93b05000048b900000000ff"
+    "6f000083b9b8000000007534e93105000048b900000000ff6f00004183fb400f831d0500004c0fa399a00000000f83"
+    "0f0500004883fe010f85050500004189d348837908000f8ef70400004183fb400f83ed0400004c0fa399980000000f"
+    "83df04000048897958488951604c8951788981ac0000004489df31d24531d2b8dd0000000f054989c348b900000000"
+    "ff6f0000488b7958488b51604c8b51788b81ac0000004d85db0f85960400003de9000000b8000000000f8578040000"
+    "48ffc8e97004000048b900000000ff6f000048837908000f8e6904000083791c000f845f04000048c7c0f6ffffffe9"
+    "450400004885d20f844a04000085ff0f844204000048b900000000ff6f000048837908000f8e2d0400008581bc0000"
+    "000f85210400003b7914750c48c7c0f5ffffffe9020400003b79400f850704000048837950000f85fc03000085c074"
+    "124585d20f85ef0300004d85c00f85e60300008b41444989c34c39da4c0f42da442959447503897914488971584889"
+    "79604889f7488db1000800004829c6e9fb0000004983f8040f85ac0300004883fe0175064883fa09742b4883fe060f"
+    "85960300004883fa0d761be98b03000041f7c2bfbfffff0f857e0300004d85c00f857503000048b900000000ff6f00"
+    "0048837908000f8e600300004189fb4183fb400f83530300004c0fa35948721f4c0fa399b00000000f833e03000083"
+    "f8140f873503000048c741100000000083f8140f848100000083f801741283ff020f861603000083f8360f84990100"
+    "004c8d5aff4981fb000800000f83fc0200004c8b59504d8d5c13104981fb000800000f87e6020000488b41504c8959"
+    "50488d8401000800004c8b194c891889780889500c4889715848897960488d78104989d34c89d84c87d9f3a44c89d9"
+    "488b7158488b7960e995020000488d42ff4883f8100f839800000048c1e0044531db48817c0608000800000f878200"
+    "00004c035c06084883e81079e64d85db7472488b41504a8d441810483d000800007761488971584889796048895178"
+    "488b715048894150488db43100080000488b01488906897e0844895e0c488d7e104c89d84c8b5958498b33498b4b08"
+    "f3a44983c31048ffca75ee48b900000000ff6f0000488b7158488b7960488b5178e9ef010000b814000000e9f30100"
+    "0048b900000000ff6f000048837908000f8ede0100004885ff0f84d5010000483bb9800000000f85c801000083fa01"
+    "0f85bf0100004c8b59504981fbf00700000f87ae010000488341501048c78180000000000000004a89bc1900080000"
+    "42c7841908080000ffffffff42c784190c08000000000000b801000000e9660100004c8b59504981fbf00700000f87"
+    "6301000048834150104e8d9c1900080000418b024189036641897304664189530641897b0831c04189430ce9290100"
+    "0048b900000000ff6f000048837908000f8e220100003b79100f85190100004189c34489d085c00f84fd0000000f88"
+    "f20000004181fb1901000075094d85c00f85e00000004869c040420f00e99200000085f60f85df0000004189c34889"
+    "d1eb374189c34889f9eb2f81fe810000000f84d0feffff81fe800000000f85b700000039170f85af0000004c89d148"
+    "85c90f84a30000004189c3837904000f858300000048690100ca9a3b480341087e764889c148c1e920756d48b90000"
+    "0000ff6f000048837908007e5c4181fbca0000007411483d809698007709480301483b4138eb07480301483b413073"
+    "394883795000753248ff4928782848890148c74108c7000000488341200231c04181fbca000000750748c7c092ffff"
+    "ffff252000000048ff41284489d8eb0e48ff490848ff4120ff25090000000f05ff250100000000"
 )
 # The offsets of its trapped `syscall` and of its entry point.
 _SYSCALL, _ENTRY = CODE.rindex(b"\x0f\x05"), 8
@@ -108,13 +122,19 @@ _OFFSETS = b"\x01\x1b\x03\x3b"  # the usual header of that table, with pairs of 
 _POLLS = frozenset({NUMBERS["epoll_wait"], NUMBERS["epoll_pwait"]})
 _READS = frozenset({NUMBERS["read"], NUMBERS["recvfrom"]})
 _WRITES = frozenset({NUMBERS["write"], NUMBERS["writev"], NUMBERS["sendto"]})
-_KEEPS_SOURCE = frozenset(NUMBERS[name] for name in ("accept", "accept4", "fsync", "fdatasync"))
+_SYNCS = frozenset({NUMBERS["fsync"], NUMBERS["fdatasync"]})
+_SETS_TIMER, _WATCHES, _IOCTL = NUMBERS["timerfd_settime"], NUMBERS["epoll_ctl"], NUMBERS["ioctl"]
+_KEEPS_SOURCE = _SYNCS | {NUMBERS["accept"], NUMBERS["accept4"], _SETS_TIMER}
 """The calls after which a program is likely to go on with the descriptor that it used before."""
 _SETS = NUMBERS["setsockopt"]
 _PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
 _FUTEX, _WAKE_PRIVATE = NUMBERS["futex"], 129
-ON_FILES = frozenset(NUMBERS[name] for name in ("read", "write", "close", "lseek"))
+ON_FILES = frozenset(
+    NUMBERS[name] for name in ("read", "write", "readv", "writev", "close", "lseek", "ioctl")
+)
 """The file calls that a process may pass to the kernel itself, without a stop."""
+_NEVER_INTERRUPTED = frozenset({NUMBERS["close"], NUMBERS["lseek"]})
+_TCGETS = 0x5401
 PASSED = ON_FILES | {
     NUMBERS[name] for name in ("open", "openat", "unlinkat", "mkdirat", "renameat")
 }
@@ -134,13 +154,21 @@ _LEFT, _READABLE, _WRITABLE, _USED, _FILES, _THREAD_ID, _WAITER = (
 )  # its words
 # The next word is `RUNNABLE_WORD` of the holds.
 # Unread data lies between these offsets of the page, and written data after them.
-_UNREAD, _WRITTEN = 144, 2048
+_UNREAD, _WRITTEN = 256, 2048
+_KINDS = struct.Struct("<4Q")  # the masks of the kinds of descriptors, and the timer
+_KINDS_AT, _SETTING_AT = 144, 192
+_KINDS_PART = slice(_KINDS_AT, _KINDS_AT + _KINDS.size)
+_PIPES, _FREE_SYNCS, _HAS_SETTING = 22, 23, 24  # words
+_SETTING = struct.Struct("<8x2Q4q")  # the time, the flags and the `itimerspec` of a timer
+_PER_RESUME = slice(_KINDS_AT, _SETTING_AT + 8)
+_CLEARED = bytes(_PER_RESUME.stop - _PER_RESUME.start)
 _WRITE = struct.Struct("<QII")  # the header of a buffered write: time, descriptor and size
 _OPTION = struct.Struct("<4sHH")  # replaces the time for a socket option: value, level and name
 _WAKE = 0xFFFFFFFF  # replaces the descriptor for the wake-up of a futex, and its address the time
 _STREAMS = 4  # the connections that `Process.written` keeps for each descriptor
 _BITS = 64  # the descriptors that fit in the bit mask of writable ones
 _OUTPUTS = 1, 2
+_STREAM_TYPES = NodeSocket, NodePipe
 NONE_YET = -1  # the value of `source` before any data has moved in a step
 
 
@@ -155,62 +183,63 @@ class SyscallBuffer:
 
     def __init__(self, clock: ProcessClock) -> None:
         self._page, self._words = clock.page, clock.words
-        # The connection whose unread data is in the page.
+        # The connection or pipe whose unread data is in the page.
         self._unread: OpenFileDescription | None = None
+        self._unread_size = 0
         self.given, self.source = 0, NONE_YET
 
-    def prepare_resume(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
+    def prepare_resume(self, node: ProcessNode, thread: Thread, result: int, left: int) -> int:
         """Fill the page for a thread that resumes after a call returned `result`; it may make
-        `left` calls.
+        `left` calls. Return the result, which is no longer `PASS` if the call had to be made first.
         """
         process = thread.process
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
         source = 0
-        if call in ON_FILES and fd not in process.files:
-            # The first patch injects an `mmap`, which would displace this call before the kernel makes it.
-            own, source = fd in process.low and bool(process.sites), max(self.source, 0)
-        elif call in _POLLS:
+        if call in _POLLS:
             if result >= 0:
                 process.polled = fd, (opened := process.files[fd])
                 source = opened.pollable.told.fd if result else 0
             own = not result
+        elif call in ON_FILES and fd not in process.files:
+            own, source = fd in process.low, max(self.source, 0)
+            if own and not process.sites:
+                own, result = False, _begin_with_files(node, thread, result)
         elif call in _READS:
             source = fd if result > 0 else 0
             own = result == -errno.EAGAIN or (result > 0 and _is_polled(process.files.get(fd)))
         elif call in _WRITES:
             own = 0 < result < _WRITTEN and _note_write(process, fd, self.source)
             source = fd if own else max(self.source, 0)  # A log line often precedes a reply.
-            # A program that only prints is not worth a patch.
-            own = own or (fd in _OUTPUTS and result > 0 and bool(process.sites))
-        elif call == _FUTEX:
-            # Go has one place for this call. C libraries have many, which would use up the room.
-            is_wake = thread.machine.regs[RSI] == _WAKE_PRIVATE
-            own = is_wake and result == 1 and process.monitor is not None
+            own = own or (result > 0 and _note_local_write(process, fd))
         elif call in _PREPARES:
             source, own = fd, call == _SETS
         else:
-            source = self.source if call in _KEEPS_SOURCE else 0
-            own = call in _GET_IDS or (call == _WAIT and process.childless)
+            source = max(self.source, 0) if call in _KEEPS_SOURCE else 0
+            own = _note_other_call(node, thread, call, fd, result)
         if own and site >= OWN_CODE + OWN_CODE_SIZE:
             could_answer(node, thread)
         if source:
             self.source = source
         if process.sites and left > 0:
-            self.given, words = left, self._words
-            words[_FILES], words[_WRITABLE] = process.masks or _find_masks(node, process)
-            words[_THREAD_ID] = thread.number
-            if call == _FUTEX and len(node.futexes.get((process.pid, process.last_futex), ())) == 1:
-                words[_WAITER] = process.last_futex
-            drained = self._publish_descriptor(node, process, source) if source else 0
-            _KNOWN.pack_into(
-                self._page,
-                8,
-                left,
-                quiet_epoll(process),
-                drained,
-                process.number,
-                process.childless,
-            )
+            self._publish(node, thread, source, left)
+        return result
+
+    def _publish(self, node: ProcessNode, thread: Thread, source: int, left: int) -> None:
+        """Put into the page all that is known about the next calls of a thread."""
+        process, words, page, self.given = thread.process, self._words, self._page, left
+        words[_FILES], words[_WRITABLE], page[_KINDS_PART] = process.masks or _find_masks(
+            node, process
+        )
+        words[_THREAD_ID] = thread.number
+        if len(node.futexes.get((process.pid, process.last_futex), ())) == 1:
+            words[_WAITER] = process.last_futex
+        if process.piped and _pipe_has_room(process.files.get(process.piped)):
+            words[_PIPES] = 1 << process.piped
+        if not (node.saves_syncs or node.disk_fails or node.syncs_to_watch):
+            words[_FREE_SYNCS] = 1
+        drained = self._publish_descriptor(node, process, source) if source else 0
+        quiet = quiet_epoll(process)
+        _KNOWN.pack_into(page, 8, left, quiet, drained, process.number, process.childless)
 
     def _publish_descriptor(self, node: ProcessNode, process: Process, fd: int) -> int:
         """Put into the page what a descriptor has to read and which descriptors may be written.
@@ -219,28 +248,41 @@ class SyscallBuffer:
         """
         writable = _writable_mask(process, fd) if fd in process.written else 0
         known, drained = process.files.get(fd), 0
-        if known is not None and isinstance(end := known.pollable, NodeSocket) and _has_room(end):
+        unread: bytes | bytearray = b""
+        end = known and known.pollable
+        if known is not None and isinstance(end, NodeSocket) and _has_room(end):
             if end.joined and fd < _BITS:
                 writable |= 1 << fd
             if known.flags & NON_BLOCKING and not end.finished:
-                size = len(end.buffer)
-                if not size:
+                if not end.buffer:
                     drained = fd if end.serving in ("", node.serving) else 0
-                elif size <= _WRITTEN - _UNREAD and not end.first and end.credit > 0:
-                    self._page[_WRITTEN - size : _WRITTEN] = end.buffer
-                    self._words[_READABLE] = size << 32 | fd
-                    self._unread = known
-        self._words[_WRITABLE] |= writable
+                elif not end.first and end.credit > 0:
+                    unread = end.buffer
+        elif known is not None and type(end) is NodePipe and end.reads and not known.waits:
+            pages = end.pipe.filled
+            self._words[_FREE_SYNCS] |= 1 << 32
+            if len(pages) < 2 and end.pipe.has(writes=True):
+                drained, unread = (0, pages[0][end.pipe.taken :]) if pages else (fd, b"")
+        if 0 < (size := len(unread)) <= _WRITTEN - _UNREAD:
+            self._page[_WRITTEN - size : _WRITTEN] = unread
+            self._words[_READABLE] = size << 32 | fd
+            self._unread, self._unread_size = known, size
+        if node.on_send is None:  # Otherwise someone wants to see the stack of each write.
+            self._words[_WRITABLE] |= writable
         return drained
 
     def answered(self, thread: Thread) -> int:
-        """Apply the reads and writes that a stopped thread answered itself, and return their number."""
+        """Apply the calls that a stopped thread answered itself, and return their number."""
         words = self._words
         found: int = self.given - words[_LEFT]
         self.given = words[_LEFT] = words[_WRITABLE] = words[_FILES] = words[_WAITER] = 0
+        if words[_HAS_SETTING]:
+            now, flags, *setting = _SETTING.unpack_from(self._page, _SETTING_AT)
+            set_timer(thread.process.files[thread.process.timer].pollable, now, flags, setting)
+        self._page[_PER_RESUME] = _CLEARED
         if self._unread is not None:
             opened, self._unread = self._unread, None
-            if size := len(opened.pollable.buffer) - (words[_READABLE] >> 32):
+            if size := self._unread_size - (words[_READABLE] >> 32):
                 has_read(thread, opened, size)
             words[_READABLE] = 0
         if words[_USED]:
@@ -287,17 +329,81 @@ def is_answering(thread: Thread) -> bool:
     return bool(thread.machine.regs[RIP] < OWN_CODE + OWN_CODE_SIZE)
 
 
-def _find_masks(node: ProcessNode, process: Process) -> tuple[int, int]:
-    """Return bit masks of a process's trapped descriptors that are not simulated, and of its output."""
-    files = process.files
-    real = sum(1 << fd for fd in process.low if fd < _BITS and fd not in files)
-    # A printed message could arrive at the node itself, and so change what its other calls return.
-    outputs = [] if node.speaks_maelstrom else [fd for fd in _OUTPUTS if fd in files]
-    process.masks = (
-        real,
-        sum(1 << fd for fd in outputs if type(files[fd].pollable) is ProcessOutput),
-    )
+def _find_masks(node: ProcessNode, process: Process) -> tuple[int, int, bytes]:
+    """Return bit masks of a process's trapped descriptors that are not simulated and of its output, and
+    the part of the page that gives the kinds of its descriptors.
+    """
+    simulated = outputs = epolls = timer = 0
+    for fd, opened in process.files.items():
+        if fd < _BITS:
+            simulated |= 1 << fd
+            kind = type(opened.pollable)
+            if kind is Epoll:
+                epolls |= 1 << fd
+            elif kind is ProcessTimer and fd == process.timer:
+                timer = fd
+            # A printed message could arrive at the node itself, and so change what other calls return.
+            elif kind is ProcessOutput and fd in _OUTPUTS and not node.speaks_maelstrom:
+                outputs |= 1 << fd
+    real = ~simulated & (1 << _BITS) - 1
+    kinds = _KINDS.pack(simulated, real, epolls, timer)
+    process.masks = _mask_of(frozenset(process.low)) & real, outputs, kinds
     return process.masks
+
+
+@lru_cache(16)
+def _mask_of(descriptors: frozenset[int]) -> int:
+    return sum(1 << fd for fd in descriptors)
+
+
+def _begin_with_files(node: ProcessNode, thread: Thread, result: int) -> int:
+    """Count a call on a real file of a process without injected code, and return the call's result.
+
+    The first patch injects an `mmap`, which would displace the call, so the kernel makes that beforehand.
+    """
+    process, machine = thread.process, thread.machine
+    if machine.regs[NR] not in _NEVER_INTERRUPTED or result != PASS:
+        return result
+    if process.answerable.get(machine.regs[RIP] - SYSCALL_SIZE) == _CALLS_BEFORE_PATCH - 1:
+        result = machine.perform()
+    could_answer(node, thread)
+    return result
+
+
+def _note_other_call(node: ProcessNode, thread: Thread, call: int, fd: int, result: int) -> bool:
+    """Return whether the injected code could answer a call like this one, which moves no data."""
+    process, argument = thread.process, thread.machine.regs[RSI]
+    if call == _FUTEX:
+        return bool(argument == _WAKE_PRIVATE and result == 1)
+    if call == _SETS_TIMER:
+        if fd != process.timer:
+            process.timer, process.masks = fd, None
+        return True
+    if call in _SYNCS:
+        return not node.saves_syncs
+    if call == _WATCHES:
+        return result == -errno.EPERM
+    if call == _IOCTL:
+        return bool(argument == _TCGETS and result != PASS)
+    return call in _GET_IDS or (call == _WAIT and process.childless)
+
+
+def _note_local_write(process: Process, fd: int) -> bool:
+    """Remember the pipe that a process has written to last; return whether such writes can be buffered."""
+    opened = process.files.get(fd)
+    if opened is not None and type(opened.pollable) is NodePipe and 0 < fd < _BITS:
+        process.piped = fd
+        return True
+    return fd in _OUTPUTS and bool(
+        process.sites
+    )  # A program that only prints is not worth a patch.
+
+
+def _pipe_has_room(opened: OpenFileDescription | None) -> bool:
+    """Return whether an open file is a pipe with a reader, and room for everything that fits in the page."""
+    if opened is None or type(end := opened.pollable) is not NodePipe or not end.writes:
+        return False
+    return len(end.pipe.filled) < end.pipe.pages and end.pipe.has(writes=False)
 
 
 def _note_write(process: Process, fd: int, source: int) -> bool:
@@ -343,8 +449,8 @@ def quiet_epoll(process: Process) -> int:
 
 
 def _is_polled(opened: OpenFileDescription | None) -> bool:
-    """Return whether an open file is a non-blocking connection."""
-    return opened is not None and not opened.waits and isinstance(opened.pollable, NodeSocket)
+    """Return whether an open file is a non-blocking connection or pipe."""
+    return opened is not None and not opened.waits and isinstance(opened.pollable, _STREAM_TYPES)
 
 
 def could_answer(node: ProcessNode, thread: Thread) -> None:

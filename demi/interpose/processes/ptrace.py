@@ -25,9 +25,9 @@ FIRST_FD = 512
 """The first simulated descriptor; the limit on open files keeps the kernel's descriptors below it."""
 MORE_FILES, MOST_FILES = 1536, 4096
 """The range for the real files of a program that needs more; it is told the upper end as its limit."""
-OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x10000, 32768, 2048
-"""The address (the lowest that Linux allows) and size of the code of `own_answers.py`, and the size
-of one copy.
+OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x20000, 0x20000, 4096
+"""The address and size of the code of `own_answers.py`, and the size of one copy. It lies below every
+program, and is aligned to its size for `filter_of`.
 """
 _LOAD, _EQUAL, _AT_LEAST, _ABOVE, _ANY_OF, _AND, _RETURN = 0x20, 0x15, 0x35, 0x25, 0x45, 0x54, 0x06
 _ALLOW, _TRACE, _REFUSE = 0x7FFF0000, 0x7FF00000, 0x00050000
@@ -426,6 +426,8 @@ class Registers:
 
     def begins_call(self) -> bool:
         """Return whether the thread, stopped at a system call, is at its entry and not its exit."""
+        if self.regs[RAX] != -ENOSYS & SKIPPED:  # The kernel presets this result at the entry.
+            return False
         info = ctypes.create_string_buffer(_CALL_INFO)
         libc().ptrace(_GET_CALL_INFO, self.tid, _CALL_INFO, ctypes.addressof(info))
         return info.raw[0] == _ENTRY

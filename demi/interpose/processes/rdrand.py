@@ -86,6 +86,7 @@ def _is_instruction(text: bytes, offset: int) -> bool:
 
 def hide(process: Process, path: str, address: int, offset: int, size: int) -> None:
     """Patch the random instructions and mark known spin loops in a newly mapped part of the file `path`."""
+    process.has_known_runtime = False
     try:
         places = _cached_offsets(path)
     except OSError:

@@ -5,7 +5,7 @@ A loop in machine code (`rounds.c`) answers them up to the first call or stop th
 step continues from there.
 
 The handlers in `syscalls` and the loop in `supervisor.py` define the behaviour. They still do all the
-work under a debugger and with `DEMI_MACHINE_CODE=0`.
+work under a debugger and with `DEMI_WITHOUT=rounds`.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ import struct
 from ctypes import addressof, byref, c_int, c_longlong
 from typing import NamedTuple
 
-from demi.interpose.processes import own_answers
+from demi.interpose.processes import fast_paths, own_answers
 from demi.interpose.processes.clock import ProcessClock
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.own_answers import SyscallBuffer
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import SECCOMP, executable, function_at
 
+OFF = fast_paths.is_off(fast_paths.ROUNDS)
 CODE = bytes.fromhex(
     "41574156415549bdffffffffffffff7f415455534889fb4883ec284c8b4308488d93b00000004c8b4b2831f64889d1"
     "4c89c04939f17e1d4883790800750a488b394839f8480f4fc748ffc64881c188000000ebde48b9ffffffffffffff7f"

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import re
 import struct
-from weakref import WeakKeyDictionary
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.elf import elf_of
@@ -29,22 +28,19 @@ _GO_STANDARD_FUNCTION = re.compile(
 )
 
 Runtime = PythonInterpreter | GoRuntime
-_go_runtimes = WeakKeyDictionary[Process, tuple[int, GoRuntime]]()
-"""Each runtime with the id of its monitor thread, which changes with the process's program."""
 
 
 def runtime_of(process: Process) -> Runtime | None:
     """Return the runtime of a process if demi can read source lines from it."""
-    monitor, known = _go_runtimes.get(process, (0, None))
-    if process.monitor is not None and process.monitor.number == monitor:
+    if process.has_known_runtime and process.ended is None:
+        known: Runtime | None = process.runtime
         return known
     try:
         mappings = mapped(process.pid)
         found = PythonInterpreter.find(process, mappings) or GoRuntime.find(process, mappings)
     except (OSError, struct.error):  # The process is gone, or its program is damaged.
         return None
-    if process.monitor is not None and isinstance(found, GoRuntime):
-        _go_runtimes[process] = process.monitor.number, found
+    process.runtime, process.has_known_runtime = found, True
     return found
 
 

@@ -271,6 +271,24 @@ class ProcessWorld(ProcessInspection):
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
 
+    def has_drawn(self) -> bool:
+        """Return whether the start of the programs may have depended on more of the seed than its parity
+        and its block of `SEEDS_ALIKE` seeds.
+        """
+        has_ended = self.finished or self.current.failure  # That has reset the node's stream.
+        return bool(has_ended) or any(host.has_drawn() for host in self.kernel.hosts)
+
+    def adopt_seed(self, seed: int) -> None:
+        """Turn a run that has just begun into that of a seed whose start is the same; see `has_drawn`."""
+        self.seed = seed
+        for host in self.kernel.hosts:
+            host.adopt_seed(seed)
+
+    def count_processor_seconds(self) -> float:
+        """Return the real CPU time that the living processes have used, which differs from run to run."""
+        hosts = self.kernel.hosts
+        return sum(process.processor_seconds() for host in hosts for process in host.processes)
+
     def count_system_calls(self) -> int:
         """Return the number of intercepted calls in this run, a measure of its cost that repeats."""
         searches = CALLS_PER_SEARCH * self._secrets.searches

@@ -8,9 +8,16 @@ from pathlib import Path
 
 import pytest
 
+from demi.interpose.processes import own_answers, rounds
 from demi.interpose.processes.launch import missing
 
 HERE = Path(__file__).parent
+
+
+def without_machine_code(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave every system call to the handlers in Python."""
+    monkeypatch.setattr(own_answers, "OFF", True)
+    monkeypatch.setattr(rounds, "OFF", True)
 
 
 @pytest.fixture(scope="session")

@@ -14,12 +14,14 @@ from typing import NamedTuple
 import pytest
 
 from demi.core.invariant import Failure
-from demi.interpose.processes import mounts, own_answers
+from demi.interpose.processes import mounts
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.unsupported import UnsupportedFeatureError
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine.rules import rules_of
+
+from .conftest import without_machine_code
 
 pytestmark = pytest.mark.needs("ptrace")
 
@@ -73,7 +75,7 @@ def test_old_traces_keep_their_naps() -> None:
 
 def test_short_sleeps_are_the_same_without_machine_code(monkeypatch: pytest.MonkeyPatch) -> None:
     done = run(python(SHORT_SLEEPS))
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert run(python(SHORT_SLEEPS)) == done
 
 

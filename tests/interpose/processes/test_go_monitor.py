@@ -12,13 +12,15 @@ import pytest
 
 from demi.authoring.faults import pause, resume
 from demi.core.events import External, Kind
-from demi.interpose.processes import go_monitor, own_answers
+from demi.interpose.processes import go_monitor
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.ptrace import NAMES, NR
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine.rules import rules_of
+
+from .conftest import without_machine_code
 
 
 def _run(folder: Path) -> tuple[list[str], int, list[object]]:
@@ -60,7 +62,7 @@ def test_an_overdue_monitor_wakes_with_and_without_machine_code(
     programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     steps = _run_with_pause(programs)
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert _run_with_pause(programs) == steps
 
 
@@ -70,7 +72,7 @@ def test_goroutines_go_on_beside_one_that_waits_in_a_call(
 ) -> None:
     printed, calls, steps = _run(programs)
     assert printed[0] == "waited" and int(printed[1].split()[1]) <= 20  # milliseconds
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert _run(programs)[2] == steps
     monkeypatch.setattr(go_monitor, "_has_no_work", lambda monitor: False)
     assert calls < _run(programs)[1] * 0.7
@@ -113,7 +115,7 @@ def test_a_goroutine_that_reads_the_input_needs_the_monitor_only_once(
     assert [line for line in printed if "line" in line] == [f"line {200 * n}" for n in (1, 2, 3, 4)]
     assert int(printed[-2].removeprefix("late ")) <= 20  # milliseconds
     assert stops["monitor"] < _serve(programs, machine=3)[2]["monitor"] / 2
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     _, slow_steps, slow_stops = _serve(programs)
     assert slow_steps == steps
     assert stops["futex"] < slow_stops["futex"] * 0.7

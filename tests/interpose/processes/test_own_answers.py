@@ -19,6 +19,8 @@ from demi.interpose.processes.ptrace import NAMES, NR
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
 
+from .conftest import without_machine_code
+
 CLIENT = "bash -c 'exec 3<>/dev/tcp/{n1}/700; echo hello world >&3; sleep 1; echo again >&3'"
 
 
@@ -52,7 +54,7 @@ def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPat
         return seen, stops
 
     with_them, changed = run()
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     without, unchanged = run()
     assert with_them == without
     assert changed == 10 and not unchanged  # five places (two of wait4), and where each is now
@@ -93,7 +95,7 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(Supervisor, "_dispatch", counted)
     with_them = run()
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert with_them == run()
     assert "'1 heard'" in str(with_them) and "80 Broken pipe" in str(with_them)
     assert asked[1] < asked[3] - 1500
@@ -120,7 +122,7 @@ def test_gathered_writes_output_and_files_are_the_same(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(Supervisor, "_dispatch", counted)
     with_them = run()
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert with_them == run()
     assert "'got 60'" in str(with_them) and "'got 61'" not in str(with_them)
     for call in ("writev", "write"):

@@ -15,6 +15,8 @@ from demi.interpose.processes.syscalls import transfer
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine.rules import rules_of
 
+from .conftest import without_machine_code
+
 
 def _run(programs: Path, machine: int) -> tuple[list[object], int]:
     """All that a run shows, and how many calls were answered in machine code."""
@@ -47,7 +49,7 @@ def test_the_same_with_and_without(
     if made != rounds.CODE:  # by another version of the compiler
         monkeypatch.setattr(rounds, "CODE", made)
         assert _run(programs, machine) == (shipped, answered)
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     assert _run(programs, machine) == (shipped, 0)
 
 
@@ -67,7 +69,7 @@ def test_what_is_written_in_a_round_ends_its_event(monkeypatch: pytest.MonkeyPat
     asked, send = [], transfer.send
     monkeypatch.setattr(transfer, "send", lambda *given: asked.append(1) or send(*given))
     with_them, few = run()
-    monkeypatch.setattr(own_answers, "OFF", True)
+    without_machine_code(monkeypatch)
     without, more = run()
     assert with_them == without
     assert few < more - few - 30

@@ -7,6 +7,11 @@ checkpoint, no program runs, and all answers come from that tree. When the run l
 something new, the world restores the nearest checkpoint and catches up.
 
 Checkpoints change the cost of a run and nothing else. That is why their placement may depend on real time.
+The same holds for two shortcuts that rest on repeating a run:
+
+- Programs that compute for long at their start, but draw no random number of the run's own seed, start alike
+  for many seeds. Those runs continue from one checkpoint.
+- Runs that are not expected to lose power save no files at `fsync`. If one does, it is made again with that.
 """
 
 from __future__ import annotations
@@ -14,7 +19,7 @@ from __future__ import annotations
 import os
 import time
 import weakref
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
@@ -22,15 +27,19 @@ from demi.core.branching import SharedStart
 from demi.core.calls import CallTree
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import FIRST_EXTERNAL, Event, External
-from demi.core.invariant import View, Violation, is_quiescent
+from demi.core.invariant import View, Violation
 from demi.core.locations import Suspension
 from demi.core.world import PlaceVisit, RunDiagnostics, Step, World
 from demi.interpose.network.streams import WirePacket
+from demi.interpose.processes import fast_paths
 from demi.interpose.processes.assertions import AssertionStatus
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.checkpoints.view import BranchingView, Observation, copy_of
 from demi.interpose.processes.lifecycle import ProcessView
+from demi.interpose.processes.startup_state import SEEDS_ALIKE
 from demi.interpose.processes.world import DELIVER, ProcessWorld
+from demi.machine.disk import CRASHES
 from demi.machine.rules import Rules
 
 MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
@@ -43,6 +52,9 @@ BRANCH_SECONDS, BRANCH_COST_FACTOR = 0.2, 3
 """Where two runs part, a checkpoint is taken if it saves this long, and this multiple of its cost."""
 INTERVAL_SECONDS, INTERVAL_COST_FACTOR = 1.0, 10
 """Elsewhere, a run that is being repeated leaves checkpoints this far apart."""
+
+COSTLY_BOOT_SECONDS = 1.0
+"""Programs that compute for so long before the first event are worth a checkpoint there."""
 
 _Answer = TypeVar("_Answer")
 
@@ -147,7 +159,15 @@ class BranchingWorld:
         self._is_located = False
         """Whether `locate_before` has announced the next step."""
         self._locations_after: Sequence[Suspension] = ()
-        self._view = _BranchingView(self)
+        self._view = BranchingView(self)
+        self._enabled: Sequence[Event] | None = None
+        """The answer of `enabled` since the last operation, outside the tree of positions."""
+        self._is_unwrapped = False
+        self._visits: list[PlaceVisit] | None = None
+        self._may_lose_power: bool | None = None
+        self._unsaved_run: list[tuple[str, tuple[object, ...], object]] | None = None
+        """The operations of a run that saves nothing at `fsync`, with their results."""
+        self._has_costly_boot = self._boot_draws = False
 
     # ---- SupportsBranching
 
@@ -164,6 +184,18 @@ class BranchingWorld:
         """
         self.mark_branch_point()
         self.unwrap()
+
+    def expect_power_loss(self, is_expected: bool) -> None:
+        """Say whether the coming runs may lose power. Once one has, all later ones are prepared for it."""
+        self._may_lose_power = self._may_lose_power or is_expected
+
+    def expect_repeats(self, seed: int) -> None:
+        """Announce that the next run, which has this seed, will be repeated."""
+        self._seed = seed
+
+    def repeats_costly_boot(self) -> bool:
+        """Return whether the programs compute for long at their start, in a way that depends on the seed."""
+        return self._has_costly_boot and self._boot_draws
 
     def count_system_calls(self) -> int:
         """Return the number of intercepted calls in this run so far."""
@@ -182,6 +214,7 @@ class BranchingWorld:
         """Return the real world in its current state. The rest of this run gets no checkpoints."""
         self._catch_up()
         self._stop_recording()
+        self._enabled, self._is_unwrapped = None, True
         return self._world
 
     @property  # type: ignore[misc]
@@ -207,25 +240,54 @@ class BranchingWorld:
         self._inputs_until_reseed = start.inputs if start is not None else None
         self._stop_recording()
         self._is_behind = self._is_past_branch_point = self._is_located = False
-        self._view, self._saved_seconds = _BranchingView(self), 0.0
+        self._view, self._saved_seconds = BranchingView(self), 0.0
         setups = tuple(node.debug_setup for node in world.kernel.hosts)
         is_watched = any(node.debugger for node in world.kernel.hosts) or (
             world.kernel.watch and not any(setups)
         )
-        if (
-            self._memory_limit
-            and (start or self._is_repeating)
-            and not (self._is_cold or is_watched)
-        ):
+        self._is_unwrapped, self._visits = False, None
+        saves_syncs = bool(
+            self._may_lose_power is not False
+            or is_watched
+            or any(setups)
+            or world.rules.counts_links_of_syncs
+            or fast_paths.is_off(fast_paths.SYNCS)
+        )
+        self._unsaved_run = None if saves_syncs else []
+        environments = repr([world.environment_of_node(name) for name in self.names])
+        conditions = world.rules, environments, setups, saves_syncs
+        may_branch = self._memory_limit and not (self._is_cold or is_watched)
+        if may_branch and start is None and (shared := self._share_boot(seed, conditions)):
+            return shared
+        if may_branch and (start or self._is_repeating):
             self._position, self._is_behind = self._origin, True
         start_seed = start.seed_for(seed) if start is not None else seed
-        environments = repr([world.environment_of_node(name) for name in self.names])
-        key = start_seed, world.rules, environments, setups
-        boot: Step = self._apply(key, "reset", start_seed)
+        boot: Step = self._apply((start_seed, conditions), "reset", start_seed)
+        return boot
+
+    def _share_boot(self, seed: int, conditions: Hashable) -> Step | None:
+        """Begin a run with the start of another seed, if that is costly and cannot be told from its own."""
+        first = seed - seed % SEEDS_ALIKE + seed % 2  # Odd seeds deliver whole messages.
+        key = "shared", first, conditions
+        if not self._has_costly_boot or self.repeats_costly_boot():
+            return None
+        if self._is_repeating and self._origin.successor(key) is None:
+            return None
+        self._position, self._is_behind = self._origin, True
+        boot: Step = self._apply(key, "reset", first)
+        if self._boot_draws:
+            self._position, self._is_behind = None, False
+            self._unsaved_run = None if self._unsaved_run is None else []
+            return None
+        self.mark_branch_point()
+        self._apply(("adopt_seed", seed), "adopt_seed", seed)
         return boot
 
     def take(self, event: Event) -> Step:
         """Execute an enabled event, or take its recorded result if a checkpoint lies ahead."""
+        is_unprepared = event[0] >= FIRST_EXTERNAL and self._unsaved_run is not None
+        if is_unprepared and self.external(event).label in CRASHES:
+            self._repeat_with_syncs()
         if self._inputs_until_reseed is not None:
             self._inputs_until_reseed -= event[0] >= FIRST_EXTERNAL
             if self._inputs_until_reseed < 0:
@@ -236,16 +298,30 @@ class BranchingWorld:
         if is_shared and not self._is_located:
             self.locate_before(event)
         if self._position is None:  # Most steps of a search, which are worth a shortcut.
-            self._view.live = self._world.observe()
+            self._view.live, self._enabled = self._world.observe(), None
             step = self._world.take(event)
+            if self._unsaved_run is not None:
+                self._unsaved_run.append(("take", (event,), step))
         else:
             step = self._apply(event, "take", event)
         self._locations_after = ()
         if self._is_located:
             self._locations_after = self._apply("locate_after", "locate_after", step)
         self._is_located = False
-        self._view.note_step(event[1])
+        self._view.note_step(step)
         return step
+
+    def _repeat_with_syncs(self) -> None:
+        """Make the run so far once more, now saving the files at each `fsync`."""
+        operations, self._unsaved_run, self._may_lose_power = self._unsaved_run or [], None, True
+        self._drop_all_checkpoints()
+        self._position, self._is_behind, self._enabled = None, False, None
+        self._world.net.refused.clear()  # That run is not over, so its ports may still open.
+        for method, arguments, result in operations:
+            self._require_same(result, self._perform(_Operation(method, arguments)))
+        self._view.live = self._world.observe()
+        if self._visits is not None:
+            self._world.record_places(self._visits)
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
         """Return the source location of the thread that an event resumes, or that sent its message. Also
@@ -289,6 +365,7 @@ class BranchingWorld:
     def record_places(self, visits: list[PlaceVisit]) -> None:
         """Append each visit of a preemption point to a list. The rest of the run gets no checkpoints."""
         self.unwrap().record_places(visits)
+        self._visits = visits
 
     def follow(self, rules: Rules) -> None:
         """Simulate the version of the machine that `rules` describes, from the next reset on."""
@@ -317,6 +394,13 @@ class BranchingWorld:
         If an earlier run made the same call and took a checkpoint at or after it, return the recorded
         result without executing anything.
         """
+        self._enabled = None
+        result = self._apply_in_tree(key, _Operation(method, arguments))
+        if self._unsaved_run is not None:
+            self._unsaved_run.append((method, arguments, result))
+        return result
+
+    def _apply_in_tree(self, key: Hashable, operation: _Operation) -> Any:
         if self._position is not None:
             known = self._position.successor(key)
             if self._is_behind and known is not None and known.checkpoints_ahead:
@@ -324,7 +408,7 @@ class BranchingWorld:
                 return known.result
             self._catch_up()
             self._consider_checkpoint(is_branching=known is None)
-        operation, here = _Operation(method, arguments), self._position
+        here = self._position
         if here is None:
             return self._perform(operation)
         self._position, began = None, time.perf_counter()  # It stays None if the operation raises.
@@ -342,10 +426,19 @@ class BranchingWorld:
 
     def _perform(self, operation: _Operation) -> object:
         """Call an operation on the real world, and return its result."""
-        self.cold_starts += operation.method == "reset"
+        world, method = self._world, getattr(self._world, operation.method)
         if operation.method == "take":
-            self._world.observe()  # A view that is made after a step cannot tell what the step touched.
-        return getattr(self._world, operation.method)(*operation.arguments)
+            world.observe()  # A view that is made after a step cannot tell what the step touched.
+        if operation.method != "reset":
+            return method(*operation.arguments)
+        self.cold_starts += 1
+        for node in world.kernel.hosts:
+            node.saves_syncs = self._unsaved_run is None
+        began, boot = time.perf_counter(), method(*operation.arguments)
+        self._boot_draws |= world.has_drawn()
+        if time.perf_counter() - began >= COSTLY_BOOT_SECONDS:
+            self._has_costly_boot |= world.count_processor_seconds() >= COSTLY_BOOT_SECONDS
+        return boot
 
     def _stop_recording(self) -> None:
         """Stop tracking the current run in the tree of positions."""
@@ -453,14 +546,18 @@ class BranchingWorld:
                     break
                 remaining.append(position)
             for position in reversed(remaining):
-                if not _is_same_result(position.result, self._perform(position.operation)):
-                    self._drop_all_checkpoints()
-                    self._memory_limit = 0
-                    raise DivergenceError(
-                        "the run does not repeat: the same events had other effects than before",
-                        remedy=f"find the cause with demi check, or set {MEMORY_VARIABLE}=0",
-                    )
+                self._require_same(position.result, self._perform(position.operation))
         self._position = target
+
+    def _require_same(self, before: object, now: object) -> None:
+        """Raise DivergenceError, and give up checkpoints, if a repeated operation has another result."""
+        if not _is_same_result(before, now):
+            self._drop_all_checkpoints()
+            self._memory_limit = 0
+            raise DivergenceError(
+                "the run does not repeat: the same events had other effects than before",
+                remedy=f"find the cause with demi check, or set {MEMORY_VARIABLE}=0",
+            )
 
     def _restore_checkpoint(self, position: _Position) -> bool:
         """Restore the checkpoint at a position. Return False if there is none or restoring it fails."""
@@ -552,9 +649,11 @@ class BranchingWorld:
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now, from the cache if the position is known."""
         # Always a copy: the world's own list would change with a later `offer`, and a remembered one not.
-        if self._position is None:
-            return [*self._world.enabled()]
-        return self._recall("enabled", lambda: [*self._world.enabled()])
+        if self._position is not None:
+            return self._recall("enabled", lambda: [*self._world.enabled()])
+        if self._enabled is None or self._is_unwrapped:
+            self._enabled = [*self._world.enabled()]
+        return self._enabled
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
@@ -570,7 +669,7 @@ class BranchingWorld:
 
     def due(self, event: Event) -> float:
         """Return the virtual time at which a timer event is due."""
-        return self._ask("due", event)  # type: ignore[no-any-return]
+        return self._world.due(event) if self._position is None else self._ask("due", event)
 
     def label(self, event: Event) -> str:
         """Return an event's short name: its message label, timer name or input label."""
@@ -586,9 +685,14 @@ class BranchingWorld:
 
     def payload(self, event: Event) -> Any:
         """Return the JSON form of a message or of an input's arguments, or None for a timer."""
-        if event[0] == DELIVER:
+        if event[0] != DELIVER:
+            return self.external(event).args if event[0] >= FIRST_EXTERNAL else None
+        if self._position is None:
             return self._world.payload_of(self.packet(event))
-        return self.external(event).args if event[0] >= FIRST_EXTERNAL else None
+        answers = self._position.answers  # Every replay of a start would decode its messages again.
+        if (key := ("payload", event)) not in answers:
+            answers[key] = self._world.payload_of(self.packet(event))
+        return answers[key]
 
     def _messages_in_flight(self) -> list[Event]:
         """Return the delivery events of all messages in flight at the current position."""
@@ -651,13 +755,13 @@ class BranchingWorld:
         """Return the view of the nodes that invariants read."""
         return self._view
 
-    def get_observation(self) -> _Observation | ProcessView:
+    def get_observation(self) -> Observation | ProcessView:
         """Return what invariants see at the current position."""
         if self._position is None:
             return self._world.observe()
         return self._recall("observed", self._observe_real_world)
 
-    def _observe_real_world(self) -> _Observation:
+    def _observe_real_world(self) -> Observation:
         """Return a copy of the nodes' observed states, sharing those that have not changed since
         the last step.
         """
@@ -671,8 +775,8 @@ class BranchingWorld:
             for node, state in enumerate(states):
                 # A target's `observe` may return the node's log itself, which goes on growing.
                 is_same = node != stepped and earlier is not None and earlier.states[node] == state
-                states[node] = earlier.states[node] if earlier and is_same else _copy_of(state)
-        return _Observation(states, view.touched, frozenset(view.finished_nodes()))
+                states[node] = earlier.states[node] if earlier and is_same else copy_of(state)
+        return Observation(states, view.touched, frozenset(view.finished_nodes()))
 
 
 def with_branching(world: World) -> World:
@@ -681,64 +785,6 @@ def with_branching(world: World) -> World:
     if type(world) is ProcessWorld and world.capabilities.exact:
         return BranchingWorld(world)
     return world
-
-
-class _Observation(NamedTuple):
-    """A copy of what invariants see at one point: each node's state, the nodes that the last step
-    changed, and those whose program has finished.
-    """
-
-    states: Sequence[object]
-    touched: Sequence[int]
-    finished: Collection[int]
-
-
-class _BranchingView(View):
-    """What invariants see of a `BranchingWorld` during one run."""
-
-    def __init__(self, world: BranchingWorld) -> None:
-        self._world, self.names = world, world.names
-        self.touched: Sequence[int] = range(len(world.names))
-        self._checks_every_step = False
-        self.live: ProcessView | None = None
-        """The real world's view, once the run has left the tree of positions for good."""
-
-    def note_step(self, node: int) -> None:
-        """Record which nodes a step at `node` has changed, so that invariants check those."""
-        seen = self.live or self._world.get_observation()
-        self.touched = (node,) if self._checks_every_step else seen.touched
-
-    def state(self, node: int) -> Any:
-        """Return a node's observed state at the current position, or None while it is down."""
-        return (self.live or self._world.get_observation()).states[node]
-
-    def finished_nodes(self) -> Collection[int]:
-        """Return the indices of the nodes whose program has exited normally."""
-        return (self.live or self._world.get_observation()).finished
-
-    @property
-    def calls(self) -> CallTree:
-        """The calls between services so far."""
-        return self._world.calls.now()
-
-    def assertion_status(self) -> AssertionStatus:
-        """Return what the programs have reported with the Antithesis SDK."""
-        return self._world.assertion_status()
-
-    def quiescent(self) -> bool:
-        """Return whether no message can arrive and no timer can fire."""
-        return is_quiescent(self._world.enabled())
-
-    def ask_every_step(self) -> None:
-        """From now on, check invariants even after steps that change no observed state."""
-        self._checks_every_step = True
-
-
-def _copy_of(state: object) -> object:
-    """Copy the lists and dictionaries in an observed state."""
-    if type(state) is dict:
-        return {key: _copy_of(value) for key, value in state.items()}
-    return [*map(_copy_of, state)] if type(state) is list else state
 
 
 def _is_same_result(first: Any, second: Any) -> bool:

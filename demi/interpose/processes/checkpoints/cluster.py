@@ -13,11 +13,13 @@ from demi.interpose.processes.checkpoints.frozen import FrozenProcess, RestoredP
 from demi.interpose.processes.checkpoints.memory import SharedMemory
 from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
 from demi.interpose.processes.file_identity import FileKey, inode_numbers
+from demi.interpose.processes.go_stack import GoRuntime
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.mounts import LAYERS
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.ptrace import Registers
+from demi.interpose.processes.python_stack import PythonInterpreter
 from demi.interpose.processes.workspace import Workspace
 from demi.interpose.processes.world import ProcessWorld
 
@@ -69,7 +71,8 @@ class ClusterCheckpoint:
             *(node.on_kill for node in kernel.hosts),
             *(node.debug_setup for node in kernel.hosts),
         ]
-        self._objects = ObjectSnapshot([world, *inodes], lasting, (Registers, Server, ProgramLines))
+        constant = Registers, Server, ProgramLines, GoRuntime, PythonInterpreter
+        self._objects = ObjectSnapshot([world, *inodes], lasting, constant)
 
     def freeze(self, earlier: ClusterCheckpoint | None) -> None:
         """Take the checkpoint. Whether this succeeds or raises, the world's run cannot go on directly.

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import errno
 import struct
+from collections.abc import Sequence
+from typing import Any
 
 from demi.interpose.processes.clock import PAGE_FD
 from demi.interpose.processes.machine_files import RandomDevice
@@ -23,7 +25,6 @@ from demi.interpose.processes.syscalls.basic import (
     Answer,
     node_of,
     number,
-    read_time,
     write_time,
 )
 from demi.interpose.processes.syscalls.directories import getdents64
@@ -266,15 +267,19 @@ def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_:
         return -errno.EINVAL
     if old:
         timerfd_gettime(thread, fd, old)
-    timer, node = opened.pollable, node_of(thread)
-    timer.every, first = read_time(thread, new), read_time(thread, new + 16)
+    setting = struct.unpack("<4q", thread.process.read(new, 32))
+    set_timer(opened.pollable, node_of(thread).time.now, flags, setting)
+    return 0
+
+
+def set_timer(timer: ProcessTimer, now: int, flags: int, setting: Sequence[int]) -> None:
+    """Give a timer the four words of a `struct itimerspec`, at the virtual time `now`."""
+    timer.every, first = setting[0] * 10**9 + setting[1], setting[2] * 10**9 + setting[3]
     timer.rung, timer.at = 0, None
     if first:
-        timer.at = node.time.now + first
-        if flags & _ABSOLUTE:
-            timer.at = first - node.offset(0 if timer.wall else 1)
+        node: Any = timer.host
+        timer.at = first - node.offset(0 if timer.wall else 1) if flags & _ABSOLUTE else now + first
     timer.changed()
-    return 0
 
 
 def timerfd_gettime(thread: Thread, fd: int, address: int, *_: int) -> int:

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from demi.core.open_flags import O_PATH
+from demi.interpose.processes import fast_paths
 from demi.interpose.processes.file_identity import (
     DEVICE_MAJOR,
     DEVICE_MINOR,
@@ -22,6 +23,7 @@ from demi.interpose.processes.file_identity import (
     inode_of_path,
     portable_path,
 )
+from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import NAMES, NR, R8, R10, RDI, RDX, RSI
 from demi.interpose.processes.syscalls.basic import PASS, node_of, number
@@ -34,6 +36,8 @@ _AT_FDCWD = -100
 _SECOND = 10**9
 _LINKS = 16  # the offset of the number of hard links, in both structures
 _VIRTUAL_IDS = re.compile(r"(/proc/\d+)(?:/task/(\d+))?(?=/|$)")
+_BY_LINK = "/proc/", "/dev/"
+_MODE, _HALF, _WORD = map(struct.Struct, ("<H", "<I", "<Q"))
 _TIME = struct.Struct("<qq")  # seconds and nanoseconds
 
 
@@ -72,6 +76,14 @@ STATX = Layout(
 
 _unchanged_inodes: dict[tuple[bytes, int, int], int] = {}
 """The numbers of files that are older than the run, by real device, inode and change time."""
+_own_inodes: dict[tuple[ProcessNode, bytes, int], int] = {}
+"""The numbers of files in the nodes' own folders, by real device and inode; see `forget_inodes`."""
+_KEEPS_OWN_INODES = not fast_paths.is_off(fast_paths.INODES)
+
+
+def forget_inodes() -> None:
+    """Announce that a file may be removed, so that a new one may get its real inode."""
+    _own_inodes.clear()
 
 
 def answer_status(
@@ -84,57 +96,69 @@ def answer_status(
         path_register: The register that points to the path, or 0 if the call has none.
     """
     node, process = node_of(thread), thread.process
-    path_address = thread.machine.regs[path_register] if path_register else 0
-    result = _perform(thread, path_register)
+    try:
+        path_address = thread.machine.regs[path_register] if path_register else 0
+        path = process.text(path_address) if path_address else ""
+    except (OSError, OverflowError):  # The kernel refuses the address.
+        path = ""
+    result = _perform(thread, path_register, path)
     if result:
         return result
     original = process.read(address, layout.length)
     status = bytearray(original)
     if not node.network.rules.host_shows_through:
-        _hide_file_system(thread, status, layout, number(folder), path_address)
+        _hide_file_system(thread, status, layout, folder, path)
     born = divmod(node.born, _SECOND)
     for offset in layout.times:
         if _TIME.unpack_from(status, offset) >= born:
-            status[offset : offset + _TIME.size] = _TIME.pack(node.start_date, 0)
+            _TIME.pack_into(status, offset, node.start_date, 0)
     if status != original:
         process.write(address, bytes(status))
     return 0
 
 
-def _nanoseconds(status: bytearray, offset: int) -> int:
-    """Read the timestamp at an offset of a `stat` structure as nanoseconds."""
-    seconds, nanoseconds = _TIME.unpack_from(status, offset)
-    return int(seconds * _SECOND + nanoseconds)
-
-
 def _hide_file_system(
-    thread: Thread, status: bytearray, layout: Layout, folder: int, path_address: int
+    thread: Thread, status: bytearray, layout: Layout, folder: int, path: str
 ) -> None:
     """Replace the fields whose values differ between file systems."""
-    (mode,) = struct.unpack_from("<H", status, layout.mode)
-    (inode,) = struct.unpack_from("<Q", status, layout.inode)
-    changed = _nanoseconds(status, layout.change_time)
-    key = bytes(status[layout.device : layout.device + 8]), inode, changed
-    virtual = _unchanged_inodes.get(key)
+    node = node_of(thread)
+    (mode,), (inode,) = (
+        _MODE.unpack_from(status, layout.mode),
+        _WORD.unpack_from(status, layout.inode),
+    )
+    (links,) = _HALF.unpack_from(status, _LINKS)
+    seconds, nanoseconds = _TIME.unpack_from(status, layout.change_time)
+    device = bytes(status[layout.device : layout.device + 8])
+    changed = seconds * _SECOND + nanoseconds
+    virtual = _unchanged_inodes.get((device, inode, changed))
     if virtual is None:
-        path = thread.process.text(path_address) if path_address else ""
-        virtual, is_shared = _virtual_inode(thread, folder, path, stat.S_ISLNK(mode))
-        if is_shared and changed < node_of(thread).born:
-            _unchanged_inodes[key] = virtual
+        # A path through `/proc` may stand for its file, and files with a shadow are replaced by demi.
+        is_plain = _KEEPS_OWN_INODES and node.shadow is None and not path.startswith(_BY_LINK)
+        virtual, is_in_run = _own_inodes.get((node, device, inode)) if is_plain else None, True
+        if virtual is None:
+            virtual, name = _virtual_inode(thread, number(folder), path, stat.S_ISLNK(mode))
+            is_in_run, is_own = name[:1] not in ("", "/"), name.partition("/")[0] == node.name
+            if name.startswith("/") and changed < node.born:
+                _unchanged_inodes[device, inode, changed] = virtual
+            # Closing a file without a name frees its inode, and that call is not seen.
+            elif is_plain and is_own and links:
+                _own_inodes[node, device, inode] = virtual
+        is_linked = is_in_run and links and node.synced.has_link_to(inode)
+        if is_linked and not node.network.rules.counts_links_of_syncs:
+            _HALF.pack_into(status, _LINKS, links - 1)
     status[layout.device : layout.device + 8] = layout.fake_device
-    struct.pack_into("<Q", status, layout.inode, virtual)
+    _WORD.pack_into(status, layout.inode, virtual)
     if stat.S_ISDIR(mode):
-        struct.pack_into("<q", status, layout.size, BLOCK_BYTES)
+        _WORD.pack_into(status, layout.size, BLOCK_BYTES)
         # Some file systems count the subfolders, and `/proc` the host's processes; 1 means "unknown".
-        (links,) = struct.unpack_from("<I", status, _LINKS)
-        struct.pack_into("<I", status, _LINKS, min(links, 1))
-    (size,) = struct.unpack_from("<q", status, layout.size)
-    struct.pack_into("<I", status, layout.block_size, BLOCK_BYTES)
-    struct.pack_into("<q", status, layout.blocks, -(-size // BLOCK_BYTES) * (BLOCK_BYTES // 512))
+        _HALF.pack_into(status, _LINKS, min(links, 1))
+    (size,) = _WORD.unpack_from(status, layout.size)
+    _HALF.pack_into(status, layout.block_size, BLOCK_BYTES)
+    _WORD.pack_into(status, layout.blocks, -(-size // BLOCK_BYTES) * (BLOCK_BYTES // 512))
 
 
-def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tuple[int, bool]:
-    """Return the inode number that the node sees, and whether the file lies outside the run."""
+def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tuple[int, str]:
+    """Return the inode number that the node sees, and the file's `portable_path`, or "" if it has none."""
     node, process = node_of(thread), thread.process
     link = f"/proc/{process.pid}/" + ("cwd" if folder == _AT_FDCWD else f"fd/{folder}")
     with suppress(OSError):
@@ -148,11 +172,10 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
             real_path = os.readlink(f"/proc/self/fd/{descriptor}")
             if real_path.startswith("/") and not real_path.startswith("/proc/"):
                 portable = portable_path(real_path, node.own[:2])
-                inode = inode_numbers(node.synced).number(descriptor, portable)
-                return inode, portable == real_path
+                return inode_numbers(node.synced).number(descriptor, portable), portable
         finally:
             os.close(descriptor)
-    return inode_of_path(path), False  # in /proc, where real paths contain real process ids
+    return inode_of_path(path), ""  # in /proc, where real paths contain real process ids
 
 
 def read_link(thread: Thread, *arguments: int) -> int:
@@ -190,13 +213,9 @@ def _with_real_ids(thread: Thread, path: str) -> str:
     return "/proc/self/." if real_path == "/proc/self" else real_path  # a folder, not the link
 
 
-def _perform(thread: Thread, path_register: int) -> int:
+def _perform(thread: Thread, path_register: int, path: str) -> int:
     """Let the kernel make the trapped call, for the real path if it names a process in `/proc`."""
     machine, process, node = thread.machine, thread.process, node_of(thread)
-    try:
-        path = process.text(machine.regs[path_register]) if path_register else ""
-    except (OSError, OverflowError):  # The kernel refuses the address, or allows a null pointer.
-        path = ""
     if not path.startswith("/proc/"):
         return machine.perform()
     if not node.network.rules.host_shows_through:

@@ -42,6 +42,7 @@ from demi.interpose.processes.ptrace import (
 from demi.interpose.processes.rdrand import hide
 from demi.interpose.processes.start_date import CERTIFICATE_SUFFIXES, opened_certificates
 from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
+from demi.interpose.processes.syscalls.file_status import forget_inodes
 from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.syscalls.pipes import fifo, has_fifos, keep_fifo, open_fifo
 from demi.interpose.processes.syscalls.proc import NOWHERE, list_processes, translate
@@ -256,6 +257,7 @@ def _make_change_handler(*named: tuple[int | None, int]) -> Answer:
         if any(is_jvm_counter_file(node, name) for _, name in changed):
             return -errno.EACCES
         strays = _find_strays(thread, changed)
+        forget_inodes()
         if not strays:
             return PASS
         result = thread.machine.perform()
@@ -295,7 +297,8 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
         node.synced.fail(inode, node.born)
         return -errno.EIO
     # The first two of a node's own paths are the run's folder, as it is shown and as it really is.
-    node.synced.sync(inode, lambda: portable_path(os.readlink(place), node.own[:2]))
+    if node.saves_syncs:
+        node.synced.sync(inode, lambda: portable_path(os.readlink(place), node.own[:2]))
     note_sync(node, thread)
     return 0
 
@@ -307,7 +310,8 @@ def begin_to_write(thread: Thread, *_: int) -> int:
 
 def sync(thread: Thread, *_: int) -> int:
     """Answer `sync` by saving the state of all the node's files for a later power loss."""
-    node_of(thread).synced.sync_all()
+    if node_of(thread).saves_syncs:
+        node_of(thread).synced.sync_all()
     return 0
 
 
@@ -330,7 +334,7 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:
         return 0
     if node_of(thread).disk_fails == errno.EIO:
         return -errno.EIO
-    for mapping in mapped(thread.process.pid):
+    for mapping in mapped(thread.process.pid) if node_of(thread).saves_syncs else ():
         if mapping.first <= address < mapping.last:
             node_of(thread).synced.sync(mapping.inode)
     return 0

@@ -125,8 +125,11 @@ def _receive_from(
 
 
 def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
-    """Consume `size` bytes from a connection that a thread has already read from the shared page."""
+    """Consume `size` bytes that a thread has already read from the shared page."""
     end = opened.pollable
+    if isinstance(end, PipeEnd):
+        end.recv(size)
+        return
     if end.serving:
         end.host.serving = end.serving
     end.recv(size)
@@ -134,15 +137,16 @@ def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
 
 
 def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> None:
-    """Print or send data that a thread has buffered in the shared page; a connection has room for all."""
+    """Print or send data that a thread has buffered in the shared page; there is room for all of it."""
     end = opened.pollable
     if type(end) is ProcessOutput:
         send(thread, opened, data, 0)
         return
     done = end.send(data)
     assert done == len(data)
-    end.host.wrote(done)
-    end.host.work.sends(thread, end)
+    if not isinstance(end, PipeEnd):
+        end.host.wrote(done)
+        end.host.work.sends(thread, end)
 
 
 def receive(  # noqa: PLR0912 - one branch for each kind of descriptor

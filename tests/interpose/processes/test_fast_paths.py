@@ -1,0 +1,197 @@
+"""Each shortcut saves work, and gives the run that there would be without it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import demi
+from demi.core.errors import UsageError
+from demi.core.events import External, Kind
+from demi.core.invariant import View
+from demi.core.target import configure
+from demi.core.world import World
+from demi.fuzzer.warm_up import start_of
+from demi.interpose.notices import take_notices
+from demi.interpose.processes.checkpoints import branching, view
+from demi.interpose.processes.checkpoints.branching import BranchingWorld
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.ptrace import NAMES, NR
+from demi.interpose.processes.supervisor import Supervisor
+from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import rules_of
+from demi.scheduler.execute import Subject
+
+from .conftest import without_machine_code
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+SHELL = {"n1": Server("sh")}
+
+
+def give(world: World, label: str, args: object = None) -> list[str]:
+    """Give an input to the node n1, and return what it prints."""
+    kind = Kind.RESTART if label == "restart" else Kind.INJECT
+    (event,) = world.offer([External(kind, ("n1",), label * (kind == Kind.INJECT), args)])
+    return [*world.take(event).log]
+
+
+def shell_world() -> BranchingWorld:
+    return BranchingWorld(ProcessWorld(SHELL, inputs={"run": str}))
+
+
+def test_calls_on_pipes_timers_and_files_are_the_same(
+    programs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stops, dispatch = Counter[str](), Supervisor._dispatch
+
+    def counted(kernel: Supervisor, thread: Thread) -> int | None:
+        stops[NAMES[thread.machine.regs[NR]]] += 1
+        return dispatch(kernel, thread)
+
+    def run() -> tuple[list[object], Counter[str]]:
+        stops.clear()
+        real = ProcessWorld({"n1": Server("./within", ends=True)}, beside=programs)
+        with closing(BranchingWorld(real)) as world:
+            world.expect_power_loss(False)
+            seen: list[object] = [world.reset(1).log]
+            while world.enabled():
+                step = world.take(world.enabled()[0])
+                seen.append((step.log, step.failure, world.now, world.count_system_calls()))
+        return seen, stops.copy()
+
+    monkeypatch.setattr(Supervisor, "_dispatch", counted)
+    fast, few = run()
+    without_machine_code(monkeypatch)
+    slow, many = run()
+    assert fast == slow and len(fast) == 101
+    assert "without a reader -32" in str(fast[-1])
+    for call in [
+        "read",
+        "write",
+        "writev",
+        "ioctl",
+        "fsync",
+        "close",
+        "futex",
+        "epoll_ctl",
+        "timerfd_settime",
+    ]:
+        assert few[call] < many[call] - 50, (call, few, many)
+
+
+def test_an_unexpected_power_loss_keeps_what_was_synced() -> None:
+    def run(world: BranchingWorld) -> list[str]:
+        world.reset(1)
+        seen = give(world, "run", "echo one > a; sync a; echo two > a; echo b > b; stat -c %h a")
+        give(world, "power_loss")
+        give(world, "restart")
+        return seen + give(world, "run", "cat a; ls")
+
+    with closing(shell_world()) as prepared, closing(shell_world()) as unprepared:
+        unprepared.expect_power_loss(False)
+        assert run(unprepared) == run(prepared) == ["1", "one", "a"]
+        assert (unprepared.cold_starts, prepared.cold_starts) == (2, 1)
+        unprepared.expect_power_loss(False)
+        assert run(unprepared) == ["1", "one", "a"] and unprepared.cold_starts == 3
+
+
+@pytest.mark.parametrize(("machine", "links"), [(4, "1"), (3, "2")])
+def test_runs_without_power_loss_copy_nothing_but_under_old_rules(machine: int, links: str) -> None:
+    with closing(shell_world()) as world:
+        world.follow(rules_of(machine))
+        world.expect_power_loss(False)
+        world.reset(1)
+        assert give(world, "run", "echo one > a; sync a; stat -c %h a") == [links]
+        inode = (world.unwrap().folder_of("n1") / "a").stat().st_ino
+        assert world.unwrap().kernel.hosts[0].synced.has_link_to(inode) == (machine == 3)
+
+
+def test_a_new_file_gets_a_new_number_although_it_reuses_an_inode() -> None:
+    with closing(shell_world()) as world:
+        world.reset(1)
+        script = "for n in 1 2 3; do : > a; stat -c %i a a; rm a; done"
+        numbers = give(world, "run", script)
+    assert numbers[::2] == numbers[1::2] and len({*numbers}) == 3
+
+
+@pytest.mark.parametrize(("argument", "starts"), [("", 3), ("early", 7)])
+def test_a_costly_start_is_skipped_where_no_run_can_tell(
+    programs: Path, monkeypatch: pytest.MonkeyPatch, argument: str, starts: int
+) -> None:
+    def run_all() -> tuple[list[list[str]], int]:
+        servers = {"n1": Server(f"./computing 1000 {argument}")}
+        real, seen = ProcessWorld(servers, inputs={"say": str}, beside=programs), []
+        with closing(BranchingWorld(real)) as world:
+            for seed in range(7):
+                seen.append([*world.reset(seed).log, *give(world, "say", "")])
+        return seen, world.cold_starts
+
+    cold, _ = run_all()
+    monkeypatch.setattr(branching, "COSTLY_BOOT_SECONDS", 0)
+    assert run_all() == (cold, starts)
+    assert len({lines[-1] for lines in cold}) == 7
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_costly_start_that_draws_is_shared_on_request(
+    programs: Path, monkeypatch: pytest.MonkeyPatch, is_shared: bool
+) -> None:
+    monkeypatch.setattr(branching, "COSTLY_BOOT_SECONDS", 0)
+    target = demi.processes("computing", {"n1": f"{programs}/computing 1000 early"}).target
+    with Subject(
+        target, configure(target, "", {"share_start": "true"} if is_shared else {})
+    ) as subject:
+        assert (start_of(subject).shared is not None) == is_shared
+        assert any("share_start" in text for text in take_notices(subject.world)) != is_shared
+
+
+def test_invariants_run_only_when_what_they_read_has_changed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    calls = Counter[str]()
+    ticking = ["sh", "-c", "for n in 1 2 3; do for m in $(seq 9); do sleep 2; done; echo $n; done"]
+    builder = demi.processes("ticking", {"n1": Server(ticking, ends=True)})
+
+    @builder.invariant
+    def of_states(seen: View) -> str | None:
+        calls["states"] += 1
+        return "three" if seen["n1"].says == "3" else None
+
+    @builder.invariant
+    def of_time(seen: View) -> str | None:
+        calls["time"] += 1
+        return None if seen["n1"] and seen.now >= 0 else "never"
+
+    @builder.eventually(within=100)
+    def ends(seen: View) -> str | None:
+        calls["obligation"] += 1
+        return f"it says {seen['n1'].says}"
+
+    def run() -> tuple[Any, int, dict[str, int]]:
+        calls.clear()
+        target = builder.target
+        with Subject(target, configure(target)) as subject:
+            session = subject.session(1)
+            session.start()
+            while session.violation is None:
+                session.take(subject.world.enabled()[0])
+        return session.violation, session.steps, dict(calls)
+
+    violation, steps, few = run()
+    monkeypatch.setattr(view, "OFF", True)
+    same, _, many = run()
+    assert violation == same and violation.invariant == "of_states"
+    assert few["time"] == many["time"] == many["obligation"] == steps > 20
+    assert few["states"] <= 6 and few["obligation"] <= 4
+
+
+def test_an_unknown_shortcut_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DEMI_WITHOUT", "answer")
+    with pytest.raises(UsageError) as raised:
+        ProcessWorld(SHELL)
+    assert raised.value.where == "DEMI_WITHOUT"
