@@ -34,10 +34,13 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 TARGETS = "hashicorp_raft", "etcd_kv", "nats_cluster", "patroni", "rabbitmq"
+RELEASED = {"etcd_kv": "demi.targets.etcd.released", "nats_cluster": "demi.targets.nats.released"}
+"""These targets have another workload today. Both versions are measured with the earlier one."""
 Figures = Counter[str]
 COLUMNS = {
     "once, CPU s": lambda sums: f"{sums['once']:.1f}",
@@ -76,6 +79,8 @@ def load(name: str) -> Any:
     from demi.engine.loader import load_target
     from demi.engine.settings import read_configuration
 
+    if name in RELEASED and find_spec(RELEASED[name]):
+        name = f"{RELEASED[name]}:target"
     if not name.startswith("raft*"):
         return load_target(name, read_configuration(Path.cwd())).target
     import demi
@@ -104,7 +109,7 @@ def measure(name: str, seed: int, runs: int, steps: int = 0) -> tuple[Figures, l
     from demi.scheduler.execute import Subject
 
     sums, hashes, take = Counter[str](), [], ProcessWorld._take
-    digest, worlds = hashlib.sha256(), set()
+    digest, worlds, is_hashed = hashlib.sha256(), set(), "HASH" in os.environ
 
     def counted(world: ProcessWorld, event: Any) -> Any:
         before = world.now
@@ -112,7 +117,7 @@ def measure(name: str, seed: int, runs: int, steps: int = 0) -> tuple[Figures, l
         sums["events"] += 1
         sums["seconds"] += world.now - before
         worlds.add(world)
-        if "HASH" in os.environ:
+        if is_hashed:
             sent = [world.packet(one).data for one in step.sent if one in world.links.flight]
             digest.update(repr((event, sent, step.log, world.now)).encode())
         return step
@@ -248,12 +253,12 @@ def compare_commands(pythons: Mapping[str, str], names: list[str], options: Any)
             print(f"{name} {version}: {seconds:.0f} CPU s, exit code {done.returncode}", flush=True)
 
 
-def compare_hashes(names: list[str], seed: int, runs: int, each: bool) -> bool:
+def compare_hashes(names: list[str], seed: int, runs: int, steps: int, each: bool) -> bool:
     from demi.interpose.processes.fast_paths import FAST_PATHS, VARIABLE
 
     are_equal = True
     for name in names:
-        given = "measure", name, seed, runs
+        given = "measure", name, seed, runs, steps
         fast = call_with(sys.executable, {"HASH": ""}, *given)[1]
         for off in ("all", *(FAST_PATHS if each else ())):
             slow = call_with(sys.executable, {"HASH": "", VARIABLE: off}, *given)[1]
@@ -265,7 +270,7 @@ def compare_hashes(names: list[str], seed: int, runs: int, each: bool) -> bool:
 
 def compare_sizes(seed: int) -> None:
     print_row("", ["events", "virtual s", "CPU s", "ms/event", "demi MB", "programs MB"])
-    for members, steps in ((3, 2_000), (3, 20_000), (9, 2_000)):
+    for members, steps in ((3, 1_000), (3, 10_000), (9, 1_000)):
         sums = call_with(sys.executable, {}, "measure", f"raft*{members}", seed, 1, steps)[0]
         cells = [f"{sums[name]:.1f}" for name in ("seconds", "cpu", "demi MB", "programs MB")]
         cells.insert(2, COLUMNS["ms/event"](sums))
@@ -288,6 +293,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--command", metavar="ARGUMENTS")
     parser.add_argument("--hashes", type=int, metavar="N")
+    parser.add_argument("--steps", type=int, default=0, help="of a run, with --hashes")
     parser.add_argument("--each", action="store_true")
     parser.add_argument("--scale", action="store_true")
     parser.add_argument("--idle", action="store_true")
@@ -301,7 +307,9 @@ def main() -> None:
         function, *arguments = json.loads(options.call)
         print(json.dumps(globals()[function](*arguments)))
     elif options.hashes:
-        sys.exit(not compare_hashes(names, options.seed, options.hashes, options.each))
+        sys.exit(
+            not compare_hashes(names, options.seed, options.hashes, options.steps, options.each)
+        )
     elif options.scale:
         compare_sizes(options.seed)
     elif options.idle:
