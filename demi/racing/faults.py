@@ -14,6 +14,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from demi.core.invariant import Detail, Severity
+from demi.databases.statements import Statement
 from demi.history.report_rows import RACE, RESULT, TEXT_MAX, Row
 from demi.history.serial import OTHERS, OUTGOING, PLAIN, TABLE, Order, Scenario, ServiceRun
 from demi.history.serial_runs import SequentialRuns
@@ -31,6 +32,7 @@ LOST_RESPONSES_MAX, CRASHES_MAX, CRASHES_BETWEEN_COMMITS_MAX = 3, 5, 2
 SITES_MAX = 8
 OPERATION, FAULTY, NORMAL = "operation", "with fault", "without"
 """The labels of a report's rows."""
+_PUBLISHES = re.compile(r"\b([LR]PUSH|XADD) [^;]+")
 _OUTBOX = re.compile(r"outbox|(^|_)(pending|unsent|queued?|deliver(y|ies))(_|$)|eventdelivery")
 _LOCK = re.compile(r"(?<![a-z])(locks?|mutex(es)?)(?![a-z])")
 _CACHE = re.compile(r"^:n:|cache|throttl|rate_?limit")
@@ -108,6 +110,16 @@ class Sweep(NamedTuple):
     effects: Sequence[Effect] = ()
     tables: Collection[str] = ()
     """The tables in which they look for work."""
+
+
+def commit_of(statement: Statement, tables: Collection[str]) -> Effect:
+    """Return the effect of a statement that makes the writes to some tables final, or publishes a job."""
+    published = _PUBLISHES.search(statement.text)
+    listed = f"COMMIT of {', '.join(sorted(tables)[:3])}"
+    name = published[0] if published else listed if statement.ends_transaction else statement.label
+    return Effect(
+        EffectKind.JOB if published else EffectKind.COMMIT, name, tables=frozenset(tables)
+    )
 
 
 def plan_faults(effects: Sequence[Effect], is_retried: bool = True) -> tuple[list[Fault], bool]:

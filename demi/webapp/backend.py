@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from demi.history.serial import HttpResult, Order, Scenario, ServiceRun
+from demi.racing.faults import Effect
 from demi.webapp.accesses import Access
 
 
@@ -24,6 +25,8 @@ class Observation:
     """The exception that the request raised, with its file and line."""
     is_refused: bool = False
     """The request did something that demi does not allow in a run, such as starting a process."""
+    effects: tuple[Effect, ...] = ()
+    """Its commits, calls, mails and jobs, in their order."""
 
     @classmethod
     def of_unanswered(

@@ -10,8 +10,8 @@ CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
 FIRST, AT_ONCE, THEN = "first", "at once", "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
-LOSE = "lose"
-"""The key of a request that names the outgoing call whose response is lost."""
+FAULT = "fault"
+"""The key of a request that names what is done to it; see `faults.py`."""
 SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": COMMON_RULES}
 """The settings of every web target, with their defaults."""
 WITH, WORKER, SETUP, ENV = "with", "worker", "setup", "env"

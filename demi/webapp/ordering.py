@@ -3,7 +3,8 @@
 1. Each operation is probed and raced against itself, which is where most races are. A large
    application gets one scenario for each operation before any gets a second. Races with the background
    jobs of the operations so far come at the same time, and so do the runs that lose a response.
-2. The pairs whose statements conflict twice follow, those on rarely used tables first.
+2. The pairs whose statements conflict twice follow, those on rarely used tables first. Then come the
+   crashes, each of which costs a start of the application.
 3. From then on, these pairs come again with other values, and every fourth scenario is one of the other
    pairs. None is dropped, because requests may also share memory or files.
 
@@ -21,9 +22,9 @@ from itertools import count, islice
 
 from demi.core.errors import TargetError
 from demi.history.serial import Scenario
-from demi.racing.faults import LOST_RESPONSES_MAX
+from demi.racing.faults import Fault, FaultKind
 from demi.webapp.accesses import Access, count_conflicts
-from demi.webapp.config import LOSE
+from demi.webapp.faults import faults_for, with_fault
 from demi.webapp.probing import Outcome, Prober
 from demi.webapp.requests.operations import ApiOperation
 from demi.webapp.scenarios import JOB_RELATIONS, Pair, Relation, build_scenario
@@ -46,15 +47,15 @@ class Visit:
     variant: int
     schedules: int
     """How many runs it gets where each run is one schedule."""
-    lost_call: str = ""
-    """If given, the first request runs alone, and the response to this outgoing call is lost."""
+    fault: Fault | None = None
+    """If given, the first request runs alone with this fault."""
 
 
 class Ordering:
     """The endless sequence of the scenarios of one application, computed as far as it is needed."""
 
-    def __init__(self, prober: Prober, loses_responses: bool = False) -> None:
-        self._loses_responses = loses_responses
+    def __init__(self, prober: Prober, injects_faults: bool = False) -> None:
+        self._injects_faults = injects_faults
         self.prober, self.catalog = prober, prober.catalog
         self.pass_length = 0
         """The visits after which every pair has been tested; 0 until the sequence has come that far."""
@@ -79,7 +80,7 @@ class Ordering:
             last = self._visits[-1].schedules if self._visits else 0
             self._first_runs.append(sum(self._first_runs[-1:]) + last)
             self._earlier_runs.append(self._runs_by_pair[visit.pair])
-            self._runs_by_pair[visit.pair] += 0 if visit.lost_call else visit.schedules
+            self._runs_by_pair[visit.pair] += 0 if visit.fault else visit.schedules
             self._visits.append(visit)
         return self._visits[index]
 
@@ -89,9 +90,7 @@ class Ordering:
         """
         visit = self.visit(index)
         scenario = build_scenario(self.catalog, visit.pair, visit.variant, draws)
-        if visit.lost_call:
-            return Scenario(scenario.first, ({**scenario.at_once[0], LOSE: visit.lost_call},))
-        return scenario
+        return with_fault(scenario, visit.fault) if visit.fault else scenario
 
     def index_of_run(self, number: int) -> int:
         """Return the position in the test sequence of the scenario that run `number` tests; each scenario
@@ -149,9 +148,7 @@ class Ordering:
                 visits, postponed = visits[:urgent], postponed + visits[urgent:]
             # At least one run, so that the search reports progress and checks its time between probes.
             yield from visits or [Visit(pair, probe.variant, 1)]
-            if self._loses_responses and probe.outcome != Outcome.FAILED:
-                calls = probe.calls[-LOST_RESPONSES_MAX:]
-                yield from (Visit(pair, probe.variant, 1, call) for call in calls)
+            yield from self._with_faults(operation, FaultKind.LOST_RESPONSE)
         yield from postponed
         for operation in [
             pair.first
@@ -169,7 +166,18 @@ class Ordering:
         for pair in self._rank_conflicting_pairs():
             likely.append(pair)
             yield from (Visit(pair, variant, SCHEDULES_PER_SCENARIO) for variant in (0, 1))
+        for operation in probed:
+            yield from self._with_faults(operation, FaultKind.CRASH)
         yield from self._repeat(likely)
+
+    def _with_faults(self, operation: ApiOperation, kind: FaultKind) -> Iterator[Visit]:
+        """Yield a visit for each fault of one kind that an operation can suffer."""
+        probe = self.prober.probe(operation)
+        if self._injects_faults and probe.outcome != Outcome.FAILED:
+            faults = (fault for fault in faults_for(probe.effects) if fault.kind is kind)
+            yield from (
+                Visit(Pair(operation, operation), probe.variant, 1, fault) for fault in faults
+            )
 
     def _repeat(self, likely: list[Pair]) -> Iterator[Visit]:
         """Alternate between further variants of the likely pairs and all other pairs."""

@@ -15,6 +15,7 @@ from http import HTTPStatus
 
 from demi.history.serial import TABLE, HttpResult, Scenario
 from demi.importers.swagger import URLENCODED
+from demi.racing.faults import Effect
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Backend, Observation
 from demi.webapp.handler_fields import SELECTS
@@ -23,7 +24,6 @@ from demi.webapp.requests.feedback import correct_style
 from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
 from demi.webapp.requests.operations import ApiOperation, properties_of
 from demi.webapp.requests.values import Optionals
-from demi.webapp.results import outgoing_calls
 from demi.webapp.scenarios import Pair, build_login, build_repetition, build_scenario, build_single
 
 ATTEMPTS_MAX = 8
@@ -57,8 +57,7 @@ class Probe:
     """Of the scenario; see `build_scenario`."""
     can_run: bool = True
     """False if a run with this request would end in an error."""
-    calls: tuple[str, ...] = ()
-    """The names of the outgoing calls that it and its setup requests made."""
+    effects: tuple[Effect, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,7 +280,7 @@ class Prober:
             observation.exception,
             variant,
             not observation.is_refused,
-            outgoing_calls(observation.run),
+            observation.effects,
         )
 
     def has_other_effect(self, operation: ApiOperation) -> bool:

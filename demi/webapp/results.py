@@ -12,9 +12,7 @@ from demi.history.serial import (
     TABLE,
     HttpResult,
     ServiceRequest,
-    ServiceRun,
 )
-from demi.webapp.outside.stub import MAIL, call_of
 
 FILE_TEXT_MAX = 1 << 20
 """Larger files are compared by their digest."""
@@ -49,17 +47,6 @@ def table_results(tables: Mapping[str, object]) -> list[HttpResult]:
 def outgoing_results(messages: Mapping[str, Sequence[object]]) -> list[HttpResult]:
     """Return the messages that the stub has recorded for each destination as a piece of state."""
     return [HttpResult(OUTGOING + name, 200, [*messages[name]]) for name in sorted(messages)]
-
-
-def outgoing_calls(run: ServiceRun) -> tuple[str, ...]:
-    """Return the different names of the HTTP calls that the stub has recorded in a run."""
-    names = (
-        call_of(result.operation.removeprefix(OUTGOING), message).name
-        for result in run.then
-        if result.operation.startswith(OUTGOING) and result.operation != OUTGOING + MAIL
-        for message in result.body
-    )
-    return tuple(dict.fromkeys(names))
 
 
 def file_results(files: Mapping[str, bytes], with_logs: bool = True) -> list[HttpResult]:

@@ -130,3 +130,16 @@ def test_a_short_password_does_not_mask_ordinary_words() -> None:
 def test_data_without_secrets_is_unchanged() -> None:
     flow = {"cookie": 7, "match": {"cookie": "0x1"}, "password": "of a test"}
     assert Masker().data(flow) == flow
+
+
+def test_a_token_in_a_row_is_masked_also_where_the_row_was_cut():
+    token = "fqSgvVXfA1FmWO7IJfXjGEovRqhWHx"
+    rows = [
+        ("  result", "table api_token", f'{{"token": "{token}"}}, {{"key": "5oTcn3NxsKJd'),
+        ("  result", "table redis keys", '{"key": "cart:0123456789abcdef"}'),
+    ]
+    masker = Masker()
+    masker.learn_rows(rows)
+    assert masker.text(rows[0][2]) == '{"token": "***"}, {"key": "***'
+    assert masker.text(rows[1][2]) == rows[1][2]
+    assert masker.text(f"GET /a/{token[:12]} … GET /b/{token[:20]}") == "GET /a/*** … GET /b/***"

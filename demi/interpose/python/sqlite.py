@@ -408,6 +408,8 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
     locks = keyword == "BEGIN" and not databases.rules.atomic_begin and takes_write_lock(sql)
     if locks or keyword not in _NOT_PREEMPTED:
         host.offer_preemption(keyword)
+    if databases.watcher is not None:
+        databases.watcher.before_statement(connection)
     written_sql = sql
     if keyword in _OPENING_FILES:
         call = partial(_run_redirected, connection, call)
@@ -423,6 +425,9 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
     )
     if not connection.in_transaction:
         _wake_waiting_threads(connection)
+    if databases.watcher is not None:
+        changed = connection.total_changes != changes_before
+        databases.watcher.after_statement(connection, written_sql, changed)
     return result
 
 

@@ -53,6 +53,16 @@ class Statement(NamedTuple):
     """It inserted, updated or deleted at least one row."""
 
 
+class StatementWatcher(Protocol):
+    """Follows the statements of a run."""
+
+    def before_statement(self, connection: sqlite3.Connection) -> None:
+        """Take note of a statement that is about to run, or raise an error in its place."""
+
+    def after_statement(self, connection: sqlite3.Connection, sql: str, changed: bool) -> None:
+        """Take note of a statement that has succeeded; `changed` says whether it has changed a row."""
+
+
 class DatabaseHost(Protocol):
     """The running node, as SQLite needs it from a runtime."""
 
@@ -268,6 +278,7 @@ class RunDatabases:
         """The threads that wait for a locked database."""
         self.statements: list[Statement] = []
         """All statements of the run so far, in the order in which they were executed."""
+        self.watcher: StatementWatcher | None = None
         self._folder = folder
         self._initial = initial
         self._copy_count = 0

@@ -21,6 +21,7 @@ from demi.webapp.accesses import sql_accesses
 from demi.webapp.backend import Observation
 from demi.webapp.config import AT_ONCE, CLIENTS, FIRST
 from demi.webapp.exceptions import collect_exceptions
+from demi.webapp.faults import as_probe, split_effects
 from demi.webapp.inprocess.clients import sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.effects import select_variant
@@ -52,7 +53,8 @@ class InProcessBackend:
         """Run a scenario, and tell what the application did for its concurrent request."""
         try:
             with collect_exceptions() as self._exceptions:
-                run = self._run(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+                order = tuple(range(len(scenario.at_once)))
+                run, effects, _ = split_effects(self._run(as_probe(scenario), order, PLAIN))
         except ContractError as error:
             return Observation.of_unanswered(
                 scenario, f"{error.what} ({error.where})", is_refused=True
@@ -61,7 +63,9 @@ class InProcessBackend:
         accesses = (
             access for entry in statements for access in sql_accesses(entry.sql, entry.changed)
         )
-        return Observation(run, tuple(accesses), next(iter(self._exceptions), ""))
+        return Observation(
+            run, tuple(accesses), next(iter(self._exceptions), ""), effects=tuple(effects)
+        )
 
     def get(self, path: str) -> HttpResult:
         """Send one GET request to a newly started application."""

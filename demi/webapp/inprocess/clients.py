@@ -6,7 +6,7 @@ The functions `ask`, `read` and `hurry` are inputs: their names and parameters a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 
 from demi.core.invariant import View, Violation
 from demi.history.serial import (
+    PLAIN,
     HttpResult,
     Scenario,
     SerialRun,
@@ -26,10 +27,18 @@ from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER
 from demi.interpose.asyncio.serving import PORT
 from demi.racing.checker import RaceChecker
+from demi.racing.faults import FaultKind
 from demi.racing.recheck import why_not_exercised
 from demi.webapp.accepted import load_accepted
-from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, LOSE, THEN
-from demi.webapp.inprocess.effects import graded_run, request_headers, with_state, with_statements
+from demi.webapp.config import API, AT_ONCE, CLIENTS, FAULT, FIRST, THEN
+from demi.webapp.faults import NO_FAULT, asking_for, fault_of, has_fault, without_fault
+from demi.webapp.inprocess.effects import (
+    graded_run,
+    request_headers,
+    watch_request,
+    with_state,
+    with_statements,
+)
 from demi.webapp.inprocess.faults import RetryChecker
 from demi.webapp.results import describe_request, positions_of, with_location
 
@@ -90,18 +99,26 @@ async def ask(host: Host, part: str, at: int, request: Any) -> None:
     result = HttpResult(request["operation"], 0, None, log.next_moment(), 0, text)
     log.exchanges.append(Exchange(part, at, request, result, host.name))
     headers |= request_headers(host, part, at)
-    if LOSE in request and (run := graded_run(host)):
-        run.stub.to_lose = headers[REQUEST_HEADER], request[LOSE]
-    status, fields, data = await _send(host, log, method, path, headers, body)
+    run, fault = graded_run(host), fault_of(request)
+    if FAULT in request and run:
+        watch_request(host, headers[REQUEST_HEADER], fault)
+    try:
+        status, fields, data = await _send(host, log, method, path, headers, body)
+    except ConnectionRefusedError:
+        if not (run and run.stub.has_restarted):
+            raise
+        run.stub.is_unsteady, status, fields, data = True, 0, {}, b""
+    if run and run.stub.is_dead:  # What a crashed application answers does not arrive.
+        status, fields, data = 0, {}, b""
     content = log.session.record_response(
         request, status, fields, data, at if part == FIRST else None
     )
-    if graded_run(host) and "made" not in request:  # a recording has no header to compare with
+    if run and "made" not in request:  # a recording has no header to compare with
         content = with_location(content, fields)
     result = replace(result, status=status, body=content, answered=log.next_moment())
     log.exchanges[index] = log.exchanges[index]._replace(result=result)
-    if LOSE in request and not result.succeeded:
-        await ask(host, part, at + 1, {name: request[name] for name in request if name != LOSE})
+    if fault and fault.kind is FaultKind.LOST_RESPONSE and not result.succeeded:
+        await ask(host, part, at + 1, asking_for(request, NO_FAULT))
 
 
 async def read(host: Host, requests: Any) -> None:
@@ -185,11 +202,6 @@ class ClientAnswers:
         """Add a notice to the world of this client."""
         self._host.loop.notices.add(text)
 
-    def lost_at(self) -> Sequence[str] | None:
-        """Return the lines that made the call whose response was lost, or None if none was."""
-        run = graded_run(self._host)
-        return run.stub.lost_at if run else None
-
     def told(self) -> tuple[Scenario, ServiceRun] | None:
         """Return the requests of the run and their outcome.
 
@@ -257,7 +269,7 @@ def serial_invariant(backend: SerialRun, rules: int) -> Serial:
     def observe(view: View) -> tuple[Scenario, ServiceRun] | None:
         """Return the run's requests and outcome once it is complete, else None."""
         if client := view[CLIENTS[0]]:
-            checker.notify, checker.lost_at = client.notify, client.lost_at()
+            checker.notify = client.notify
         return observed_run(view)
 
     return Serial(checker, observe)
@@ -268,5 +280,14 @@ def explain_refusal(serial: Serial, view: View, recorded: Violation) -> str:
     observed = observed_run(view)
     if observed is None or recorded.invariant != serial.name:
         return ""
+    if has_fault(observed[0]):
+        alone = (
+            serial.judge and serial.judge.serial(without_fault(observed[0]), (0,), PLAIN).at_once[0]
+        )
+        return (
+            f"{alone.operation} is refused even without the fault"
+            if alone and not alone.succeeded
+            else ""
+        )
     assert isinstance(serial.judge, RaceChecker)
     return why_not_exercised(serial.judge, observed[0], recorded.detail)

@@ -18,10 +18,12 @@ from demi.history.serial import (
 from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.outside import OutsidePeer
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER, request_label
+from demi.racing.faults import Fault
 from demi.racing.rules import COMMON_RULES
 from demi.webapp.config import AT_ONCE
 from demi.webapp.exceptions import raised_as
-from demi.webapp.inprocess.faults import LosingStub
+from demi.webapp.faults import UNSTEADY_RESTART, with_effects
+from demi.webapp.inprocess.faults import FaultyStub
 from demi.webapp.inprocess.memory import VALUES_MAX, read_variables
 from demi.webapp.outside.notices import describe_calls
 from demi.webapp.outside.peers import open_peer
@@ -45,7 +47,7 @@ class GradedRun:
     """
 
     api: Host
-    stub: LosingStub
+    stub: FaultyStub
     started: float
     """The virtual time at which the application started."""
     rules: int
@@ -62,7 +64,7 @@ def begin_graded_run(api: Host, stubs: Sequence[StubRule], rules: int) -> None:
     """Connect the application to a new stub. A restarted application keeps that of its run."""
     run = graded_run(api)
     if run is None:
-        api.loop.outside = GradedRun(api, LosingStub(stubs), api.seconds(), rules)
+        api.loop.outside = GradedRun(api, FaultyStub(stubs), api.seconds(), rules)
     else:
         run.api = api
 
@@ -79,6 +81,18 @@ def note_exception(error: BaseException) -> None:
     run = None if host is None else graded_run(host)
     if run is not None and run.rules >= COMMON_RULES:
         run.errors[request_label()] = raised_as(error)
+
+
+def watch_request(client: Host, label: str, fault: Fault | None) -> None:
+    """List the effects of a request from now on, and inject its fault if it has one."""
+    if run := graded_run(client):
+        run.stub.watched.append(label)
+        run.stub.fault = fault or run.stub.fault
+        databases = client.loop.threads.databases
+        # What is committed to a database in memory does not outlast a crash.
+        databases.watcher = (
+            run.stub if databases.paths(API_INDEX) or not databases.statements else None
+        )
 
 
 def select_variant(host: Host, variant: int) -> None:
@@ -120,12 +134,16 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
             for name in too_large
         ),
     )
-    return replace(
+    whole = replace(
         with_statements(responses, host, positions),
         then=(*responses.then, *state),
         references=databases.foreign_keys(API_INDEX),
         clock=(run.started, api.seconds()),
     )
+    if run.stub.is_unsteady:
+        host.loop.notices.add(UNSTEADY_RESTART)
+    is_judged = run.stub.watched and not (run.stub.is_unsteady or run.stub.is_dead)
+    return with_effects(whole, run.stub.effects) if is_judged else whole
 
 
 def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int]) -> ServiceRun:

@@ -1,104 +1,110 @@
-"""Lose the response of an in-process application's outgoing call, and compare with a run without that fault.
+"""List the effects of an in-process application's requests, lose a response, or let the application die.
 
-A request of a scenario asks for this with the key `lose`, whose value names the call. If it then fails, its
-client sends it again as the next concurrent request.
+Running code cannot be stopped in the middle of a step. So from the point of a crash on, the application's
+statements fail and its calls are not carried out, until the run crashes and restarts its host.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
-from functools import cache
+import sqlite3
+import weakref
+from collections.abc import Sequence
 from pathlib import Path
 
 from demi.core.invariant import Detail
-from demi.history.serial import OUTGOING, PLAIN, RESEEDED, Order, Scenario, ServiceRun
+from demi.databases.statements import ANY_TABLE, parse_sql
+from demi.history.serial import RESEEDED, Scenario, ServiceRun
 from demi.interpose.asyncio.request_scope import request_label
 from demi.interpose.python.call_sites import application_stack
+from demi.interpose.python.sqlite import close_unscheduled
 from demi.racing.accepted import AcceptedList
-from demi.racing.checker import RaceChecker, judge_recorded
-from demi.racing.faults import Attempts, Effect, EffectKind, Fault, FaultChecker, FaultKind
-from demi.webapp.config import LOSE
-from demi.webapp.outside.stub import MAIL, Call, Stub, StubRule, call_of
+from demi.racing.checker import RaceChecker
+from demi.racing.faults import Effect, EffectKind, Fault, FaultKind, commit_of
+from demi.webapp.faults import check_fault, has_fault
+from demi.webapp.outside.stub import MAIL, Call, LostResponseError, Stub, StubRule
 
-ATTEMPT_NODES = ("request 1", "request 2")
 FRAMES_MAX = 12
 _DEMI = f"{Path(__file__).parents[2]}{os.sep}"
 
 
-class LosingStub(Stub):
-    """A stub that can lose the response to one call."""
+class FaultyStub(Stub):
+    """A stub that also watches the database, and so sees all effects of some requests in their order."""
 
     def __init__(self, rules: Sequence[StubRule]) -> None:
         super().__init__(rules)
-        self.to_lose: tuple[str, str] | None = None
-        """The label of a request, and the name of its call."""
-        self.lost_at: Sequence[str] | None = None
-        """The lines that made the call, once its response has been lost."""
+        self.effects: list[Effect] = []
+        self.watched: list[str] = []
+        """The labels of the requests whose effects are listed: the first attempt, and its retry."""
+        self.fault: Fault | None = None
+        self.is_dead = self.has_restarted = False
+        self.is_unsteady = False
+        """The restart has failed or changed the stored data, so the run says nothing about the crash."""
+        self._transactions = weakref.WeakKeyDictionary[sqlite3.Connection, set[str]]()
+        """The tables that each connection has changed and not yet committed."""
+
+    def restart(self) -> None:
+        """Take note that the application starts again."""
+        self.has_restarted, self.is_dead = self.is_dead or self.has_restarted, False
 
     def before_call(self, call: Call) -> bool:
-        if self.to_lose != (request_label(), call.name):
-            return False
+        if self.is_dead:
+            raise LostResponseError
+        index = len(self.effects)
+        self._add(Effect(EffectKind.CALL, call.name, key=call.key))
+        is_lost = self.fault == Fault(FaultKind.LOST_RESPONSE, str(index))
+        return self.is_dead or (is_lost and len(self.effects) > index)
+
+    def deliver_mail(self, sender: str, recipients: Sequence[str], data: bytes) -> None:
+        if not self.is_dead:
+            super().deliver_mail(sender, recipients, data)
+            self._add(Effect(EffectKind.MAIL, MAIL))
+
+    def before_statement(self, connection: sqlite3.Connection) -> None:
+        """Refuse a statement if the application is dead."""
+        if self.is_dead:
+            raise sqlite3.InterfaceError("demi crashes the application here on purpose")
+        if not connection.in_transaction:
+            self._transactions[connection] = set()
+
+    def after_statement(self, connection: sqlite3.Connection, sql: str, changed: bool) -> None:
+        """List the commit that a statement may have been."""
+        statement, tables = parse_sql(sql), self._transactions.setdefault(connection, set())
+        if self.has_restarted and not request_label():
+            self.is_unsteady |= changed or statement.verb == "DROP"
+        tables |= statement.writes - {ANY_TABLE} if changed else set()
+        if tables and not connection.in_transaction and statement.verb != "ROLLBACK":
+            self._add(commit_of(statement, tables))
+
+    def _add(self, effect: Effect) -> None:
+        """List an effect of a watched request, and die if the crash comes before the next one."""
+        if (label := request_label()) not in self.watched:
+            return
         # The stub is called from inside the application, so its own frames are the innermost.
-        frames = application_stack(FRAMES_MAX)
-        self.lost_at = [frame for frame in frames if not os.path.abspath(frame).startswith(_DEMI)]
-        self.to_lose = None
-        return True
+        stack = application_stack(FRAMES_MAX)
+        frames = [frame for frame in stack if not os.path.abspath(frame).startswith(_DEMI)]
+        self.effects.append(effect._replace(frames=frames, request=self.watched.index(label)))
+        if self.fault == Fault(FaultKind.CRASH, str(len(self.effects))) and not self.has_restarted:
+            self.is_dead = True
+            for connection in [*self._transactions]:
+                if _is_in_transaction(connection):
+                    close_unscheduled(connection)
+
+
+def _is_in_transaction(connection: sqlite3.Connection) -> bool:
+    """Return whether a connection, which may be closed, holds locks."""
+    try:
+        return connection.in_transaction
+    except sqlite3.ProgrammingError:
+        return False
 
 
 class RetryChecker(RaceChecker):
-    """Checks runs with a lost response, and all others as races."""
+    """Checks runs with a fault, and all others as races."""
 
     accepted = AcceptedList()
-    lost_at: Sequence[str] | None = None
-    """What the stub of the run in question says."""
 
     def verdict(self, scenario: Scenario, seen: ServiceRun, headline: str = "") -> Detail | None:
-        name = scenario.at_once[0].get(LOSE) if scenario.at_once else None
-        if name is None:
-            return super().verdict(scenario, seen, headline)
-        request = {key: value for key, value in scenario.at_once[0].items() if key != LOSE}
-        plain = Scenario(scenario.first, (request, request))
-        if self.lost_at is None or not all(result and result.status for result in seen.at_once):
-            return None
-        start = self.serial(plain, (), PLAIN)
-
-        def attempts(run: ServiceRun) -> Attempts:
-            """Convert a run for the checker. Only the call whose response is lost has its lines."""
-            effects = [
-                effect._replace(frames=self.lost_at or ()) if effect.name == name else effect
-                for effect in _effects_since(start, run)
-            ]
-            statuses = [result.status for result in run.at_once if result is not None]
-            return Attempts(effects, statuses, run)
-
-        @cache
-        def without_fault(order: Order, variant: int) -> Attempts:
-            """Return a run without the fault. A retry has random values of its own, and so has a variant."""
-            return attempts(self.serial(plain, order, RESEEDED if variant else PLAIN))
-
-        names = [effect.name for effect in without_fault((0,), PLAIN).effects]
-        if name not in names:
-            return None
-        checker = FaultChecker(request["operation"], without_fault, self.accepted, ATTEMPT_NODES)
-        detail = checker.check(
-            Fault(FaultKind.LOST_RESPONSE, str(names.index(name))), attempts(seen)
-        )
-        details = [replace(detail, nodes=())] if detail else []
-        return judge_recorded(self.sought, details) if self.sought else next(iter(details), None)
-
-
-def _effects_since(start: ServiceRun, run: ServiceRun) -> Iterator[Effect]:
-    """Yield the calls and mails of a run's concurrent requests, and then the tables that they wrote."""
-    before = {result.operation: result.body for result in start.then}
-    for result in (result for result in run.then if result.operation.startswith(OUTGOING)):
-        destination = result.operation.removeprefix(OUTGOING)
-        for message in result.body[len(before.get(result.operation, ())) :]:
-            if destination == MAIL:
-                yield Effect(EffectKind.MAIL, MAIL)
-            else:
-                call = call_of(destination, message)
-                yield Effect(EffectKind.CALL, call.name, key=call.key)
-    if written := frozenset().union(*(entry.access.writes for entry in run.statements)):
-        yield Effect(EffectKind.COMMIT, "", tables=written)
+        if has_fault(scenario):
+            return check_fault(self, self.accepted, scenario, seen, RESEEDED)
+        return super().verdict(scenario, seen, headline)

@@ -9,7 +9,9 @@ from demi.history.serial import (
     Scenario,
     ServiceRequest,
 )
+from demi.racing.faults import FaultKind
 from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST
+from demi.webapp.faults import NO_FAULT, asking_for, fault_of
 
 
 def _asks(client: str, part: str, position: int, request: ServiceRequest) -> External:
@@ -30,6 +32,11 @@ def as_program(plan: Scenario, stops: Sequence[int] = ()) -> Program:
         _asks(CLIENTS[position], AT_ONCE, position, racing_request)
         for position, racing_request in enumerate(plan.at_once)
     ]
+    fault = fault_of(plan.at_once[0]) if plan.at_once else None
+    if fault and fault.kind is FaultKind.CRASH:
+        retry = _asks(CLIENTS[1], AT_ONCE, 1, asking_for(plan.at_once[0], NO_FAULT))
+        for step in (External(Kind.CRASH, (API,)), External(Kind.RESTART, (API,)), retry):
+            items += [Wait(), step]
     requests = [dict(final_read) for final_read in plan.then]
     items += [Wait(), External(Kind.INJECT, (CLIENTS[0],), "read", {"requests": requests})]
     return Program(number(items))

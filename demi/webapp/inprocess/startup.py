@@ -6,7 +6,8 @@ The application runs with its threads and its SQLite files. The clients are host
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from inspect import Parameter, Signature
 from pathlib import Path
 from typing import Any
@@ -42,7 +43,7 @@ from demi.webapp.inprocess.discovery import (
     StartError,
     run_until_quiescent,
 )
-from demi.webapp.inprocess.effects import begin_graded_run
+from demi.webapp.inprocess.effects import begin_graded_run, graded_run
 from demi.webapp.loading import is_sql_hook, prepare_for_serving, run_python_hook, run_sqlite_hook
 from demi.webapp.outside.rules import load_rules
 from demi.webapp.setup_files import read_sql_file
@@ -73,6 +74,8 @@ def build_services(
         """Set a host's clock, and make the application's database files appear on its disk."""
         host.skew = when()
         if host.name == API:
+            if run := graded_run(host):
+                run.stub.restart()
             if warning := describe_missing_protection():
                 host.loop.notices.add(warning)
             for path in look.databases:
@@ -80,9 +83,17 @@ def build_services(
                 appear(path)
 
     async def api(host: Host, **config: Any) -> None:
-        """Load the application on the `api` host, serve it, and run the set-up hooks."""
+        """Start the application. After a crash that the user has not asked for, it may fail to."""
         if config[RULES] >= GRADED_RULES:
             begin_graded_run(host, stub_rules, config[RULES])
+        run = graded_run(host)
+        if run is None or run.stub.fault is None:
+            return await start(host, config)
+        with suppress(Exception):  # Its client will notice.
+            await start(host, {**config, SETUP: ""})
+
+    async def start(host: Host, config: Mapping[str, Any]) -> None:
+        """Load the application on the `api` host, serve it, and run the set-up hooks."""
         if prepare is not None:
             prepare(look.module(host), given=config)
         if not (look.roots or look.is_imported_once):

@@ -35,7 +35,6 @@ from demi.webapp.config import (
     API,
     AT_ONCE,
     CLIENTS,
-    LOSE,
     OPTIONAL_SETTINGS,
     RULES,
     SETTINGS,
@@ -45,6 +44,7 @@ from demi.webapp.config import (
     lines_of_setting,
 )
 from demi.webapp.exceptions import watch_exceptions
+from demi.webapp.faults import NO_FAULT, fault_of, faults_for, has_fault, with_fault
 from demi.webapp.funnel import EARLY_RUNS, describe_start
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.clients import (
@@ -171,7 +171,8 @@ class ApplicationBuilder(TargetBuilder):
                 backend.close()
             self._orderings[key] = Ordering(
                 Prober(read_catalog(config, document or inferred), backend),
-                loses_responses=True,
+                # The user's own invariants must not fail under a fault that the user has not chosen.
+                injects_faults=self._invariants == [self._serial] and not self._choices,
             )
         return self._orderings[key]
 
@@ -182,7 +183,7 @@ class ApplicationBuilder(TargetBuilder):
         def program(seed: int) -> Program:
             """Return the inputs for a seed: its scenario and preemption points."""
             plan, nth = ordering.scenario_for_seed(seed)
-            if LOSE in plan.at_once[0]:
+            if has_fault(plan):
                 return as_program(plan)
             if mixed:  # the others are not judged by serial runs
                 nth //= 2
@@ -201,6 +202,14 @@ class ApplicationBuilder(TargetBuilder):
             new ones.
             """
             plan, stops = asked_again(inputs)
+            if has_fault(
+                plan
+            ):  # An edit may have moved the effects, so each seed tries another fault.
+                faults = faults_for(
+                    self._backend(config).observe(with_fault(plan, NO_FAULT)).effects
+                )
+                fault = faults[seed % len(faults)] if seed and faults else fault_of(plan.at_once[0])
+                return as_program(with_fault(plan, fault or NO_FAULT))
             return as_program(
                 plan,
                 choose_preemption_points(seed, self._calls(config, plan), seed) if seed else stops,

@@ -40,10 +40,19 @@ from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
 from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
-from demi.webapp.config import CLIENTS
+from demi.webapp.config import CLIENTS, FAULT
 from demi.webapp.exceptions import exception_in_output
+from demi.webapp.faults import (
+    PROBING,
+    UNSTEADY_RESTART,
+    as_probe,
+    has_fault,
+    split_effects,
+    with_effects,
+)
 from demi.webapp.multiprocess.addresses import Logins
 from demi.webapp.multiprocess.deployment import SETUP_NODE, STEPS, Deployment
+from demi.webapp.multiprocess.effect_witness import EffectWitness
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
 from demi.webapp.multiprocess.missing_variables import advise_on_start, describe_withheld
@@ -143,7 +152,7 @@ class ProcessBackend:
         self._jobs = JobGate(self._is_job_statement)
         self._listener: Heard | None = None
         self._heard: Heard | None = None
-        self._witness: Witness | None = None
+        self._witness: Witness | EffectWitness | None = None
 
     def restart(self) -> None:
         """Return the deployment to its freshly started state, from a checkpoint if possible, and renew
@@ -626,12 +635,14 @@ class ProcessBackend:
         """Run a scenario sequentially. If the application ends or hangs, it is restarted."""
         try:
             with self.listening() as heard:
-                run = self.serial(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+                run = self.serial(as_probe(scenario), tuple(range(len(scenario.at_once))), PLAIN)
         except NoAnswerError as error:
             exception = exception_in_output(self.service_output()[-50:]) or error.what
             self.restart()
             return Observation.of_unanswered(scenario, exception)
-        return Observation(run, tuple(self._accesses_in(heard)), exception_in_output(heard.output))
+        run, effects, ends = split_effects(run)
+        accesses, exception = tuple(self._accesses_in(heard)), exception_in_output(heard.output)
+        return Observation(run, accesses, exception, effects=tuple(effects[: len(ends)]))
 
     def at_once(
         self, scenario: Scenario, switch: Switch, finds_sources: bool = False
@@ -663,13 +674,96 @@ class ProcessBackend:
         self._heard = None
         if sum(map(is_write, heard.messages)) < writes:
             return False
-        for kind in (Kind.CRASH, Kind.RESTART):
-            self.world.offer([External(kind, (node,))])
-            self._step()
+        self._apply(Kind.CRASH, node)
+        self._apply(Kind.RESTART, node)
         self._until(lambda: bool(self.ports()))
         self._wait_for_workers(WORKER_START_SECONDS)
         self._finish(scenario, session)
         return True
+
+    def run_with_fault(
+        self, scenario: Scenario, lost_call: str = "", crash_after: int = 0
+    ) -> tuple[ServiceRun | None, int]:
+        """Send one request with a fault and, if it fails, again. Raises NoAnswerError.
+
+        Return the run, or None if a restart has spoilt it, and how many messages the first attempt has sent
+        before a crash. The effects of these are not listed.
+
+        Args:
+            scenario: Its first concurrent request is sent.
+            lost_call: The name of the call whose response is lost.
+            crash_after: After so many messages of `EffectWitness.sent` the request's service crashes.
+        """
+        if self.restarts_for_each_run and self._saved is not None and not self._is_fresh:
+            self.restart()
+        self._is_fresh, request, started = False, scenario.at_once[0], self.world.now + self._skew
+        session, setup = self._set_up(scenario)
+        if lost_call:
+            self.query_database(looks_into(EFFECTS), f"lose {lost_call}")
+        witness = self._witness = EffectWitness(self.world, self.deployment, self._observer is None)
+        try:
+            attempts, sent, is_steady = self._begin_requests(session, [request]), 0, True
+            if crash_after:
+                node = request.get("service") or self.deployment.service
+                sent, is_steady = self._crash(node, attempts[0], witness, crash_after)
+            self._await_responses(attempts)
+            first, witness.request = len(witness.sent) if crash_after else 0, 1
+            if not attempts[0].result(session, None, self._rules).succeeded:
+                attempts += self._begin_requests(session, [request], CLIENTS[1:])
+                self._await_responses(attempts)
+            self._wait_for_workers(JOB_SECONDS)
+            effects, _ = witness.effects(self._stub_calls, first)
+        finally:
+            self._witness = None
+        results = tuple(attempt.result(session, None, self._rules) for attempt in attempts)
+        then = self._finish(scenario, session)
+        run = ServiceRun(
+            setup, results, then, clock=(min(started, 0.0), self.world.now + self._skew)
+        )
+        return with_effects(run, effects) if is_steady else None, sent
+
+    def _crash(
+        self, node: str, pending: PendingRequest, witness: EffectWitness, after: int
+    ) -> tuple[int, bool]:
+        """Crash a service once it has sent some messages, and restart it.
+
+        Return how many of its messages have taken effect, and whether the restart has left the data alone.
+        """
+
+        def is_time() -> bool:
+            """Return whether enough messages have taken effect, or the request is over."""
+            pending.note_progress(self.steps + 1)
+            return pending.is_answered or len(witness.sent) - witness.unanswered >= after
+
+        self._until(is_time)
+        before = len(witness.sent)
+        self._apply(Kind.CRASH, node)
+        self._await_responses([pending])
+        self._settle()
+        # SQLite executes nothing that a dead process has announced.
+        late = [entry for entry in witness.sent[before:] if not witness.is_announcement(entry)]
+        self._wait_for_workers(JOB_SECONDS)
+        # A recorded run shows its rows only once, at its end.
+        stores = [*self.rows] if self._observer is None else []
+        stored = [*map(self._show, stores)]
+        self._apply(Kind.RESTART, node)
+        self._logins.clear()
+        self._until(lambda: bool(self.ports(node)), STEPS)
+        ready = self.world.now + WORKERS_SECONDS
+        self._until(lambda: self.world.now >= ready or not self._candidates())
+        self._settle()
+        is_steady = stored == [*map(self._show, stores)]
+        self.world.notices.add(*([] if is_steady else [UNSTEADY_RESTART]))
+        return before + len(late), is_steady
+
+    def _apply(self, fault: Kind, node: str) -> None:
+        """Crash or restart a node."""
+        self.world.offer([External(fault, (node,))])
+        self._step()
+
+    def _stub_calls(self) -> list[list[str]]:
+        """Return the name and the idempotency key of each call that the stub has got in this run."""
+        return json.loads("".join(self.query_database(looks_into(EFFECTS), "calls")) or "[]")  # type: ignore[no-any-return]
 
     def _retry_if_rate_limited(self, run: Callable[[], ServiceRun]) -> ServiceRun:
         """Make a run. If a response has status 429, advance the servers' clocks past the rate limit and
@@ -698,8 +792,14 @@ class ProcessBackend:
             session, setup = self._set_up(scenario, log_in_again=shift > 0)
             results, printed = {}, len(self.service_output())
             heard = self._heard = self._listener or Heard([], [])
+            witness = None
+            if has_fault(scenario):
+                finds_sources = scenario.at_once[0][FAULT] != PROBING
+                witness = self._witness = EffectWitness(self.world, self.deployment, finds_sources)
             for position in order:
                 request = scenario.at_once[position]
+                if witness is not None:
+                    witness.request = position
                 if "job" in request:
                     self._run_jobs(request["job"])
                     results[position] = job_result(request)
@@ -709,7 +809,8 @@ class ProcessBackend:
                 if variant != BACK_TO_BACK:
                     self._run_jobs(QUEUED)
             heard.output.extend(self.service_output()[printed:])
-            self._heard = None
+            self._heard = self._witness = None
+            effects = witness and witness.effects(self._stub_calls)
             queried = frozenset(
                 entry.table for entry in self._accesses_in(heard) if not entry.writes
             )
@@ -717,11 +818,12 @@ class ProcessBackend:
             jobs = {request["job"] for request in scenario.at_once if "job" in request}
             jobs -= {scenario.at_once[position].get("job") for position in order}
             then = self._finish(scenario, session, jobs)
-            return ServiceRun(
+            run = ServiceRun(
                 setup, concurrent, then, read_tables=queried if heard.messages else None
             )
+            return with_effects(run, *effects) if effects else run
         finally:
-            self._heard = None
+            self._heard = self._witness = None
             self._shift_clocks(-shift)
 
     def _at_once(self, scenario: Scenario, switch: Switch, finds_sources: bool) -> ServiceRun:
@@ -812,11 +914,14 @@ class ProcessBackend:
         return pending.result(session, setup_position, self._rules)
 
     def _begin_requests(
-        self, session: HttpSession, requests: Sequence[ServiceRequest]
+        self,
+        session: HttpSession,
+        requests: Sequence[ServiceRequest],
+        clients: Sequence[str] = CLIENTS,
     ) -> list[PendingRequest]:
         """Offer each request to a client of its own."""
         inputs, pending = [], []
-        for client, request in zip(CLIENTS, requests, strict=False):
+        for client, request in zip(clients, requests, strict=False):
             method, path, headers, body = session.build_request(request)
             message = {"method": method, "path": path, "headers": headers, "body": body.decode()}
             service = request.get("service", "")

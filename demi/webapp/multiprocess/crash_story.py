@@ -80,14 +80,24 @@ def tell_crash(trace: Trace, node: str, longer: Trace) -> Trace:
     ]
     detail = violation.detail
     detail = replace(detail, text=f"{detail.text.rstrip('.')}: {story}", rows=(*detail.rows, *rows))
+    footer = replace(trace.footer, violation=replace(violation, detail=detail))
+    return _showing(replace(trace, footer=footer), steps)
+
+
+def begin_with_request(trace: Trace, setup_count: int) -> Trace:
+    """Let the views of a trace show what follows its setup requests."""
+    asks = [n for n, entry in enumerate(trace.entries) if entry.id.startswith("ext:ask(")]
+    return _showing(trace, trace.entries[asks[setup_count] :])
+
+
+def _showing(trace: Trace, steps: Sequence[Entry]) -> Trace:
+    """Let views show the requests, faults, calls and writes among some steps, and none of demi's queries."""
+    assert trace.footer is not None
     shown = [
         entry.id
         for entry in steps
         if entry.is_external or "method" in _fields(entry) or _is_write(entry)
+        if not entry.id.startswith("ext:look(")
     ]
-    footer = replace(
-        trace.footer,
-        violation=replace(violation, detail=detail),
-        extra={**trace.footer.extra, CHOSEN: shown, STORY: shown},
-    )
-    return replace(trace, footer=footer)
+    extra = {**trace.footer.extra, CHOSEN: shown, STORY: shown}
+    return replace(trace, footer=replace(trace.footer, extra=extra))

@@ -5,6 +5,8 @@ It takes one command per line, and ends each reply with the line `DONE`:
     show            print the messages received and the rows of all SQLite files, as one line of JSON
     keep PLACE      save these under a name
     restore PLACE   go back to what was saved
+    lose CALL       lose the response to the next call with this name
+    calls           print the name and idempotency key of each call since the last restore
     notices         print what the stub has answered, and any problems, as one line of JSON
 
 Its arguments are the application's folder and a JSON file with the rules of the stub.
@@ -27,7 +29,7 @@ from typing import Any, TypeVar
 from demi.databases.sqlite_files import connect, read_rows, restore, save, table_names
 from demi.webapp.outside.peers import HttpPeer, SmtpPeer
 from demi.webapp.outside.sqlite_statements import StatementPeer
-from demi.webapp.outside.stub import Stub, StubRule
+from demi.webapp.outside.stub import Call, Stub, StubRule
 
 Result = TypeVar("Result")
 Peer = HttpPeer | SmtpPeer | StatementPeer
@@ -41,11 +43,26 @@ _DATA_FOLDERS = "data", "db", "instance", "var"
 _SKIPPED_FOLDERS = "node_modules", "venv", "__pycache__"
 
 
+class _LosingStub(Stub):
+    """A stub that lists its calls, and can lose the response to one."""
+
+    def __init__(self, rules: list[StubRule]) -> None:
+        super().__init__(rules)
+        self.calls: list[tuple[str, str]] = []
+        self.to_lose = ""
+
+    def before_call(self, call: Call) -> bool:
+        self.calls.append((call.name, call.key))
+        is_lost = call.name == self.to_lose
+        self.to_lose = "" if is_lost else self.to_lose
+        return is_lost
+
+
 class EffectStore:
     """The stub's messages and the application's SQLite files, with their saved copies."""
 
     def __init__(self, folder: Path, rules: list[StubRule]) -> None:
-        self.stub = Stub(rules)
+        self.stub = _LosingStub(rules)
         self._folder = folder
         self._saved: dict[str, tuple[Any, dict[Path, sqlite3.Connection]]] = {}
         self._data_folders: set[Path] = set()
@@ -58,6 +75,11 @@ class EffectStore:
         if command == "notices":
             used = self.stub.default_destinations, self.stub.used_rules, self._problems
             return [*map(sorted, used)]
+        if command == "calls":
+            return self.stub.calls
+        if command == "lose":
+            self.stub.to_lose = place
+            return None
         if command == "keep":
             self._saved[place] = (
                 deepcopy(self.stub.messages),
@@ -67,6 +89,7 @@ class EffectStore:
         if command == "restore":
             messages, copies = self._saved[place]
             self._runs += 1
+            self.stub.calls, self.stub.to_lose = [], ""
             self.stub.begin_again(deepcopy(messages), salt=str(self._runs))
             self._for_each_file(lambda path, live: restore(live, copies.get(path)))
             return None

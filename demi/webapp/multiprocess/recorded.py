@@ -14,6 +14,7 @@ from demi.databases.redis.rows import TABLE as REDIS_KEYS
 from demi.databases.statements import Statement as TableAccess
 from demi.history.operations import INVOKE
 from demi.history.serial import (
+    OTHERS,
     OUTGOING,
     HttpResult,
     Raised,
@@ -29,6 +30,7 @@ from demi.racing.checker import RaceChecker
 from demi.racing.rules import GRADED_RULES
 from demi.webapp.accepted import load_accepted
 from demi.webapp.config import CLIENTS, RULES
+from demi.webapp.faults import check_fault, split_effects, with_effects
 from demi.webapp.multiprocess.task_queues import is_bookkeeping_key
 from demi.webapp.results import describe_request, positions_of, table_results, with_location
 
@@ -111,7 +113,8 @@ class RecordedSerialCheck:
         self._rules = config[RULES]
         self._clues, self._headline = recorded.get("clues", {}), recorded.get("finding", "")
         evidence = recorded.get("gave", {})
-        self._checker = RaceChecker(None, self._rules, load_accepted(Path.cwd()), evidence)
+        self._faulty, self._accepted = recorded.get("faulty"), load_accepted(Path.cwd())
+        self._checker = RaceChecker(None, self._rules, self._accepted, evidence)
         # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
         clocks = [ServiceRun.of(data).clock for runs in evidence.values() for data in runs.values()]
         self._clock = min(filter(None, clocks), default=None)
@@ -139,11 +142,23 @@ class RecordedSerialCheck:
         ]
         run = _with_clues(replace(run, then=(*run.then, *state)), self._clues)
         try:
-            detail = self._checker.verdict(self._scenario, run, self._headline)
+            if self._faulty:
+                detail = self._check_fault(run, *self._faulty)
+            else:
+                detail = self._checker.verdict(self._scenario, run, self._headline)
         except SequentialRunNotRecorded:
             # The replay has left the recorded run, so there is nothing to compare with.
             detail = None
         return (count, moments), detail and replace(detail, nodes=self._clients)
+
+    def _check_fault(self, run: ServiceRun, outline: object, data: Sequence[Any]) -> Detail | None:
+        """Check a run with a fault. A replay cannot observe its effects, so the recorded ones count for as
+        long as it has the recorded outline.
+        """
+        if outline_of(run) != outline:
+            return None
+        run = with_effects(run, split_effects(ServiceRun.of(data))[1])
+        return check_fault(self._checker, self._accepted, self._scenario, run, OTHERS[0])
 
     def _read_responses(
         self, histories: Sequence[Any], moments: Sequence[Sequence[int]]
@@ -185,6 +200,14 @@ class RecordedSerialCheck:
             result(0, index, request) for index, request in enumerate(scenario.then, reads_begin)
         ]
         return ServiceRun(tuple(setup), tuple(concurrent), tuple(reads), clock=self._clock)
+
+
+def outline_of(run: ServiceRun) -> list[object]:
+    """Return the statuses of a run, and the number of rows or messages in each piece of its state."""
+    sizes = {
+        entry.operation: len(entry.body) for entry in run.then if entry.is_state and entry.body
+    }
+    return [[result and result.status for result in run.at_once], sizes]
 
 
 def clues_as_data(run: ServiceRun) -> dict[str, Sequence[object]]:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from demi.core.errors import DemiError, TargetError
 from demi.core.exercise import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSES, REFUSED, Exercise
-from demi.core.invariant import Violation
+from demi.core.invariant import Severity, Violation
 from demi.core.target import Config, Target, configure
 from demi.fuzzer.driver import RecheckResult
 from demi.fuzzer.plan import FuzzPlan, counts
@@ -31,6 +31,7 @@ from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
 from demi.webapp.config import RULES, WITH
+from demi.webapp.faults import has_fault
 from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.addresses import AddressLearner, kinds_in
 from demi.webapp.multiprocess.backend import ProcessBackend
@@ -38,6 +39,7 @@ from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
 from demi.webapp.multiprocess.environment import NO_SERVERS
+from demi.webapp.multiprocess.faults import FaultTrial, recheck_fault
 from demi.webapp.multiprocess.own_invariants import InvariantSearch
 from demi.webapp.multiprocess.racer import ProcessRacer, hangs
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
@@ -97,7 +99,8 @@ class ServiceHunt:
         self._system = ProcessBackend(
             self._deployment, Subject(started, configure(started)), config[RULES]
         )
-        self._racer = ProcessRacer(target, self._config, self._system, load_accepted(Path.cwd()))
+        self._accepted = load_accepted(Path.cwd())
+        self._racer = ProcessRacer(target, self._config, self._system, self._accepted)
         self._checker = self._racer.checker
         self._settled: dict[str, Violation | None] = {}
         """For each fingerprint, what a fresh start showed."""
@@ -112,6 +115,7 @@ class ServiceHunt:
         self._racer.finds_sources &= self._checks_serial
         self._own = InvariantSearch(target, self._config, self._system, self._racer, own)
         self._own_traces: list[Trace] = []
+        self._faults_seen: set[str] = set()
         self._unsteady: set[frozenset[str]] = set()
 
     def __call__(self, span: RunSpan) -> Block:
@@ -193,7 +197,7 @@ class ServiceHunt:
         )
         catalog = read_catalog({**self._config, "api": ""}, document)
         system.snapshot_databases()
-        self._ordering = Ordering(Prober(catalog, system))
+        self._ordering = Ordering(Prober(catalog, system), injects_faults=not self._own.invariants)
         self._funnel = FunnelRecorder(self._ordering)
         notes = [*system.describe_start_problems(), *describe_start(self._ordering, runs_max=0)]
         if not (self._may_add_servers and system.find_missing_servers()):
@@ -247,6 +251,8 @@ class ServiceHunt:
         """Start the system, and search a scenario anew for the violation that it has shown."""
         self._system.start()
         self._system.snapshot_databases()
+        if recorded is not None and has_fault(scenario):
+            return recheck_fault(self._racer, self._accepted, scenario, recorded.detail)
         if recorded is not None and recorded.invariant == RecordedSerialCheck.name:
             return recheck(self._racer, scenario, recorded.detail)
         runs = [run for run, _ in self._interleavings(RaceSearch(self._racer, scenario), scenario)]
@@ -280,6 +286,9 @@ class ServiceHunt:
         for draws in range(DRAWS):
             scenario = ordering.scenario(number, draws)
             try:
+                if has_fault(scenario):
+                    self._try_fault(scenario, number, block)
+                    return False
                 if self._try_scenario(scenario, number, block, draws == DRAWS - 1):
                     return not self._checker.is_unsteady(scenario)
             except DemiError as error:
@@ -291,6 +300,23 @@ class ServiceHunt:
                 block.ends.append(None)
                 break
         return False
+
+    def _try_fault(self, scenario: Scenario, number: int, block: Block) -> None:
+        """Send a request with a fault, and enter in the block what that shows."""
+        plan, steps_before = self._plan, self._system.steps
+        trial = FaultTrial(self._racer, self._accepted, scenario)
+        if (detail := trial.detail) is not None and detail.key not in self._faults_seen:
+            self._faults_seen.add(detail.key)
+            is_proved = detail.severity is Severity.POSSIBLE or detail.severity.fails(plan.strict)
+            trace = trial.record() if is_proved else None
+            violation = trace.violation if trace else Violation(RecordedSerialCheck.name, detail, 0)
+            if is_proved and trace is None:
+                self._system.world.notices.add(f"{detail.key} did not recur after a fresh start")
+            elif violation is not None:
+                found = FoundRun(number, 0, violation, len(trace or ()), trace)
+                add_violation(block, plan, found, wanted=counts(plan, violation))
+        block.sizes.append(self._system.steps - steps_before)
+        block.ends.append(ExitReason.VIOLATION if detail else ExitReason.STRATEGY)
 
     def _try_scenario(self, scenario: Scenario, number: int, block: Block, last: bool) -> bool:
         """Run a scenario in every order with one switch, and enter its violations in the block.

@@ -61,7 +61,7 @@ class Witness:
             return
         self._owners[lane.begin] = self._owner
         if message is not None and (access := _describe(message)):
-            frames = _in_project(point for site in sites for point in site.stack)
+            frames = in_project(point for site in sites for point in site.stack)
             statement = Statement(self._owner, access.text, frames, described=access)
             if receiver in self._deployment.databases:
                 self._statements.append(statement)
@@ -84,7 +84,7 @@ class Witness:
             result = run.at_once[position]
             for text, stack in printed_exceptions(lines) if result and result.is_error else ():
                 points = (point._replace(path=self._copied(node, point.path)) for point in stack)
-                errors[position] = Raised(text, _in_project(points))
+                errors[position] = Raised(text, in_project(points))
         return replace(run, statements=tuple(self._statements), errors=errors, is_inferred=True)
 
     def _copied(self, node: str, path: str) -> str:
@@ -103,6 +103,6 @@ def _describe(message: Mapping[str, object]) -> TableAccess | None:
     return parse_sql(sql) if isinstance(sql, str) and parse_sql(sql).tables else None
 
 
-def _in_project(stack: Iterable[CodePoint]) -> tuple[str, ...]:
+def in_project(stack: Iterable[CodePoint]) -> tuple[str, ...]:
     """Return the frames of the project's own code, under the names of its original files."""
     return own_frames(point._replace(path=original_of(point.path)) for point in stack)

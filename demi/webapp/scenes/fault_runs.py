@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -11,14 +10,12 @@ from typing import Protocol
 from demi.core.invariant import Detail
 from demi.databases.statements import ANY_TABLE
 from demi.history.serial import PLAIN, Order
-from demi.racing.faults import Attempts, Effect, EffectKind, Fault, FaultChecker
+from demi.racing.faults import Attempts, Effect, Fault, FaultChecker, commit_of
 from demi.webapp.scenes.execution import Breakpoint, Execution, Mark, RunRecord
 from demi.webapp.scenes.messages import Request
 from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.world import REQUEST_NODES
-
-_PUBLISHES = re.compile(r"\b([LR]PUSH|XADD) [^;]+")
 
 
 @dataclass(frozen=True)
@@ -122,12 +119,4 @@ def effects_in(record: RunRecord) -> Iterator[tuple[Effect, Access | Mark]]:
         if is_open:
             written[entry.link] = tables
         elif tables and statement.verb != "ROLLBACK":
-            published = _PUBLISHES.search(statement.text)
-            kind = EffectKind.JOB if published else EffectKind.COMMIT
-            name = (
-                f"COMMIT of {', '.join(sorted(tables)[:3])}"
-                if statement.ends_transaction
-                else statement.label
-            )
-            name = published[0] if published else name
-            yield Effect(kind, name, frames, entry.request, tables=frozenset(tables)), entry
+            yield commit_of(statement, tables)._replace(frames=frames, request=entry.request), entry

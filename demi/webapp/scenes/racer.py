@@ -16,6 +16,7 @@ from demi.core.invariant import Severity
 from demi.databases.model import SceneError
 from demi.history.report_rows import REQUEST
 from demi.history.serial import OTHERS
+from demi.racing.anomaly import Grade
 from demi.racing.checker import INVARIANT
 from demi.racing.confirm import confirm
 from demi.racing.excuses import is_session_table
@@ -460,9 +461,13 @@ class Racer:
         serious = [
             entry for entry in suspects if entry.finding.detail.severity is not Severity.NOTE
         ]
+        first_of_kind: dict[object, Suspect] = {}
         # A page that shows half of another request's work is too common even for a note.
         for suspect in (serious or suspects) if pair.partner.donor.observed.writes else serious:
-            if not any(suspect is other for other in known):
+            first = first_of_kind.setdefault(_kind_of(suspect), suspect)
+            if first is not suspect:
+                self._skip(f"{suspect.finding.headline} has the cause of {first.finding.headline}")
+            elif not any(suspect is other for other in known):
                 self._report_race(backend, pair, suspect)
 
     def _renew(self, pair: Pair) -> Pair:
@@ -507,6 +512,17 @@ def _without_requests(trace: Trace) -> Trace:
     rows = tuple(row for row in violation.detail.rows if row[0] != REQUEST)
     violation = replace(violation, detail=replace(violation.detail, rows=rows))
     return replace(trace, footer=replace(trace.footer, violation=violation))
+
+
+def _kind_of(suspect: Suspect) -> object:
+    """Return what the suspects of one pair share if they are one defect.
+
+    A row that vanishes makes each later query of it raise the same exception, on a line of its own.
+    """
+    finding = suspect.finding
+    is_error = finding.detail.rank == Grade.ERROR and finding.tables
+    place = (*finding.tables,) if is_error else finding.headline
+    return finding.headline.partition(" in ")[0], place, finding.detail.severity
 
 
 def _statuses(record: RunRecord) -> list[int]:

@@ -10,6 +10,7 @@ from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
 from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
 from demi.engine.races import exercise_of
 from demi.webapp.scenes import replay
+from demi.webapp.scenes.capture.call_sites import is_project_file
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import is_local
 from demi.webapp.scenes.messages import SceneReport, Skip
@@ -84,3 +85,8 @@ def test_when_a_session_without_a_finding_is_inconclusive(report, gap):
         SceneReport(requests=2, database_requests=2, writing={"POST /a"}, **report)
     )
     assert (record.inconclusive and record.inconclusive.gap) == gap
+
+
+def test_a_frame_of_cython_is_not_the_applications():
+    assert not is_project_file("psycopg_binary/_psycopg/waiting.pyx", ".")
+    assert is_project_file("shop/views.py", ".")

@@ -1,0 +1,147 @@
+"""Crashes and lost responses in `demi fuzz app:app`, which need no invariant."""
+
+from __future__ import annotations
+
+import pytest
+
+from demi.render.outline import outline
+from demi.trace.codec import load
+
+from .conftest import findings
+
+pytestmark = pytest.mark.slow
+
+BANK = """
+import sqlite3
+from fastapi import FastAPI
+app = FastAPI()
+db = sqlite3.connect("bank.db", isolation_level=None)
+db.execute("CREATE TABLE IF NOT EXISTS account (id INTEGER PRIMARY KEY, balance)")
+db.execute("INSERT OR IGNORE INTO account VALUES (1, 100), (2, 0)")
+
+@app.post("/transfer")
+def transfer():
+    db = sqlite3.connect("bank.db", isolation_level=None)
+    try:
+        db.execute("UPDATE account SET balance = balance - 10 WHERE id = 1")
+        db.execute("UPDATE account SET balance = balance + 10 WHERE id = 2")
+    except Exception:
+        db.execute("UPDATE account SET balance = balance + 10 WHERE id = 1")
+    db.close()
+    return {}
+"""
+STORY = "crashed after UPDATE account at app.py:13, before UPDATE account at app.py:14"
+
+
+def in_one_transaction(source):
+    begun = source.replace("    try:", '    db.execute("BEGIN IMMEDIATE")\n    try:')
+    return begun.replace("    db.close()", "    db.commit()\n    db.close()")
+
+
+def headlines(done):
+    return [(line["severity"], line["group"].rpartition(":")[0]) for line in findings(done)]
+
+
+def only_trace(project):
+    (path,) = project.folder.glob("traces/*.jsonl*")
+    return path, load(path)
+
+
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize("definition", ["def", "async def"])
+def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(project, definition):
+    source = BANK.replace("def transfer", f"{definition} transfer")
+    project.use_source(source)
+    done = project.fuzz("-n", 30)
+    assert headlines(done) == [("possible", "Serial/half done: table account in transfer")], (
+        done.text
+    )
+    path, trace = only_trace(project)
+    assert done.code == 0 and STORY in trace.violation.detail.text
+    assert "ext:crash(api)#1" in [entry.id for entry in trace.entries]
+    assert "POSSIBLE" in project("replay", path).text
+    assert "still" in project("again", 1).text
+    project.use_source(in_one_transaction(source))
+    assert "gone" in project("again", 1).text
+
+
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize(
+    "edit", [("OR IGNORE", "OR REPLACE"), (" IF NOT EXISTS", "")], ids=["reseeds", "fails"]
+)
+def test_a_restart_that_spoils_the_run_is_named_and_is_no_finding(project, edit):
+    project.use_source(BANK.replace(*edit))
+    done = project.fuzz("-n", 30, "--strict")
+    assert (done.code, findings(done)) == (0, []), done.text
+    assert "No crash was checked" in done.text
+
+
+def test_a_transaction_that_a_crash_leaves_open_is_rolled_back(project):
+    call = 'urllib.request.urlopen("https://pay.example/charges", b"{}")'
+    source = in_one_transaction(BANK).replace("import sqlite3", "import sqlite3, urllib.request")
+    source = source.replace("    try:", f"    try:\n        {call}")
+    project.use_source(source.replace("except Exception", "except OSError"))
+    done = project.fuzz("-n", 30)
+    assert headlines(done) == [
+        ("possible", "Serial/sent twice: POST pay.example/charges in transfer")
+    ]
+    assert "before COMMIT of account" in only_trace(project)[1].violation.detail.text
+
+
+SHOP = """
+import urllib.request
+import redis
+from flask import Flask
+app, store = Flask(__name__), redis.Redis.from_url("redis://localhost")
+
+@app.post("/orders")
+def order():
+    if not store.set("order", "paid", nx=True):
+        return {}, 409
+    store.rpush("jobs", "ship")
+    return {}
+"""
+CHARGE = """
+    charge = urllib.request.Request("https://pay.example/charges", b"{}", HEADERS)
+    for _ in range(3):
+        try:
+            return {"size": len(urllib.request.urlopen(charge).read())}
+        except OSError:
+            continue
+"""
+
+
+@pytest.mark.needs("ptrace", "redis")
+def test_as_processes_a_crash_loses_a_job(project):
+    project.use_source(SHOP)
+    done = project.fuzz()
+    assert headlines(done) == [("possible", "Serial/never sent: RPUSH jobs in order")], done.text
+    path, trace = only_trace(project)
+    story = "crashed after SET order at app.py:9, before RPUSH jobs at app.py:11"
+    assert story in trace.violation.detail.text
+    shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
+    assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 12
+    assert "POSSIBLE" in project("replay", path).text
+
+
+@pytest.mark.sweep
+@pytest.mark.needs("ptrace", "redis")
+def test_as_processes_a_lost_response_needs_a_stable_key(project):
+    source = SHOP.partition("    if not")[0] + "    store.ping()" + CHARGE
+    project.use_source(source.replace("HEADERS", "{}"))
+    done = project.fuzz()
+    assert headlines(done) == [("possible", "Serial/sent twice: POST pay.example/charges in order")]
+    assert "still" in project("again", 1).text
+    project.use_source(source.replace("HEADERS", '{"Idempotency-Key": "order-1"}'))
+    assert "gone" in project("again", 1).text
+
+
+@pytest.mark.sweep
+@pytest.mark.needs("ptrace", "redis")
+def test_as_processes_a_crash_comes_between_two_statements_of_sqlite(project):
+    project.use_source(BANK)
+    done = project.fuzz("--with", "redis")
+    assert headlines(done) == [("possible", "Serial/half done: table bank.account in transfer")], (
+        done.text
+    )
+    assert STORY in only_trace(project)[1].violation.detail.text
