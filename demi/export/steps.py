@@ -183,7 +183,7 @@ def violation_line(trace: Trace) -> str:
     found = trace.violation
     if found is None:
         return ""
-    return f"VIOLATED {safe(found.group)}: {safe(found.detail.text, scan=2000)}"
+    return f"{found.severity.label} {safe(found.group)}: {safe(found.detail.text, scan=2000)}"
 
 
 def title(source: Source) -> str:

@@ -284,7 +284,8 @@ class Painter:
             if node in self.lanes:
                 words = "  ".join(mentioned_values(found, fold.node(node), self.plain))
                 self._mark(strip, node, self.glyphs.involved, words, "bad")
-        self._paint_side_texts(strip, [(f"VIOLATED {safe(found.group, self.plain)}", "bad")])
+        verdict = f"{found.severity.label} {safe(found.group, self.plain)}"
+        self._paint_side_texts(strip, [(verdict, "bad")])
         return strip.row(self.bad_step)
 
     # ---- lanes

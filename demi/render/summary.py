@@ -143,10 +143,13 @@ def ending(
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)
     rows = () if cause_lines(trace, plain) else violation.detail.rows  # else the heading has them
     other = f"before minimizing: {before}".split(" ") if before else []
+    condition = safe(violation.detail.condition, plain, VERDICT_MAX)
+    assumed = f"only if {condition}".split(" ") if condition else []
     return [
         Row(""),
         *_wrap_parts([_verdict(trace, plain)], "", cells, glyphs, "bad"),
         *_wrap_parts(words, " ", cells, glyphs, "", INDENT),
+        *_wrap_parts(assumed, " ", cells, glyphs, "", INDENT),
         *_wrap_parts(other, " ", cells, glyphs, "dim", INDENT),
         *[styled_row(INDENT + safe(row, plain), "") for row in as_columns(rows, cells - 2)],
         *drawing_rows(trace, cells, glyphs, plain, INDENT),
@@ -163,7 +166,7 @@ def _verdict(trace: Trace, plain: bool) -> str:
     violation = trace.violation
     assert violation is not None
     where = f"at step {violation.step + 1}" if len(trace) else "while starting"
-    return f"VIOLATED {safe(violation.group, plain)} {where}"
+    return f"{violation.severity.label} {safe(violation.group, plain)} {where}"
 
 
 def _pluralize(count: int, singular: str, many: str = "") -> str:

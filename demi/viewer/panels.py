@@ -168,6 +168,8 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     if found is None:
         return None
     lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad"), *model.cause_lines()]
+    if found.detail.condition:
+        lines.insert(1, (f"only if {safe(found.detail.condition, plain, TEXT_MAX)}", ""))
     before = original_text(source.header, found)
     if before:
         lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
@@ -177,7 +179,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
             told = describe_node_history(found, node, seen, model.facts.read_step, plain)
             lines += [(line, "") for line in told]
     where = f"step {model.violating_step}" if model.violating_step else "while starting"
-    return Section(f"VIOLATED {safe(found.group, plain)} {where}", tuple(lines))
+    return Section(f"{found.severity.label} {safe(found.group, plain)} {where}", tuple(lines))
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:
