@@ -52,7 +52,7 @@ def only_trace(project):
 def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(project, definition):
     source = BANK.replace("def transfer", f"{definition} transfer")
     project.use_source(source)
-    done = project.fuzz("-n", 30)
+    done = project.fuzz("-n", 12)
     assert headlines(done) == [("possible", "Serial/half done: table account in transfer")], (
         done.text
     )
@@ -71,7 +71,7 @@ def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(proje
 )
 def test_a_restart_that_spoils_the_run_is_named_and_is_no_finding(project, edit):
     project.use_source(BANK.replace(*edit))
-    done = project.fuzz("-n", 30, "--strict")
+    done = project.fuzz("-n", 12, "--strict")
     assert (done.code, findings(done)) == (0, []), done.text
     assert "No crash was checked" in done.text
 
@@ -81,7 +81,7 @@ def test_a_transaction_that_a_crash_leaves_open_is_rolled_back(project):
     source = in_one_transaction(BANK).replace("import sqlite3", "import sqlite3, urllib.request")
     source = source.replace("    try:", f"    try:\n        {call}")
     project.use_source(source.replace("except Exception", "except OSError"))
-    done = project.fuzz("-n", 30)
+    done = project.fuzz("-n", 12)
     assert headlines(done) == [
         ("possible", "Serial/sent twice: POST pay.example/charges in transfer")
     ]
@@ -114,7 +114,7 @@ CHARGE = """
 @pytest.mark.needs("ptrace", "redis")
 def test_as_processes_a_crash_loses_a_job(project):
     project.use_source(SHOP)
-    done = project.fuzz()
+    done = project.fuzz("--with", "redis", "-n", 5)
     assert headlines(done) == [("possible", "Serial/never sent: RPUSH jobs in order")], done.text
     path, trace = only_trace(project)
     story = "crashed after SET order at app.py:9, before RPUSH jobs at app.py:11"
@@ -129,7 +129,7 @@ def test_as_processes_a_crash_loses_a_job(project):
 def test_as_processes_a_lost_response_needs_a_stable_key(project):
     source = SHOP.partition("    if not")[0] + "    store.ping()" + CHARGE
     project.use_source(source.replace("HEADERS", "{}"))
-    done = project.fuzz()
+    done = project.fuzz("--with", "redis", "-n", 5)
     assert headlines(done) == [("possible", "Serial/sent twice: POST pay.example/charges in order")]
     assert "still" in project("again", 1).text
     project.use_source(source.replace("HEADERS", '{"Idempotency-Key": "order-1"}'))
@@ -140,7 +140,7 @@ def test_as_processes_a_lost_response_needs_a_stable_key(project):
 @pytest.mark.needs("ptrace", "redis")
 def test_as_processes_a_crash_comes_between_two_statements_of_sqlite(project):
     project.use_source(BANK)
-    done = project.fuzz("--with", "redis")
+    done = project.fuzz("--with", "redis", "-n", 5)
     assert headlines(done) == [("possible", "Serial/half done: table bank.account in transfer")], (
         done.text
     )

@@ -311,6 +311,9 @@ class Racer:
                 if not _succeeds(record, index):
                     status = record.responses[index].status
                     raise SceneError(f"client {index + 1} then got status {status} and no write")
+                # A form that sends its client back to an earlier step redirects too.
+                if missing := _updated(own.sequential((0, 1))) - record.writes_of(index):
+                    raise SceneError(f"client {index + 1} then did not write {min(missing)}")
         except SceneError as error:
             if isinstance(error, StaleWorkerError) or not kinds[1:]:
                 raise
