@@ -22,6 +22,8 @@ from demi.core.events import FIRST_EXTERNAL, Event
 
 CRASH = "crash"
 """The name of the built-in invariant that no handler raises."""
+AVAILABLE = "available"
+"""The obligation of a ready-made workload that every server serves again after the faults."""
 SCRIPTS_END = "scripts_end"
 """The name of the built-in obligation that each `demi.script` ends."""
 HANG = "hang"

@@ -44,7 +44,7 @@ from demi.render.client_story import describe_message, disturbances, is_client_f
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.stale_reads import RaceFinder
-from demi.render.value_story import has_value_story
+from demi.render.value_story import has_value_story, summarize_story
 from demi.trace.locations import Location, SourceFiles, SourceLine, locations_in
 from demi.trace.model import Entry, Trace
 
@@ -113,6 +113,7 @@ def find_cause(trace: Trace) -> Cause:
     if statements := racing_statements(trace):
         return Cause(listed_pattern(violation), statements)
     race = _race_in_messages(trace, violation)
+    story = [Site(f"step {step}: {text}", (), step=step) for step, text in summarize_story(trace)]
     # Where threads sleep long after a value was lost says nothing about the loss.
     unfinished = [] if has_value_story(trace) else locations_in(trace.footer.extra)
     # demi's own clients keep asking whatever happens, so where they wait explains nothing either.
@@ -120,13 +121,14 @@ def find_cause(trace: Trace) -> Cause:
         location
         for location in unfinished
         if all(frame.file != WORKLOAD_FILE for frame in location.frames)
+        and (not story or location.node in violation.detail.nodes)
     ]
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
     waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
     waits = waits[: SITES_MAX // 2] if is_client_failure(violation) else waits
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]
     steps = sorted(
-        [*steps, *race.sites, *_client_sites(trace, violation)], key=lambda site: site.step
+        [*steps, *race.sites, *story, *_client_sites(trace, violation)], key=lambda site: site.step
     )
     pattern = race.pattern
     if sum(location.count for location in cycle) > 1:

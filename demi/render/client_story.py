@@ -58,7 +58,7 @@ def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Itera
     unanswered, unsent = 0, list[str]()
     for step, entry in enumerate(entries, 1):
         name = entry.name
-        if entry.is_external and (sentence := _describe(entries, step)):
+        if entry.is_external and (sentence := describe_fault(entries, step)):
             yield Disturbance(step, sentence, unanswered, "" if unanswered else "".join(unsent[:1]))
         elif name.kind == Kind.DELIVER and name.node in clients:
             unanswered = 0  # The client has got an answer, or has learned that none will come.
@@ -78,7 +78,7 @@ def describe_message(message: str) -> str:
     return f"{_label_of(message)} to {message.partition(':')[0].partition('>')[2]}"
 
 
-def _describe(entries: Sequence[Entry], step: int) -> str:
+def describe_fault(entries: Sequence[Entry], step: int) -> str:
     """Return the fault of a step in a sentence, or "" if the step is no fault."""
     entry = entries[step - 1]
     name, arguments = entry.name, entry.msg if isinstance(entry.msg, dict) else {}
@@ -91,7 +91,7 @@ def _describe(entries: Sequence[Entry], step: int) -> str:
     sentence = template.format(*name.nodes, seconds=seconds)
     for later, other in enumerate(entries[step:] if sentence and entry.group else (), step + 1):
         is_repair = other.name.kind in _REPAIRS or other.name.label in ("resume", "disk_works")
-        if other.group == entry.group and is_repair:
+        if other.group == entry.group and is_repair and {*other.name.nodes} == {*name.nodes}:
             verb = ", and restarts in" if other.name.kind == Kind.RESTART else " until"
             return f"{sentence}{verb} step {later}"
     return sentence

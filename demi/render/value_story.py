@@ -7,6 +7,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from demi.core.events import Kind
+from demi.core.invariant import AVAILABLE
+from demi.render.client_story import describe_fault
 from demi.trace.model import Entry, Trace
 
 CITED_CHARACTERS_MIN = 6
@@ -14,6 +16,10 @@ CITED_CHARACTERS_MIN = 6
 LINES_PER_NODE = 2
 """For the writer of a value, those are the request and its acknowledgement."""
 NUMBERS = re.compile(r"\w*\d\w*")
+FAULTS_MAX, ELECTIONS_MAX = 8, 5
+_LEADER = r"\b(?:leader|primary|master)\b"
+_ELECTION = re.compile(rf"(?i)\b(?:new|became|becoming|elected|entering)\b.{{0,40}}{_LEADER}")
+_LOG_PREFIX = re.compile(r"^.*\[[A-Z]{3,5}\]:? +")
 
 
 def cited_values(trace: Trace) -> set[str]:
@@ -59,6 +65,64 @@ def follow_values(trace: Trace) -> Iterator[tuple[int, str]]:
             if lines[name.node] < LINES_PER_NODE and any(value in line for value in cited):
                 lines[name.node] += 1
                 yield step, f"{name.node}: {line}"
+
+
+def summarize_story(trace: Trace) -> list[tuple[int, str]]:
+    """Return the steps that explain a lost write, a stale read or an outage, each with one sentence.
+
+    Those are the faults, the acknowledgement of each cited value, its arrival at each server, and the
+    changes of leader. The list is empty for any other violation.
+    """
+    violation, entries = trace.violation, trace.entries
+    is_outage = violation is not None and violation.invariant == AVAILABLE and violation.detail.rows
+    if not (is_outage or has_value_story(trace)):
+        return []
+    steps = (step for step, entry in enumerate(entries, 1) if _is_fault(entry))
+    faults = [(step, text) for step in steps if (text := describe_fault(entries, step))]
+    if (earlier := len(faults) - FAULTS_MAX) > 1:
+        faults[:earlier] = [(faults[0][0], f"{earlier} faults that are not listed here begin")]
+    elections = _find_elections(trace, faults[0][0]) if faults else []
+    return sorted([*faults, *_trace_values(trace), *elections[-ELECTIONS_MAX:]])
+
+
+def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
+    """Yield the outcome of the write of each cited value, and its first arrival at each server."""
+    writer = find_writer(trace)
+    readers = trace.violation.detail.nodes if trace.violation else ()
+    for value in sorted(cited_values(trace)):
+        logged, reached, is_relayed = 0, set[str](), False
+        for step, entry in enumerate(trace, 1):
+            name = entry.name
+            is_delivery = name.kind == Kind.DELIVER and not entry.fell and name.node != writer
+            if is_delivery and name.node not in reached and value in str(entry.msg):
+                reached |= {name.node, name.peer}
+                if name.peer != writer:
+                    is_relayed = True
+                    yield (
+                        step,
+                        f"{value} first reaches {name.node}, in {name.label} from {name.peer}",
+                    )
+            for line in entry.log if name.node == writer else ():
+                logged += value in line
+                if value in line and logged == LINES_PER_NODE:
+                    yield step, f"the client logs: {line}"
+        # Where no server is seen to pass it on, the protocol encodes values, and absence means nothing.
+        if is_relayed and (missed := [node for node in readers if node not in reached]):
+            yield len(trace), f"no message has visibly carried {value} to {' or '.join(missed)}"
+
+
+def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:
+    """Return the changes of leader from a step on, by the nodes' observed state or else by their logs."""
+    observed, logged, previous = [], [], ""
+    for step, entry in enumerate(trace.entries[first_step:], first_step + 1):
+        node = entry.name.node
+        if role := re.search(f"(?i){_LEADER}", str(entry.delta.get("role", ""))):
+            observed.append((step, f"{node} becomes {role[0].lower()}"))
+        for line in filter(_ELECTION.search, entry.log):
+            if (text := _LOG_PREFIX.sub("", line)) != previous:  # Each follower may repeat it.
+                logged.append((step, f"{node} logs: {text}"))
+            previous = text
+    return observed or logged
 
 
 def _is_fault(entry: Entry) -> bool:

@@ -76,7 +76,10 @@ def test_a_loss_is_reduced_to_one_crash_and_its_story_is_shown():
     shown = [line for lines in outline(trace).notes.values() for line in lines]
     assert any(line.endswith(f"add({value}) ok") for line in shown)
     assert any(line.endswith(f"carries {value}") for line in shown)
-    assert not find_cause(trace).sites
+    told = [site.what.partition(": ")[2] for site in find_cause(trace).sites]
+    assert any(line.startswith("n1 crashes, and restarts in step") for line in told)
+    assert any(line.endswith(f"add({value}) ok") for line in told)
+    assert not any(site.frames for site in find_cause(trace).sites)
 
 
 @pytest.mark.slow

@@ -1,0 +1,47 @@
+"""The cause of a lost write is the story of its value."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from demi.core.invariant import Detail
+from demi.render.value_story import summarize_story
+from demi.trace.codec import load
+from demi.trace.model import Entry
+
+RECORDED = Path(__file__).parents[2] / "traces" / "processes" / "etcd.min.jsonl.gz"
+
+
+def story(*entries):
+    trace = load(RECORDED)
+    detail = Detail(("n3",), "n3 lacks 700001", "lost", rows=(("last read", "n3 read()", "lacks"),))
+    footer = replace(trace.footer, violation=replace(trace.violation, detail=detail))
+    return summarize_story(replace(trace, entries=entries, footer=footer))
+
+
+def test_faults_arrivals_and_elections_are_told_in_order():
+    assert story(
+        Entry("c1!clock#1", log=("n1 add(700001) begins",)),
+        Entry("ext:cut(n1,n2)#1", group="fault#1"),
+        Entry("ext:cut(n1,n3)#1", group="fault#1"),
+        Entry("ext:heal(n1,n2)#1", group="fault#1"),
+        Entry("n1>n2:append#1", msg={"value": 700001}),
+        Entry("n2>n1:ack#1", msg={"value": 700001}),
+        Entry("n1>c1:ok#1", log=("n1 add(700001) ok",)),
+        Entry("ext:heal(n1,n3)#1", group="fault#1"),
+        Entry("n3!clock#1", log=("12:00:01 [INF] n3 became leader",)),
+    ) == [
+        (2, "the link between n1 and n2 is cut until step 4"),
+        (3, "the link between n1 and n3 is cut until step 8"),
+        (5, "700001 first reaches n2, in append from n1"),
+        (7, "the client logs: n1 add(700001) ok"),
+        (9, "n3 logs: n3 became leader"),
+        (9, "no message has visibly carried 700001 to n3"),
+    ]
+
+
+def test_nothing_is_claimed_about_messages_that_encode_the_value():
+    assert story(
+        Entry("c1!clock#1", log=("n1 add(700001) begins",)),
+        Entry("n1>n3:append#1", msg={"value": "NzAwMDAx"}),
+        Entry("n1>c1:ok#1", log=("n1 add(700001) ok",)),
+    ) == [(3, "the client logs: n1 add(700001) ok")]
