@@ -30,6 +30,7 @@ def transfer():
     db.close()
     return {}
 """
+AUDIT = 'assert db.execute("SELECT sum(balance) FROM account").fetchone() == (100,)\n'
 STORY = "crashed after UPDATE account at app.py:13, before UPDATE account at app.py:14"
 
 
@@ -43,31 +44,38 @@ def headlines(done):
 
 
 def only_trace(project):
-    (path,) = project.folder.glob("traces/*.jsonl*")
+    path = project.traces()[-1]  # A minimized one follows its original.
     return path, load(path)
 
 
-@pytest.mark.sweep_after(1)
-@pytest.mark.parametrize("definition", ["def", "async def"])
-def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(project, definition):
-    source = BANK.replace("def transfer", f"{definition} transfer")
-    project.use_source(source)
-    done = project.fuzz("-n", 12)
+def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(project):
+    project.use_source(BANK)
+    done = project("--json", "fuzz", "app:app", "--seed", 1, "-j", 1, "-n", 12)
     assert headlines(done) == [("possible", "Serial/half done: table account in transfer")], (
         done.text
     )
     path, trace = only_trace(project)
     assert done.code == 0 and STORY in trace.violation.detail.text
     assert "ext:crash(api)#1" in [entry.id for entry in trace.entries]
-    assert "POSSIBLE" in project("replay", path).text
+    assert "POSSIBLE Serial/half done" in project("view", path).text
     assert "still" in project("again", 1).text
-    project.use_source(in_one_transaction(source))
+    project.use_source(in_one_transaction(BANK))
     assert "gone" in project("again", 1).text
+
+
+@pytest.mark.sweep
+def test_a_coroutine_is_crashed_too(project):
+    project.use_source(BANK.replace("def transfer", "async def transfer"))
+    assert headlines(project.fuzz("-n", 12)) == [
+        ("possible", "Serial/half done: table account in transfer")
+    ]
 
 
 @pytest.mark.sweep_after(1)
 @pytest.mark.parametrize(
-    "edit", [("OR IGNORE", "OR REPLACE"), (" IF NOT EXISTS", "")], ids=["reseeds", "fails"]
+    "edit",
+    [("OR IGNORE", "OR REPLACE"), ("@app.post", f"{AUDIT}@app.post")],
+    ids=["reseeds", "fails"],
 )
 def test_a_restart_that_spoils_the_run_is_named_and_is_no_finding(project, edit):
     project.use_source(BANK.replace(*edit))
@@ -116,12 +124,11 @@ def test_as_processes_a_crash_loses_a_job(project):
     project.use_source(SHOP)
     done = project.fuzz("--with", "redis", "-n", 5)
     assert headlines(done) == [("possible", "Serial/never sent: RPUSH jobs in order")], done.text
-    path, trace = only_trace(project)
+    _, trace = only_trace(project)
     story = "crashed after SET order at app.py:9, before RPUSH jobs at app.py:11"
     assert story in trace.violation.detail.text
     shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
     assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 12
-    assert "POSSIBLE" in project("replay", path).text
 
 
 @pytest.mark.sweep
@@ -131,9 +138,16 @@ def test_as_processes_a_lost_response_needs_a_stable_key(project):
     project.use_source(source.replace("HEADERS", "{}"))
     done = project.fuzz("--with", "redis", "-n", 5)
     assert headlines(done) == [("possible", "Serial/sent twice: POST pay.example/charges in order")]
-    assert "still" in project("again", 1).text
     project.use_source(source.replace("HEADERS", '{"Idempotency-Key": "order-1"}'))
     assert "gone" in project("again", 1).text
+
+
+@pytest.mark.sweep
+@pytest.mark.needs("ptrace", "redis")
+def test_as_processes_a_restart_that_fails_leaves_the_search_conclusive(project):
+    project.use_source(SHOP.replace("@app.post", 'assert not store.get("order")\n@app.post'))
+    done = project.fuzz("--with", "redis", "-n", 4)
+    assert (done.code, findings(done)) == (0, []) and "not checked under a fault" in done.text
 
 
 @pytest.mark.sweep

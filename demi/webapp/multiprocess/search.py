@@ -304,7 +304,18 @@ class ServiceHunt:
     def _try_fault(self, scenario: Scenario, number: int, block: Block) -> None:
         """Send a request with a fault, and enter in the block what that shows."""
         plan, steps_before = self._plan, self._system.steps
-        trial = FaultTrial(self._racer, self._accepted, scenario)
+        try:
+            trial = FaultTrial(self._racer, self._accepted, scenario)
+        except TargetError as error:
+            # The user has not asked for the fault, so the search stays conclusive without it.
+            operation = scenario.at_once[0]["operation"]
+            self._system.world.notices.add(
+                f"{operation} was not checked under a fault: {error.what}"
+            )
+            self._system.restart()
+            block.sizes.append(0)
+            block.ends.append(ExitReason.STRATEGY)
+            return
         if (detail := trial.detail) is not None and detail.key not in self._faults_seen:
             self._faults_seen.add(detail.key)
             is_proved = detail.severity is Severity.POSSIBLE or detail.severity.fails(plan.strict)
