@@ -352,18 +352,22 @@ def processes_in(
     black_box: bool = False,
     one_machine: bool = False,
     sources: Sequence[Path] = (),
+    has_steady_client: bool = False,
 ) -> TargetBuilder:
     """Begin a target whose nodes are operating system processes, resolving the files in their commands
     against `folder`. `sources` lists further files that may contain Antithesis SDK assertions.
     """
     check_formats(framing)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
-    return _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+    builder = _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+    builder.has_steady_client = has_steady_client
+    return builder
 
 
 _CRASHES = ("crash", "crash_stop", "power_loss", "torn_write")
 CLUSTER_SIZE = 3
 EPISODE_STEPS = 3000
+WORKLOAD_EPISODES = 3
 
 
 class _ProcessBuilder(TargetBuilder):
@@ -372,6 +376,7 @@ class _ProcessBuilder(TargetBuilder):
     """
 
     _adapter: _Processes
+    has_steady_client = False
 
     def fault(self, word: str, *nodes: str, weight: float = 1.0) -> None:
         """Like `TargetBuilder.fault`, but a script crashes only if it is named: few can run twice."""
@@ -404,6 +409,10 @@ class _ProcessBuilder(TargetBuilder):
                 profile = replace(profile, strategy=EPISODES)
         if profile.strategy == EPISODES and profile.has_default_steps:
             profile = replace(profile, steps=EPISODE_STEPS)
+            if self.has_steady_client:
+                # Its traffic and the recovery that it demands fill most of those steps with one episode,
+                # but many losses need a second one on a cluster that the first has weakened.
+                profile = replace(profile, steps=2 * EPISODE_STEPS, max_episodes=WORKLOAD_EPISODES)
         if self._adapter.announces_setup({**self._settings, **config}):
             wait = Wait(condition=SETUP_COMPLETE, seconds=MAX_SETUP_SECONDS)
             profile = replace(profile, prefix=(wait, *profile.prefix))

@@ -221,7 +221,8 @@ def layout(line: Line, colored: bool = False) -> list[str]:
     if line.painted and colored:
         return [line.painted]
     text = visible(line.text)
-    head = visible(line.head).ljust(line.room)
+    head = visible(line.head)
+    head = f"{head} " if 0 < line.room < len(head) else head.ljust(line.room)
     rows = [text]
     if line.wrap:
         rows = textwrap.wrap(

@@ -186,6 +186,8 @@ class Profile:
     """The nodes that run a well-known server, whose code is suspected less than the user's."""
     has_own_programs: bool = False
     """Some node runs a program of its own beside those."""
+    max_episodes: int = 0
+    """The most episodes of a run, or 0 for as many as the steps allow."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -18,7 +18,7 @@ import re
 from collections import Counter
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import count, islice
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, number
 from demi.core.exercise import ANY_INPUT
@@ -130,11 +130,12 @@ class Episodes:
             yield from self._enter_work()
         else:
             yield from self._recover()
-        while profile.choices:
+        for episode in count(1) if profile.choices else ():
             steps_before, busiest = self._session.steps, self._senders.busiest(self._world.names)
             yield from self._act(self._episodes.draw_episode(busiest))
             yield from self._recover()
-            if not steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps:
+            has_room = steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps
+            if not has_room or episode == profile.max_episodes:
                 break
         if profile.postfix:
             yield from self._follow(fixed[len(profile.prefix) :])
@@ -166,8 +167,8 @@ class Episodes:
                 return
             yield event
             work.after(self._last_step)
-        count = int(MAX_STEPS_INTO_WORK ** self._draws.unit()) - 1
-        yield from islice(iter(self._next_in_order, None), count)
+        more = int(MAX_STEPS_INTO_WORK ** self._draws.unit()) - 1
+        yield from islice(iter(self._next_in_order, None), more)
 
     def _recover(self) -> Iterator[Event]:
         """Yield the default schedule's events until all liveness obligations are met and enough traffic

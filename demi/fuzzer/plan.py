@@ -219,6 +219,8 @@ def program_of(
 
     def links() -> frozenset[Link]:
         """Return the links that carry messages under the current settings, computing them once."""
+        if plan.strategy == EPISODES:  # Replicas all talk to each other, and their runs are dear.
+            return frozenset()
         known, config = plan.links, repr(sorted(subject.config.items()))
         if config not in known:
             known[config] = links_of(subject)

@@ -138,7 +138,9 @@ def replicated_in(
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
-    target = processes_in(file.parent, name, nodes, framing, DEFAULT_TIMERS, options)
+    target = processes_in(
+        file.parent, name, nodes, framing, DEFAULT_TIMERS, options, has_steady_client=True
+    )
     for word, (places, weight) in faults.items():
         among = [*(places or names)]
         if word in _SCENARIOS:
