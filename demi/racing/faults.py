@@ -304,7 +304,8 @@ class FaultChecker:
         is_repeated = bool(from_once) and not from_twice
         expected = count_sent((self._run((0, 1), PLAIN) if is_repeated else once).effects)
         missing = expected - count_sent(seen.effects)
-        is_half_done = bool(from_once and from_twice) and crash_line is not None
+        stored = {table for entry in seen.effects if not entry.request for table in entry.tables}
+        is_half_done = bool(from_once and from_twice and stored) and crash_line is not None
         if not missing and not is_half_done:
             return
         costly = [
@@ -315,7 +316,6 @@ class FaultChecker:
         is_refused = not 0 < seen.statuses[-1] < 400
         is_stuck = is_refused and any(cost_of_name(entry.place) > Cost.DATA for entry in from_once)
         lost = [entry for entry in once.effects if entry.name in missing]
-        stored = {table for entry in seen.effects if not entry.request for table in entry.tables}
         # The client has then got a complete second one, and never heard of the first.
         is_harmless = is_repeated and max(map(cost_of_name, [*stored, *missing])) < Cost.MONEY
         serious = [entry for entry in lost if entry.kind is not EffectKind.MAIL and not is_harmless]
