@@ -57,7 +57,9 @@ def application(seed, planted):
             blocks = [[step for block in blocks for step in block]]
         source += f'@app.post("/action{number}")\ndef action{number}(name: str):\n    out = {{}}\n'
         for block in blocks:
-            source += "    with gate, db() as c:\n" + "".join(f"        {step}\n" for step in block)
+            # Without a transaction, a crash could leave a handler half done, which is no race.
+            source += '    with gate, db("BEGIN") as c:\n'
+            source += "".join(f"        {step}\n" for step in block)
         source += "    return out\n"
     return source
 
