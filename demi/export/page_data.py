@@ -87,6 +87,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "essential": sorted(step - 1 for step in telling.steps),
         "repeated": {step - 1: text for step, text in telling.repeated.items()},
         "calls": _calls(trace),
+        **({"opening": telling.opening - 1} if telling.opening else {}),
     }
 
 

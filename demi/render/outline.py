@@ -73,6 +73,7 @@ class Outline(NamedTuple):
         by_conflict: Whether the steps were chosen because they conflict on shared data or lead to such
             steps.
         notes: For each turning point of a cluster's long run, the lines that say what happens there.
+        opening: The step at which a viewer opens, or 0 for that of the violation.
     """
 
     steps: frozenset[int] = frozenset()
@@ -80,6 +81,7 @@ class Outline(NamedTuple):
     connections: bool = False
     by_conflict: bool = False
     notes: Mapping[int, Sequence[str]] = {}
+    opening: int = 0
 
     @property
     def description(self) -> str:
@@ -106,7 +108,9 @@ def outline(trace: Trace) -> Outline:
     steps = shown.steps or frozenset(range(1, len(trace) + 1))
     racing = [site.statement for site in racing_statements(trace)]
     unrelated = unrelated_statements(trace, racing) & (steps - {len(trace)})
-    return Outline(steps - unrelated, by_conflict=True) if len(unrelated) >= REPEATED_MIN else shown
+    if len(unrelated) < REPEATED_MIN:
+        return shown
+    return Outline(steps - unrelated, by_conflict=True, opening=shown.opening)
 
 
 def count_shown(trace: Trace) -> int:
@@ -172,7 +176,8 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     last = [min(found.step + 1, len(entries))] if found is not None else []
     needed = [*last, *(steps[chosen_id] for chosen_id in chosen if chosen_id in steps)]
     if trace.footer is not None and trace.footer.extra.get(STORY) == [*chosen]:
-        return Outline(frozenset(needed))
+        # Such a violation shows only when demi reads the stored data, which tells the user nothing.
+        return Outline(frozenset(needed), opening=min(needed, default=0))
     quiet = _connection_steps(entries).difference(needed)
     if len(entries) <= SHOWN_MAX:
         whole = _fold_repeated_steps(trace)

@@ -98,7 +98,7 @@ class ViewerModel:
                 key=lambda side: (self._rows.has_step(self.violating_step_of(side), side), -side),
             )
             self._side = side
-            self.row = self._rows.row(self.violating_step_of(side), side)
+            self.row = self._rows.row(self._shown.opening or self.violating_step_of(side), side)
 
     # ---- what there is
 
@@ -131,6 +131,11 @@ class ViewerModel:
     def violating_step(self) -> int:
         """The violating step of the trace in focus, or 0."""
         return self.violating_step_of(self.side)
+
+    @property
+    def opening_step(self) -> int:
+        """The step at which the viewer opens in place of the violation's, or 0."""
+        return self._shown.opening
 
     def violating_step_of(self, side: int) -> int:
         """Return the violating step of the trace `side`, or 0."""

@@ -143,7 +143,7 @@ def sections(model: ViewerModel) -> list[Section]:
         _removal_section,
         _log,
     ]
-    if step == model.violating_step:
+    if step in (model.violating_step, model.opening_step):
         makers.insert(0, _violation)
     else:
         makers.append(_violation)

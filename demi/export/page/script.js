@@ -527,10 +527,10 @@ addEventListener("hashchange", () => choose(asked(), true));
 addEventListener("beforeprint", () => paint(shown.length <= PRINT_MAX ? [0, shown.length] : undefined));
 addEventListener("afterprint", () => paint());
 
-/** The event that the address names: `#step=12`; else the violation, else none. */
+/** The event that the address names: `#step=12`; else the request that crashed, else the violation. */
 function asked() {
   const named = /^#step=(\d+)$/.exec(location.hash);
-  return named && Number(named[1]) <= count ? Number(named[1]) - 1 : violations[0] ?? -1;
+  return named && Number(named[1]) <= count ? Number(named[1]) - 1 : data.opening ?? violations[0] ?? -1;
 }
 
 choose(asked(), true);
