@@ -231,10 +231,11 @@ class SyscallBuffer:
             node, process
         )
         words[_THREAD_ID] = thread.number
-        if len(node.futexes.get((process.pid, process.last_futex), ())) == 1:
-            words[_WAITER] = process.last_futex
-        if process.piped and _pipe_has_room(process.files.get(process.piped)):
-            words[_PIPES] = 1 << process.piped
+        if not process.has_agent:  # An agent must see at once that another thread has become ready.
+            if len(node.futexes.get((process.pid, process.last_futex), ())) == 1:
+                words[_WAITER] = process.last_futex
+            if process.piped and _pipe_has_room(process.files.get(process.piped)):
+                words[_PIPES] = 1 << process.piped
         if not (node.saves_syncs or node.disk_fails or node.syncs_to_watch):
             words[_FREE_SYNCS] = 1
         drained = self._publish_descriptor(node, process, source) if source else 0

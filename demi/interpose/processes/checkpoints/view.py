@@ -18,6 +18,7 @@ from demi.interpose.processes.assertions import AssertionStatus
 from demi.interpose.processes.lifecycle import ProcessView
 
 OFF = fast_paths.is_off(fast_paths.CHECKS)
+_UNSETTLED = object()
 _Answer = TypeVar("_Answer")
 
 
@@ -60,7 +61,7 @@ class BranchingView(View):
         self._answers: dict[Hashable, Any] = {}
         """What has been computed from the current states alone."""
         self._settled: dict[int, Memory] = {}
-        """The memory of each invariant, by position, that has seen the current states and nothing else."""
+        """The memory of each invariant, by its `id`, that has seen the current states and nothing else."""
 
     def note_step(self, step: Step) -> None:
         """Record which nodes a step has changed, so that invariants check those."""
@@ -77,14 +78,14 @@ class BranchingView(View):
         """Like `check_all`, but pass over the invariants that would see the same as before."""
         settled = self._settled
         for position, invariant in enumerate(invariants if self.touched else ()):
-            if position in settled and settled[position] is memory[position]:
+            if settled.get(id(invariant), _UNSETTLED) is memory[position]:
                 continue
             state_reads, other_reads = self._state_reads, self._other_reads
             memory[position], detail = invariant.check(self, memory[position])
             if detail is not None:
                 return Violation(invariant.name, detail, step)
             if self._has_read_only_states(state_reads, other_reads):
-                settled[position] = memory[position]
+                settled[id(invariant)] = memory[position]
         return None
 
     def recall(self, key: Hashable, compute: Callable[[View], _Answer]) -> _Answer:
