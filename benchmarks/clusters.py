@@ -102,8 +102,8 @@ def measure(name: str, seed: int, runs: int, steps: int = 0) -> tuple[Figures, l
     """Make runs of a search with the demi of this interpreter; return their costs and their hashes."""
     from demi.core.target import configure
     from demi.fuzzer import plan as plans
-    from demi.fuzzer.run import execute_recipe
-    from demi.fuzzer.survey import prepare_run
+    from demi.fuzzer import survey
+    from demi.fuzzer.run import one_run
     from demi.fuzzer.warm_up import start_of
     from demi.interpose.processes.world import ProcessWorld
     from demi.scheduler.execute import Subject
@@ -130,14 +130,19 @@ def measure(name: str, seed: int, runs: int, steps: int = 0) -> tuple[Figures, l
     with Subject(target, config) as subject:
         before = read_usage()
         start_of(subject)
-        recipes = [prepare_run(subject, plan, number) for number in range(runs)]
+        for number in range(runs):  # The plan keeps what these find out.
+            program = plans.program_of(subject, plan, number)
+            if hasattr(survey, "prepare_run"):
+                survey.prepare_run(subject, plan, number)
+            elif not plans.runs_in_episodes(subject, plan, number):
+                survey.shape_for_run(subject, plan, number, program)
         for world in worlds:  # The time of a program counts when it ends.
             world.kernel.reset(0)
         sums.clear()
         sums["once"] = (prepared := read_usage())["cpu"] - before["cpu"]
-        for recipe in recipes:
+        for number in range(runs):
             digest = hashlib.sha256()
-            execute_recipe(subject, *recipe)
+            one_run(subject, plan, number)
             hashes.append(digest.hexdigest()[:12])
         for world in worlds:
             sums["programs MB"] = count_megabytes(world)

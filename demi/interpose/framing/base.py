@@ -319,6 +319,8 @@ def text_of(data: bytes, *, exact: bool = False) -> str:
 
     With `exact`, the line ending is kept and invalid UTF-8 also gives hexadecimal.
     """
+    if b"\0" in data:  # To decode a database's backup first would take a second.
+        return data.hex()
     try:
         text = data.decode() if exact else data.decode("utf-8", "replace").rstrip("\r\n")
     except UnicodeDecodeError:

@@ -4,17 +4,24 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import closing
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import demi
+from demi.core.branching import SharedStart
 from demi.core.errors import UsageError
 from demi.core.events import External, Kind
 from demi.core.invariant import View
 from demi.core.target import configure
 from demi.core.world import World
+from demi.engine.hunt import run_hunt
+from demi.engine.prepare import prepare_hunt
+from demi.engine.project import Project
+from demi.engine.settings import NOWHERE, Settings
 from demi.fuzzer.warm_up import start_of
 from demi.interpose.notices import take_notices
 from demi.interpose.processes.checkpoints import branching, view
@@ -195,3 +202,43 @@ def test_an_unknown_shortcut_is_refused(monkeypatch: pytest.MonkeyPatch) -> None
     with pytest.raises(UsageError) as raised:
         ProcessWorld(SHELL)
     assert raised.value.where == "DEMI_WITHOUT"
+
+
+@pytest.mark.parametrize(("minimize", "starts"), [(False, 1), (True, 2)])
+def test_confirming_and_minimizing_share_one_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, minimize: bool, starts: int
+) -> None:
+    """The second start verifies the minimized trace. The search itself has run in a worker."""
+    monkeypatch.setattr(branching, "INTERVAL_SECONDS", 0)
+    script = Server(["sh", "-c", "sleep 1; echo WRONG"], ends=True)
+    project, builder = Project(), demi.processes("late", {"n1": script})
+
+    @builder.invariant
+    def right(seen: View) -> str | None:
+        return "wrong" if seen["n1"].says == "WRONG" else None
+
+    settings = Settings(seed=1, workers=1, minimize=minimize, store=NOWHERE, out=str(tmp_path))
+    prepared = prepare_hunt(project, project.load(builder), settings)
+    with prepared.subject as subject:
+        (finding,) = run_hunt(prepared).findings
+        assert (finding.report is not None, subject.world.cold_starts) == (minimize, starts)
+
+
+def test_the_checkpoint_behind_a_slow_start_outlasts_later_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(branching, "MAX_CHECKPOINTS", 3)
+    ticks = count()  # Every operation takes one second.
+    monkeypatch.setattr(branching, "time", SimpleNamespace(perf_counter=lambda: next(ticks)))
+    monkeypatch.setattr(branching, "INTERVAL_SECONDS", 1000)
+    with closing(shell_world()) as world:
+        world.shared_start = SharedStart(0, 100)
+        for words in (["a", "b", "c", "d", "e"], ["other"]):
+            world.expect_repeats(0)
+            world.reset(0)
+            for _ in range(20):
+                give(world, "run", ":")
+            for word in words:
+                world.mark_branch_point()
+                assert give(world, "run", f"echo {word}") == [word]
+        assert world.cold_starts == 1

@@ -116,6 +116,11 @@ class _Position:
         reference = self.successors.get(key)
         return reference() if reference is not None else None
 
+    def seconds_to_rebuild(self) -> float:
+        """Return how long it takes to get here from the nearest earlier checkpoint, or a cold start."""
+        earlier = (kept for kept in self.path() if kept.checkpoint and kept is not self)
+        return self.seconds - next((kept.seconds for kept in earlier), 0.0)
+
     def path(self) -> Iterator[_Position]:
         """Yield this position and all earlier ones, backwards."""
         position: _Position | None = self
@@ -491,9 +496,7 @@ class BranchingWorld:
         self._checkpoint_seconds = time.perf_counter() - began
 
     def _add_checkpoint(self, position: _Position, checkpoint: ClusterCheckpoint) -> None:
-        """Store a checkpoint, and evict the least recently used ones beyond the limits on number
-        and memory.
-        """
+        """Store a checkpoint, and evict others beyond the limits on number and memory."""
         position.checkpoint = checkpoint
         for earlier in position.path():
             earlier.checkpoints_ahead += 1
@@ -503,7 +506,9 @@ class BranchingWorld:
             or sum(kept.checkpoint.size for kept in self._kept if kept.checkpoint)
             > self._memory_limit
         ):
-            self._drop_checkpoint(self._kept[0])
+            # Replays mostly use late checkpoints, but the one behind a slow start must outlast them.
+            worth = [rank * kept.seconds_to_rebuild() for rank, kept in enumerate(self._kept, 1)]
+            self._drop_checkpoint(self._kept[worth.index(min(worth[:-1]))])
 
     def _drop_checkpoint(self, position: _Position) -> None:
         """Release the checkpoint at a position, and update the counts of the positions before it."""
