@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Any
 
+from demi.databases.statements import redis_table
 from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, ServiceRun, Statement
 
 
@@ -154,8 +155,11 @@ class Anomaly:
             if difference.part != TABLE + _REDIS_KEYS:
                 return difference
             pattern = ".*".join(map(re.escape, difference.field.lower().split("*")))
-            names = (name for name in written if re.fullmatch(pattern, name))
-            return replace(difference, keys=next(names, ""))
+            names = [name for name in written if re.fullmatch(pattern, name)]
+            # The field of a list, a set or a stream is no pattern, but the rows that are shown have keys.
+            shown = re.findall(r'"key": "([^"]*)"', " ".join(difference.values or ()))
+            names += [name for name in map(redis_table, shown) if name in written]
+            return replace(difference, keys=next(iter(names), ""))
 
         return replace(
             self,
