@@ -118,6 +118,8 @@ class Statement(NamedTuple):
     """False if the statement is known to have changed no row."""
     described: TableAccess | None = None
     """Its tables, if the backend knows more of them than `sql` says, or if that is a Redis command."""
+    in_file: bool = False
+    """It is on the SQLite file of a process, where the state names each table after its file."""
 
     @property
     def access(self) -> TableAccess:

@@ -59,8 +59,13 @@ class Difference:
     """For state, what the concurrent and what the sequential run left."""
     shows_in_responses: bool = False
     """For state, whether responses differ as well, which is not listed as a difference of its own."""
-    keys: str = ""
-    """For the keys of a Redis server that runs as a process, the name by which statements know them."""
+    known_as: str = ""
+    """For Redis keys and SQLite tables of processes, whose `part` is another name: that of statements."""
+
+    @property
+    def subject(self) -> str:
+        """What a headline calls it."""
+        return TABLE + self.known_as if self.known_as else self.part
 
     @property
     def place(self) -> str:
@@ -76,7 +81,7 @@ class Difference:
             return ""
         name = self.part.removeprefix(TABLE)
         if name == _REDIS_KEYS:
-            return self.keys or self.field
+            return self.known_as or self.field
         return re.sub(r"^redis\d*\.|^.*\.", "", name).lower()
 
 
@@ -150,8 +155,12 @@ class Anomaly:
         """Return the anomaly with the statements of its run, which have played no part in its grade."""
         written = sorted({table for entry in statements for table in entry.access.writes})
 
+        in_files = {table for entry in statements if entry.in_file for table in entry.access.writes}
+
         def matched(difference: Difference) -> Difference:
-            """Give a difference in Redis keys the name that the statements on them have."""
+            """Give a difference the name that the statements on its table or keys have."""
+            if difference.table in in_files:
+                return replace(difference, known_as=difference.table)
             if difference.part != TABLE + _REDIS_KEYS:
                 return difference
             pattern = ".*".join(map(re.escape, difference.field.lower().split("*")))
@@ -159,7 +168,7 @@ class Anomaly:
             # The field of a list, a set or a stream is no pattern, but the rows that are shown have keys.
             shown = re.findall(r'"key": "([^"]*)"', " ".join(difference.values or ()))
             names += [name for name in map(redis_table, shown) if name in written]
-            return replace(difference, keys=next(iter(names), ""))
+            return replace(difference, known_as=next(iter(names), ""))
 
         return replace(
             self,

@@ -10,6 +10,7 @@ import linecache
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import combinations
 from zlib import crc32
 
 from demi.core.invariant import Detail
@@ -78,7 +79,7 @@ def find_causes(anomaly: Anomaly, separately: bool = True) -> list[Cause]:
     tables = _racing_tables(statements, anomaly.differences)
     if write := next(_stale_writes(statements, tables, separately), None):
         return [_name_write(anomaly, write)]
-    return [_cause(_name_by_all_writes(anomaly), anomaly)]
+    return [_cause(_name_by_all_writes(anomaly, separately), anomaly)]
 
 
 def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]:
@@ -123,23 +124,26 @@ def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
         anomaly = replace(anomaly, differences=tuple(ordered))
     cause = _cause(name, anomaly, [write.table], write.wrappers)
     if ordered[0].grade is Grade.STATE and ordered[0].table != write.table:
-        return replace(cause, headline=f"{anomaly.title}: {ordered[0].part} in {place}", write=name)
+        return replace(
+            cause, headline=f"{anomaly.title}: {ordered[0].subject} in {place}", write=name
+        )
     return cause
 
 
-def _name_by_all_writes(anomaly: Anomaly) -> str:
+def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
     """Return the headline of a race without a stale write: its writing lines, or else its operations."""
     statements, worst = anomaly.seen.statements, anomaly.differences[0]
     shared, read = _shared_tables(statements), _read_tables(statements)
     wrong = shared & {difference.table for difference in anomaly.differences}
     tables = (wrong & read) or (wrong | (shared & read)) or shared
+    wrappers = _shared_lines(statements) if skips_wrappers else set()
     sources = {
-        entry.frames[0]
+        (_responsible_frames(entry, entry) if entry.frames[0] in wrappers else entry.frames)[0]
         for entry in statements
         if entry.frames and written_tables(entry.sql) and entry.access.tables & tables
     }
     where = name_frames(sources) if sources else " + ".join(anomaly.operations)
-    return f"{anomaly.title}: {worst.part + ' in ' if worst.request is None else ''}{where}"
+    return f"{anomaly.title}: {worst.subject + ' in ' if worst.request is None else ''}{where}"
 
 
 def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
@@ -183,6 +187,20 @@ def _shared_tables(statements: Sequence[Statement]) -> set[str]:
             users.setdefault(table, set()).add(statement.request)
     written = {table for statement in statements for table in statement.access.writes}
     return {table for table in written - {ANY_TABLE} if len(users[table]) > 1}
+
+
+def _shared_lines(statements: Sequence[Statement]) -> set[str]:
+    """Return the lines that send different statements for different callers, as a common `execute` does."""
+    return {
+        first.frames[0]
+        for first, second in combinations(
+            {(entry.sql, entry.frames): entry for entry in statements}.values(), 2
+        )
+        if first.frames
+        and first.frames[:1] == second.frames[:1]
+        and first.frames != second.frames
+        and first.sql != second.sql
+    }
 
 
 def _read_tables(statements: Sequence[Statement]) -> set[str]:

@@ -44,7 +44,7 @@ ALWAYS_INSIDE_DEMI = {
 ALWAYS_AS_PROCESSES = {
     ("lost_update", "sqlite"),
     ("audit_trail", "postgres"),
-    ("get_then_set", "redis"),
+    ("bounded_list", "redis"),
 }
 """Each search costs from 3 to 20 CPU seconds, so CI takes turns with the other applications."""
 
@@ -62,6 +62,8 @@ HEADLINES = {
     "coupon_used_twice": "extra success: table coupons in coupon_used_twice",
     "column_named_elapsed": "wrong state: table tasks in column_named_elapsed",
     "table_named_revisions": "wrong state: table revisions in table_named_revisions",
+    "replace_all_rows": "wrong state: table tags in replace_all_rows",
+    "one_time_code": "wrong state: table code_sessions in one_time_code",
     "get_then_set": "wrong state: table views in get_then_set",
     "exists_then_set": "extra success: table seat in exists_then_set",
     "bounded_list": "wrong state: table waiting in bounded_list",

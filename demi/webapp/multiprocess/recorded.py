@@ -217,7 +217,15 @@ def clues_as_data(run: ServiceRun) -> dict[str, Sequence[object]]:
         access = entry.access
         tables = [sorted(names) for names in (access.reads, access.writes, access.locks)]
         statements.append(
-            [entry.request, entry.frames, access.verb, access.text, access.table, tables]
+            [
+                entry.request,
+                entry.frames,
+                entry.in_file,
+                access.verb,
+                access.text,
+                access.table,
+                tables,
+            ]
         )
     return {"statements": statements, "errors": [[n, *error] for n, error in run.errors.items()]}
 
@@ -225,11 +233,14 @@ def clues_as_data(run: ServiceRun) -> dict[str, Sequence[object]]:
 def _with_clues(run: ServiceRun, clues: Mapping[str, Any]) -> ServiceRun:
     """Return a run with what `clues_as_data` has stored."""
     statements = []
-    for request, frames, verb, text, table, (reads, writes, locks) in clues.get("statements", ()):
+    for request, frames, in_file, verb, text, table, tables in clues.get("statements", ()):
+        reads, writes, locks = tables
         access = TableAccess(
             verb, text, table, frozenset(reads), frozenset(writes), frozenset(locks)
         )
-        statements.append(Statement(request, text, tuple(frames), described=access))
+        statements.append(
+            Statement(request, text, tuple(frames), described=access, in_file=in_file)
+        )
     errors = {
         position: Raised(text, tuple(frames))
         for position, text, frames in clues.get("errors", ())

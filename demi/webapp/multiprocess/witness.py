@@ -66,7 +66,7 @@ class Witness:
             if receiver in self._deployment.databases:
                 self._statements.append(statement)
             else:  # SQLite executes it only once its announcement has been answered.
-                self._announced[lane.begin] = statement
+                self._announced[lane.begin] = statement._replace(in_file=True)
 
     def after(self, step: Step) -> None:
         """Take note of what the event has caused."""
