@@ -21,6 +21,7 @@ from demi.core.errors import UsageError
 
 DJANGO_RUNNER = "demi.django_runner.RaceRunner"
 PLUGIN = "demi.pytest_plugin"
+_DISTRIBUTION = "demi-debugger"
 _LAUNCHERS = "-m", "run", "exec", "--"
 _ENVIRONMENT_MANAGERS = "uv", "poetry", "pdm", "pipenv", "hatch", "pixi"
 """`TOOL run python` is the interpreter of `TOOL run pytest`."""
@@ -171,11 +172,11 @@ def _lacks_demi(found: _Environment) -> UsageError:
 
 
 def _installed_from() -> str:
-    """Return the folder, file or URL from which this demi was installed."""
+    """Return the folder, file or URL from which this demi was installed, or else its name."""
     with suppress(metadata.PackageNotFoundError, ValueError, KeyError):
-        origin = json.loads(metadata.distribution("demi").read_text("direct_url.json") or "")
+        origin = json.loads(metadata.distribution(_DISTRIBUTION).read_text("direct_url.json") or "")
         if "vcs_info" in origin:
             return f"{origin['vcs_info']['vcs']}+{origin['url']}"
         url = urlsplit(origin["url"])
         return unquote(url.path) if url.scheme == "file" else url.geturl()
-    return "PATH_OF_DEMI"
+    return _DISTRIBUTION

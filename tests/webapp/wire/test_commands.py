@@ -317,6 +317,16 @@ def test_an_environment_that_is_named_and_lacks_demi_is_not_replaced(tmp_path, m
     assert f"install --python {folder / 'python'} " in raised.value.remedy
 
 
+def test_the_plugin_is_named_only_where_pytest_would_not_load_it(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "PYTEST_ADDOPTS"):
+        monkeypatch.delenv(name, raising=False)
+    words = with_races([sys.executable, "-m", "pytest"], [], [])
+    assert make_runnable(words) == (words, "")
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --disable-plugin-autoload\n")
+    assert make_runnable(words)[0][3:5] == ["-p", "demi.pytest_plugin"]
+
+
 def test_the_runner_of_django_is_raced_in_its_own_process(tmp_path):
     for module in ("django", "flask"):
         pytest.importorskip(module)
