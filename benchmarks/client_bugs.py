@@ -31,6 +31,9 @@ class Report(NamedTuple):
     fixed: str = ""
     options: str = 'faults=["cut", "crash"]'
     script_options: str = ""
+    others: tuple[tuple[str, str], ...] = ()
+    """The names and commands of further nodes."""
+    arguments: str = ""
 
 
 REPORTS = {
@@ -52,10 +55,47 @@ REPORTS = {
         "etcd", "etcd3==0.12.0 protobuf==3.20.3 tenacity==6.1.0", options=""
     ),
 }
+EARLIER_REPORTS = {
+    "filelock_31": Report("", "filelock==3.0.0", "filelock==3.0.12", options=""),
+    "redis_py_3847": Report("redis", "redis==7.1.0", "redis==7.2.0", options=""),
+    "ioredis_965": Report("redis", "ioredis@4.14.0", "ioredis@4.17.3", 'faults=["cut"]'),
+    "httpcore_1093": Report(
+        "",
+        "httpcore==1.0.9 anyio==4.9.0",
+        options="one_machine=True",
+        others=(("web", "python -m http.server"),),
+    ),
+    "node_postgres_1777": Report(
+        "postgres", "pg@8.7.1 pg-pool@2.0.4", "pg@8.7.1 pg-pool@2.0.7", options=""
+    ),
+    "distributed_8702": Report(
+        "",
+        "distributed==2024.6.0",
+        "distributed==2024.6.2",
+        'faults={"crash": ["worker"]}',
+        others=(
+            ("scheduler", "python -m distributed.cli.dask_scheduler --no-dashboard"),
+            ("worker", "python -m distributed.cli.dask_worker {scheduler}:8786 --no-nanny --nthreads 1"),
+        ),
+        arguments=" {scheduler}",
+    ),
+    "rq_1507": Report(
+        "redis",
+        "rq==1.9.0 redis==4.6.0",
+        "rq==1.10.1 redis==4.6.0",
+        options="",
+        script_options="within=300",
+        others=(("worker", "python -m rq.cli worker"),),
+    ),
+}
+"""The search was changed with these in view, and `REPORTS` were chosen afterwards."""
+ALL_REPORTS = REPORTS | EARLIER_REPORTS
 TARGET = """import demi
 
 app = demi.script({command!r}, ready="set up", environment={environment}, {report.script_options})
-target = demi.processes({name!r}, {{"db": demi.server({report.server!r}), "app": app}}, {report.options})
+nodes = {{"db": demi.server({report.server!r})}} if {report.server!r} else {{}}
+nodes |= {{name: demi.Server(command, environment={environment}) for name, command in {report.others}}}
+target = demi.processes({name!r}, {{**nodes, "app": app}}, {report.options})
 """
 
 
@@ -79,7 +119,9 @@ def prepare(name: str, packages: str, root: Path) -> Path:
             "--prefix",
         ]
         subprocess.run([*npm, folder, *packages.split()], check=True)
-    text = TARGET.format(name=name, command=command, environment=environment, report=REPORTS[name])
+    report = ALL_REPORTS[name]
+    command += report.arguments
+    text = TARGET.format(name=name, command=command, environment=environment, report=report)
     (folder / "target.py").write_text(text)
     return folder
 
@@ -113,10 +155,10 @@ def main() -> None:
     parser.add_argument("--minimize", action="store_true")
     parser.add_argument("--folder", type=Path, default=Path.home() / ".cache" / "demi-reports")
     options = parser.parse_args()
-    for name in options.names or REPORTS:
-        if name not in REPORTS:
-            parser.error(f"no report {name!r}; known: {', '.join(REPORTS)}")
-        if packages := REPORTS[name].fixed if options.fixed else REPORTS[name].affected:
+    for name in options.names or ALL_REPORTS:
+        if name not in ALL_REPORTS:
+            parser.error(f"no report {name!r}; known: {', '.join(ALL_REPORTS)}")
+        if packages := ALL_REPORTS[name].fixed if options.fixed else ALL_REPORTS[name].affected:
             folder = prepare(name, packages, options.folder.resolve())
             print(f"{name:19} {packages}: {search(folder, options)}", flush=True)
 

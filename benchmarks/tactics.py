@@ -4,9 +4,9 @@
     python benchmarks/tactics.py --load FILE
 
 The bugs are those of `reported_bugs.py`, `client_bugs.py`, `beside_frontrun.py` and the targets that come
-with demi, as far as what they need is installed. Each gets `--seconds` of CPU time, divided among searches from several seeds,
-which do not stop at a find. Runs are independent of each other, so a search without a tactic is the same
-search with that tactic's runs left out, and one measurement gives the figures of all tactics.
+with demi, as far as what they need is installed. Each gets `--seconds` of CPU time, divided among searches
+from several seeds, which do not stop at a find. Runs are independent of each other, so a search without a
+tactic is the same search with that tactic's runs left out, and one measurement gives the figures of all.
 
 "finds" counts the bugs that a run with the tactic has shown. "only" names those that no run without it has
 shown, and "best" those for which its runs have at least twice the rate of the others, in three finds or more.
@@ -66,7 +66,7 @@ def cases(folder: Path, packages: Path) -> Iterator[Case]:
         (folder / name / "scenario.py").write_text(scenario + beside_frontrun.MAIN)
         (folder / name / "target.py").write_text(UNPREPARED)
         yield Case(name, str(folder / name / "target.py"), "", "crash", beside_frontrun.PACKAGES)
-    for name, report in client_bugs.REPORTS.items():
+    for name, report in client_bugs.ALL_REPORTS.items():
         own = client_bugs.prepare(name, report.affected, packages.resolve())
         yield Case(name, str(own / "target.py"))
     for target in shipped():
@@ -74,7 +74,7 @@ def cases(folder: Path, packages: Path) -> Iterator[Case]:
 
 
 def measure(case: Case, seeds: int, seconds: float) -> Runs:
-    """Make runs of several searches in turn, until the CPU time is used up. The first round is free."""
+    """Make runs of several searches in turn, until the CPU time is used up. Starts and surveys are free."""
     project, runs = Project(), []
     wanted = ViolationFilter(case.expect)
     prepared = prepare_hunt(
@@ -82,19 +82,20 @@ def measure(case: Case, seeds: int, seconds: float) -> Runs:
     )
     numbers = (number + seed * SEED_STRIDE for number in count() for seed in range(seeds))
     with prepared.subject as subject:
-        deadline = float("inf")
-        while cpu_seconds() < deadline:
+        left = seconds
+        while left > 0:
             with drawn(subject, prepared.plan, number := next(numbers)) as (own, plan):
                 recipe, terrain = prepare_run(own, plan, number)
+                began = cpu_seconds()
                 try:
                     is_found = matches(plan, execute_recipe(own, recipe, terrain))
                 except ContractError:
                     continue
+                finally:
+                    left -= cpu_seconds() - began
             runs.append(
                 ([recipe.variant, recipe.disturbance.tactic.name, *recipe.tactics], is_found)
             )
-            if len(runs) == seeds:
-                deadline = cpu_seconds() + seconds
     return runs
 
 

@@ -229,9 +229,10 @@ def stall(node: str, function: str = "", *, seconds: float) -> External:
 
 
 def hold(node: str, line: str, *, visit: int = 1, seconds: float = 0) -> External:
-    """Make a thread or goroutine of a compiled program wait before a source line, as `demi test` does.
+    """Make a thread or goroutine of a process wait before a source line, as `demi test` does.
 
-    The rest of the process continues. The program needs debug information.
+    The rest of the process continues. A compiled program needs debug information, and a Python
+    program needs `demi.processes(..., holds=True)`.
 
     Args:
         node: The node whose program is held.
@@ -246,8 +247,9 @@ def hold(node: str, line: str, *, visit: int = 1, seconds: float = 0) -> Externa
     if type(visit) is not int or visit < 1:
         raise _argument_error("hold", "visit", "a number from 1", visit, example)
     args = {"file": file, "line": int(number), "visit": visit}
-    args["seconds"] = _check_seconds("hold", seconds, 0)
-    return External(Kind.INJECT, _nodes("hold", node), "hold", args)
+    if _check_seconds("hold", seconds, 0):
+        args["seconds"] = seconds
+    return External(Kind.INJECT, _nodes("hold", node), "interrupt", args)
 
 
 def _nodes(word: str, *names: object) -> tuple[str, ...]:

@@ -40,6 +40,7 @@ from demi.core.events import Wait
 from demi.core.invariant import Invariant
 from demi.core.target import (
     EPISODES,
+    HOLDS,
     LATENCY,
     TIME_SLICES,
     TRIED,
@@ -54,6 +55,7 @@ from demi.core.target import (
 )
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
+from demi.interpose.processes import agent
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.node_output import NodeOutput
@@ -312,6 +314,7 @@ def processes(
     timers: str = DEFAULT_TIMERS,
     black_box: bool = False,
     one_machine: bool = False,
+    holds: bool | None = None,
     **options: Unpack[TargetOptions],
 ) -> TargetBuilder:
     """A target whose nodes are programs, unmodified, in any language.
@@ -328,6 +331,8 @@ def processes(
     timers: `ordered`: messages first, then the earliest timeout; `bounded(SECONDS)`: timeouts may be early.
     If none is given, a search lets timeouts race in some runs, and reports what needs that as possible.
     one_machine: what a node sends to `localhost` reaches whichever node listens at that port there.
+    holds: whether threads of your programs can be held before source lines, by a search or by `demi.hold`.
+    If it is not given, a search tries that in some runs, and reports what needs it as possible.
     An input is a function that takes its drawn arguments and settings by name.  It returns a command for a
     client; for a program that runs, a line for its standard input, or a dict, which it is given as a line of
     JSON and answers by a line `{"ok": VALUE}`, `{"fail": WHY}` or `{"info": WHY}`.  A `"cause"` beside
@@ -339,6 +344,8 @@ def processes(
     """
     frame = user_frame()
     folder = Path(frame.f_code.co_filename).parent if frame is not None else Path()
+    if holds is not None:
+        options["settings"] = {HOLDS: bool(holds), **(options.get("settings") or {})}
     return processes_in(folder, name, nodes, framing, timers, options, black_box, one_machine)
 
 
@@ -465,7 +472,7 @@ class _Processes:
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
-    unlisted: Sequence[str] = ("search_start", "share_start", START_DATE)
+    unlisted: Sequence[str] = ("search_start", "share_start", START_DATE, HOLDS)
 
     def __init__(
         self,
@@ -562,6 +569,12 @@ class _Processes:
             from demi.interpose.black_box.world import BlackBoxWorld  # few need it
 
             make = BlackBoxWorld
+        holds = "" if chosen or why else str(config.get(HOLDS, "")).lower()
+        held = [name for name, one in servers.items() if not _is_installed(one)]
+        held = held if holds in ("true", TRIED) else []
+        for name in held:
+            environment = agent.with_agent(servers[name].environment, agent.HOLDS)
+            servers[name] = replace(servers[name], environment=environment)
         world = make(
             servers,
             observe=self._observe_node if self._observers else None,
@@ -577,6 +590,7 @@ class _Processes:
         )
         world.set_up_inputs = {label for label, declared in inputs.items() if declared.is_set_up}
         world.starts_later = roles.late
+        world.held_nodes, world.tries_holds = held, holds == TRIED
         files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
         world.declared_assertions = [*declared_assertions(files)]
         if sdk_files and make is not ProcessWorld:

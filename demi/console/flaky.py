@@ -44,6 +44,8 @@ def result_message(result: Result) -> Message:
         "reason": result.reason,
         "runs": result.runs,
         "unfinished": result.unfinished,
+        "tactics": dict(result.tactics),
+        "cut_short": result.is_cut_short,
         "concurrent": result.is_concurrent,
         "cpu_seconds": round(result.cpu_seconds, 3),
         "severity": next((finding.severity.value for finding in result.findings), None),
@@ -205,6 +207,8 @@ def summarize(
         text += f" In {plural(plain, 'test')} no second thread or message offered another order."
     if unfinished := sum(result.unfinished for result in results):
         text += f" demi gave up {plural(unfinished, 'run')} that stayed busy."
+    if late := sum(result.is_cut_short for result in results):
+        text += f" The limit of CPU time has ended the search of {plural(late, 'test')} early."
     text += " This is not a proof." * (code is ExitCode.OK)
     lines.append(
         Line("result", text, "good" if code is ExitCode.OK else "bad" if failing else "warn")
@@ -220,6 +224,7 @@ def summarize(
         commands,
         tests=total,
         runs=runs,
+        tactics=dict(sum((result.tactics for result in results), Counter[str]())),
         median_cpu_seconds=round(median([one.cpu_seconds for one in searched] or [0]), 3),
         **{status.value: counts[status] for status in Status},
     )

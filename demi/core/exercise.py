@@ -20,7 +20,7 @@ from demi.core.calls import status_of
 from demi.core.events import INPUT_RAISED_PREFIX, INTERRUPT, TIME_PASSES, without_thread_number
 from demi.core.formatting import plural
 from demi.core.log_lines import LogLineCounter
-from demi.core.target import LATENCY, TRY_SWITCHES
+from demi.core.target import HOLDS, LATENCY, TRY_SWITCHES
 from demi.core.world import BY_INPUT, BY_STATE, Reply
 
 What = tuple[str, str]
@@ -269,7 +269,7 @@ class Exercise:
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
         for setting, error in sorted(self.failed_tactics.items()):
             why = f"the runs with the setting {setting} could not be set up: {error}"
-            without = f"{LATENCY}=false" if setting == LATENCY else f"{TRY_SWITCHES}="
+            without = f"{setting}=false" if setting in (LATENCY, HOLDS) else f"{TRY_SWITCHES}="
             remedy = f"search without those runs, with --set {without}"
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
 

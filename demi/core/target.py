@@ -31,8 +31,10 @@ TRY_SWITCHES = "try_switches"
 LATENCY = "latency"
 """The setting that, if true, lets asyncio services wait for connections, name lookups and executors,
 and begins the event loop of a threaded program with an event."""
+HOLDS = "holds"
+"""The setting that, if true, lets threads of the user's processes be held before their source lines."""
 TRIED = "tried"
-"""The value of `latency` that a search gives by itself. What needs it is only a possible violation."""
+"""The value of `latency` or `holds` that a search gives by itself. What needs it is only possible."""
 TRY_HANGS = "try_hangs"
 """The setting by which a search reports deadlocks of threads, and the listed nodes' main functions that
 do not return, although the target states no obligation."""

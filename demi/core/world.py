@@ -15,7 +15,7 @@ import msgspec
 
 from demi.core.calls import CallTree
 from demi.core.errors import TargetError
-from demi.core.events import Event, External, valid_node_name
+from demi.core.events import INTERRUPT, Event, External, valid_node_name
 from demi.core.invariant import Failure, View, Violation
 
 LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
@@ -272,9 +272,21 @@ AT_PLACE, VISIT, TURNS, SECONDS, FUNCTION = "at", "visit", "turns", "seconds", "
 messages and ready threads. With `turns` in addition, a process or a threaded program loses that time
 before that turn of its event loop.
 
-`turns` alone preempts the node's next step after a count. `function` and `seconds`
-stall one thread of a process at the entry of that function.
+`turns` alone preempts the node's next step after a count. `file`, `thread` or `function` make it a hold of
+one thread of a process, as `processes/holds/model.py` describes.
 """
+
+
+def is_hold(external: External) -> bool:
+    """Return whether an external event of a target arms a hold."""
+    has_arguments = external.label == INTERRUPT and isinstance(external.args, dict)
+    return has_arguments and not external.args.keys().isdisjoint(("file", "thread", FUNCTION))
+
+
+def is_stall(external: External) -> bool:
+    """Return whether an external event is the fault `stall`: a hold at the entry of a function."""
+    return is_hold(external) and external.args.keys().isdisjoint(("file", "thread"))
+
 
 READ = "read"
 """Another argument of `interrupt`: an asyncio service reads only so many bytes of its next message at
@@ -335,6 +347,10 @@ class PlaceVisit(NamedTuple):
     """The numbers of the locks that the thread holds."""
     is_alone: bool = False
     """It is the main thread, and its node has no other."""
+    has_lines: bool = False
+    """The thread of a process runs source lines before which it could be held."""
+    line: Any = None
+    """If the place is such a line, the `Visit` of `processes/holds`, from which a hold is made."""
 
 
 @runtime_checkable

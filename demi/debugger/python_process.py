@@ -1,6 +1,6 @@
 """Debug a Python program that runs as a traced process, with pdb inside that process.
 
-`agent/sitecustomize.py` is the part that runs there. This side replays the trace, says where to stop,
+`processes/agent/demi_pdb.py` is the part that runs there. This side replays the trace, says where to stop,
 and connects pdb to the terminal. Going back means replaying the run and the commands typed so far;
 that replay continues from a checkpoint before the step of the first stop.
 """
@@ -17,12 +17,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.branching import take_over
+from demi.core.events import INTERRUPT
 from demi.core.invariant import CRASH
 from demi.core.locations import SENT
 from demi.debugger.program import require_code, split_breakpoint, split_line
 from demi.debugger.program_visit import VisitOver
 from demi.debugger.visiting import VisitEnd
 from demi.debugger.visits import Visit, title
+from demi.interpose.processes.agent import DEBUGGER, with_agent
 from demi.interpose.processes.holds.model import HOLD, parse_hold
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
@@ -38,7 +40,6 @@ from demi.trace.model import Trace
 PROMPT = "(demi) "
 REPLY_BYTES = 8192
 """The room that the agent leaves for a reply."""
-_AGENT_FOLDER = str(Path(__file__).with_name("agent"))
 _SETPGID = NUMBERS["setpgid"]
 _LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
 _MOVES = re.compile(r"(c|cont|continue|n|next|s|step|r|return|unt|until|j|jump)\b(?!\s*=)")
@@ -130,8 +131,8 @@ def default_goal(world: ProcessWorld, trace: Trace, visit: Visit) -> Goal | None
     """Return where to stop if the user has not said: at a hold, a crash, or the last racing statement."""
     violation = trace.violation
     for step, entry in enumerate(trace.entries, 1):
-        is_hold = entry.is_external and entry.name.label == HOLD and isinstance(entry.msg, dict)
-        if is_hold and str(entry.msg.get("file")).endswith(".py"):
+        is_hold = entry.is_external and entry.name.label in (HOLD, INTERRUPT)
+        if is_hold and isinstance(entry.msg, dict) and str(entry.msg.get("file")).endswith(".py"):
             hold = parse_hold(entry.external())
             return Goal((entry.name.node,), step, hold.file, hold.line, hold.visit or 1)
     sites = [site for site in find_cause(trace).sites if site.statement and site.frames]
@@ -257,8 +258,7 @@ class PythonProcessDebugger:
         world = self._world
         environments = {node: world.environment_of_node(node) for node in self._goal.nodes}
         for node, environment in environments.items():
-            path = os.pathsep.join(filter(None, [_AGENT_FOLDER, environment.get("PYTHONPATH")]))
-            world.set_environment(node, {**environment, "PYTHONPATH": path})
+            world.set_environment(node, with_agent(environment, DEBUGGER))
         # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
         setup = self, self._goal._replace(step=min(self._goal.step, 1))
         self._kernel.watch = self._handle_agent_syscall

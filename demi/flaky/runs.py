@@ -65,6 +65,18 @@ class Schedule(NamedTuple):
     fault: Fault | None = None
 
 
+def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[Schedule]:
+    """Return a schedule for each fault after each message of the default run, in a random order."""
+    schedules = [
+        Schedule(fault=Fault(kind, server, after))
+        for kind in (CUT, RESTART)
+        for server in servers
+        for after in range(1, messages + 1)
+    ]
+    Stream(seed).shuffle(schedules)
+    return schedules
+
+
 @dataclass(frozen=True, slots=True)
 class Run:
     """A finished run. `seconds` is its virtual time, and `messages` counts those between nodes."""

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import zip_longest
+from math import inf
 from zlib import crc32
 
 import msgspec
@@ -15,11 +17,14 @@ import msgspec
 from demi.core.invariant import Severity
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reduction import Reduction
-from demi.flaky.runs import Run, Runner, Schedule
-from demi.flaky.schedules import DELAYS, Schedules
+from demi.flaky.runs import Run, Runner, Schedule, fault_schedules
 from demi.flaky.sleeps import Sleep, find_sleeps
 from demi.flaky.target import grade
 from demi.flaky.world import AFTER_THE_END, RunInput
+from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
+from demi.fuzzer.plan import chosen_tactics
+from demi.fuzzer.recipe import is_selected
+from demi.fuzzer.tactics import TACTICS
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Visit
 from demi.interpose.processes.holds.node import Survey
@@ -27,6 +32,8 @@ from demi.interpose.processes.holds.node import Survey
 FIRST_RUN_CPU_SECONDS = 10.0
 _ORDER_SHARE = 0.75
 """Changes of order get this share of a budget, and delays the rest."""
+_SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
+"""The shares of the limit of processor time after which no run begins, so that a failure can be recorded."""
 _MIN_RUNS = 8
 _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
@@ -80,6 +87,11 @@ class Budget:
     leaks: Leaks = Leaks.NEW
     has_faults: bool = False
 
+    @property
+    def cpu_limit(self) -> float:
+        """The real processor time that the test may use in all, since `cost` is only an estimate."""
+        return max(FIRST_RUN_CPU_SECONDS, 2 * self.cost) if self.cost else inf
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:
@@ -106,6 +118,8 @@ class Result:
         reason: Why it was skipped or not tested.
         unfinished: The runs that demi has given up, which show nothing.
         is_concurrent: Whether anything in it can happen in another order.
+        tactics: The number of runs of each tactic.
+        is_cut_short: Whether it has reached the limit of real processor time before its budget was spent.
     """
 
     test: str
@@ -117,6 +131,16 @@ class Result:
     is_concurrent: bool = True
     findings: list[Finding] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    tactics: Counter[str] = field(default_factory=Counter)
+    is_cut_short: bool = False
+
+
+def _schedules_of(plans: Iterator[HoldPlan]) -> Iterator[tuple[str, Schedule]]:
+    """Yield the plans whose tactics are not switched off, each as the name of that and a schedule."""
+    words = chosen_tactics()
+    for plan in plans:
+        if is_selected(words, TACTICS[plan.tactic]):
+            yield plan.tactic, Schedule(plan.holds, plan.seed)
 
 
 class Search:
@@ -137,12 +161,12 @@ class Search:
     def run(self) -> Result:
         """Run the default schedule and then others. Raises TargetError if the program does not start."""
         result = self._result
-        self._began, cpu_seconds = time.monotonic(), self._runner.cpu_seconds()
+        self._began, self._cpu_before = time.monotonic(), self._runner.cpu_seconds()
         survey = Survey()
         first = self._run_default(survey)
         self._visits, outcome = survey.visits, first.outcome
         if outcome.ending is Ending.PASSED:
-            self._search(first, self._runner.cpu_seconds() - cpu_seconds)
+            self._search(first, self._cpu_used())
         elif outcome.ending is Ending.SKIPPED:
             result.status, result.reason = Status.SKIPPED, outcome.summary
         elif reason := self._find_obstacle(outcome):
@@ -154,16 +178,23 @@ class Search:
             result.notes.append(
                 f"every run starts anew, since no checkpoint can keep {self._world.shared.obstacle}"
             )
-        result.cpu_seconds = self._runner.cpu_seconds() - cpu_seconds
+        result.cpu_seconds = self._cpu_used()
         return result
+
+    def _cpu_used(self) -> float:
+        return self._runner.cpu_seconds() - self._cpu_before
 
     def _run(self, schedule: Schedule, survey: Survey | None = None, records: bool = False) -> Run:
         """Make a run. If a thread spins, repeat it with time slices for that loop."""
         self._on_run(self._result.runs)
         while True:
+            # A failure that has been seen is worth recording, even beyond the limit.
+            left = inf if records else self._budget.cpu_limit - self._cpu_used()
             run = self._runner.run(
-                self._limits, schedule, self._cpu_limit, survey=survey, records=records
+                self._limits, schedule, min(self._cpu_limit, left), survey=survey, records=records
             )
+            if left <= 0:
+                return run
             loops = self._limits.spin_loops
             if run.spin_loop not in (None, *loops) and len(loops) < _MAX_SPIN_LOOPS:
                 self._limits = msgspec.structs.replace(
@@ -221,20 +252,23 @@ class Search:
         )
         traps = world.main_traps
         self._is_compiled = traps is not None
-        schedules = self._schedules = Schedules(
+        seed = budget.seed ^ crc32(result.test.encode(errors="replace")) << 16
+        planner = self._planner = HoldPlanner(
             self._visits,
-            world.project,
-            budget.seed ^ crc32(result.test.encode(errors="replace")) << 16,
+            seed,
             is_compiled=self._is_compiled,
             has_choices=first.messages > 0 or isinstance(traps, GoroutineTraps),
         )
-        result.is_concurrent = schedules.is_concurrent
-        by_order = schedules.by_order()
+        result.is_concurrent = planner.is_concurrent
+        by_order = _schedules_of(planner.by_order())
         if budget.has_faults:
-            pairs = zip_longest(by_order, schedules.with_faults(world.names[1:], first.messages))
+            faults = (("", one) for one in fault_schedules(world.names[1:], first.messages, seed))
+            pairs = zip_longest(by_order, faults)
             by_order = (schedule for pair in pairs for schedule in pair if schedule)
         self._try(by_order, _ORDER_SHARE if budget.longest_delay else 1.0)
-        self._try(schedules.by_delay(budget.longest_delay), 1.0, until=Severity.POSSIBLE)
+        self._try(
+            _schedules_of(planner.by_delay(budget.longest_delay)), 1.0, until=Severity.POSSIBLE
+        )
         self._try(by_order, 1.0)
         if self._has(Severity.FAILURE):
             result.status = Status.FLAKY
@@ -253,19 +287,25 @@ class Search:
     def _is_spent(self, share: float) -> bool:
         """Return whether a share of the budget is used up."""
         budget, runs = self._budget, self._result.runs
-        return (
+        is_spent = (
             runs >= share * budget.runs
             or (0 < share * budget.cost < self._cost and runs >= share * _MIN_RUNS)
             or 0 < share * budget.seconds < time.monotonic() - self._began
         )
+        is_late = not is_spent and self._cpu_used() > share * _SEARCH_SHARE * budget.cpu_limit
+        self._result.is_cut_short |= is_late
+        return is_spent or is_late
 
     def _try(
-        self, schedules: Iterator[Schedule], share: float, until: Severity = Severity.FAILURE
+        self,
+        schedules: Iterator[tuple[str, Schedule]],
+        share: float,
+        until: Severity = Severity.FAILURE,
     ) -> None:
         """Run schedules until one fails with a severity, or a share of the budget is spent."""
         result = self._result
-        while not (self._is_spent(share) or self._has(until) or self._has(Severity.FAILURE)):
-            schedule = next(schedules, None)
+        while not (self._has(until) or self._has(Severity.FAILURE) or self._is_spent(share)):
+            tactic, schedule = next(schedules, ("", None))
             if schedule is None or (
                 len(self._seen) >= _MAX_FINDINGS and until is not Severity.FAILURE
             ):
@@ -274,10 +314,11 @@ class Search:
                 continue
             self._tried.add(unordered)
             result.runs += 1
+            result.tactics.update([tactic] if tactic else [])
             is_surveyed = self._is_compiled and not result.runs % _SURVEY_EVERY
-            survey = Survey(known=self._schedules.places) if is_surveyed else None
+            survey = Survey(known=self._planner.places) if is_surveyed else None
             run = self._run(schedule, survey)
-            self._schedules.learn(survey.visits if survey else ())
+            self._planner.learn(survey.visits if survey else ())
             self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
             self._cost += (run.calls + 2 * run.stops) * _CALL_COST + len(run.taken) * _HOLD_COST
             if run.outcome.ending is Ending.UNFINISHED:
@@ -294,7 +335,10 @@ class Search:
         reduction = Reduction(
             failure,
             self._run,
-            lambda: not 0 < seconds < time.monotonic() - began,
+            lambda: (
+                not 0 < seconds < time.monotonic() - began
+                and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
+            ),
             self._world.project,
         )
         best = reduction.reduce(self._visits)
@@ -303,7 +347,8 @@ class Search:
             self._limits = msgspec.structs.replace(
                 limits, seconds=5 * limits.seconds, calls=max(2 * limits.calls, _HANG_CALLS)
             )
-            self._cpu_limit += FIRST_RUN_CPU_SECONDS
+            left = max(0.0, self._budget.cpu_limit - self._cpu_used())
+            self._cpu_limit = max(cpu_limit, min(cpu_limit + FIRST_RUN_CPU_SECONDS, left / 2))
         recorded = self._run(best.schedule, records=True)
         self._limits, self._cpu_limit = limits, cpu_limit
         if best.outcome.ending is Ending.HANG and recorded.outcome.ending is Ending.UNFINISHED:

@@ -21,13 +21,14 @@ from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.locations import PREEMPTED, WAITING, CodePoint, Suspension
 from demi.core.world import Step
-from demi.flaky.commands import AGENT_FOLDER, Harness, Program
+from demi.flaky.commands import Harness, Program
 from demi.flaky.outcomes import Ending, Outcome, innermost_own, parse_output, parse_report
+from demi.interpose.processes import agent
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.goroutines import DRAIN_SECONDS, GoroutineTraps, Leak
-from demi.interpose.processes.holds.model import Place, is_in_project
+from demi.interpose.processes.holds.model import HOLD, Place, is_in_project, parse_hold
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.programs import follow_plan
 from demi.interpose.processes.holds.requests import open_gate, send_to_gate
@@ -47,7 +48,7 @@ AFTER_THE_END = "the program goes on after its last test"
 _START_SECONDS = 600
 _FOR_EVER_SECONDS = 24 * 3600
 _SHOWN_LINES = 8
-_HARNESS = AGENT_FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
+_HARNESS = agent.FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
 
 
 class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -198,6 +199,7 @@ class SuiteWorld(ProcessWorld):
         if not node:
             has_lines = partial(_is_under_test, self.program, self.project)
             self.holds = self._host.holds = NodeHolds(self._host, self.project, has_lines)
+            self.holds.is_in_target = False
 
     def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
         """Start the program in the project's folder, and keep it at the gate until the servers are ready."""
@@ -223,6 +225,8 @@ class SuiteWorld(ProcessWorld):
     # ---- a run
 
     def input(self, external: External) -> Any:
+        if external.label == HOLD:
+            return parse_hold(external)
         if external.label != RUN:
             return super().input(external)
         try:
@@ -231,6 +235,9 @@ class SuiteWorld(ProcessWorld):
             raise TargetError(f"invalid arguments: {error}", where=external.id) from None
 
     def inject(self, node: int, external: External) -> None:
+        if external.label == HOLD:
+            self._arm_hold(self.kernel.hosts[node], parse_hold(external))
+            return
         if external.label != RUN:
             super().inject(node, external)
             return

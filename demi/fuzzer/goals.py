@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from demi.core.events import INTERRUPT, External, Item, Kind, Program, Wait, number
 from demi.core.exercise import ANY_FAULT, ANY_INPUT, FINAL_READS, What
 from demi.core.target import Profile, offer
-from demi.core.world import FUNCTION, World, calls_of
+from demi.core.world import World, calls_of, is_stall
 from demi.history.invariants import history_of
 from demi.history.operations import INVOKE, ClientEvent
 from demi.machine import tcp
@@ -35,8 +35,7 @@ def goal_of(external: External) -> What | None:
     if external.kind == Kind.START:
         return None
     if external.label == INTERRUPT:  # A search interrupts by itself, but only a target has stalls.
-        is_stall = isinstance(external.args, dict) and FUNCTION in external.args
-        return ANY_FAULT if is_stall else None
+        return ANY_FAULT if is_stall(external) else None
     return ANY_FAULT if is_fault(external) and not is_repair(external) else None
 
 

@@ -3,6 +3,8 @@
 That of asyncio services has `latency`, so that other events can happen while they connect or await an
 executor.
 
+That of processes has `holds`, so that single threads can wait before their source lines.
+
 That of threads preempts between statements even if the target names no `switches`, and notices
 hangs and logged errors that no invariant asks about. Without it, a search misses every race without a
 lock, and its user would have to know the option. Since the target has not asked for any of this, what
@@ -19,6 +21,8 @@ from weakref import WeakKeyDictionary
 from demi.core.errors import DemiError
 from demi.core.exercise import Exercise
 from demi.core.target import (
+    EPISODES,
+    HOLDS,
     LATENCY,
     TIME_SLICES,
     TRIED,
@@ -28,16 +32,18 @@ from demi.core.target import (
     TRY_LOGS,
     TRY_SWITCHES,
 )
-from demi.core.world import STATEMENTS, World, diagnostics_of
+from demi.core.world import CALLS, STATEMENTS, World, diagnostics_of
 from demi.fuzzer import tactics
 from demi.fuzzer.deck import deal
 from demi.fuzzer.hangs import is_hang_check
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, with_drawn_settings
-from demi.fuzzer.recipe import LENGTH_MARGIN, is_allowed
+from demi.fuzzer.recipe import HOLDING, LENGTH_MARGIN, WITH_HOLDS, is_allowed
 from demi.fuzzer.survey import is_closed, shape_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
+RUNS_WITHOUT_HOLDS = 7
+"""For each run of processes with holds that the target has not asked for. This is a guess."""
 IMPORTED_BYTES_MAX = 1_500_000
 """Each of these runs repeats the imports, which takes a fraction of a second for so much source."""
 SOURCE_BYTES_MAX = 1_500_000
@@ -155,6 +161,8 @@ def drawn(
             yield own
     elif has_loop_tactics(subject.world, plan):
         yield _deal_latency(subject, plan, plan.seed + number)
+    elif HOLDS in subject.target.unlisted:
+        yield _deal_holds(subject, plan, plan.seed + number, observer)
     elif not has_variant(subject, plan):
         yield subject, plan
     elif shape_of(subject, plan, observer).needs_time_slices:  # No plain run could end.
@@ -185,6 +193,44 @@ def _deal_latency(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject,
         return subject, dealt
     variant = subject.variant({LATENCY: TRIED})
     return (variant, dealt) if variant is not None and _can_start(variant) else (subject, plan)
+
+
+def _deal_holds(
+    subject: Subject, plan: FuzzPlan, seed: int, observer: Observer | None
+) -> tuple[Subject, FuzzPlan]:
+    """Return processes, or in some runs the same with places at their source lines."""
+    given, allowed = (
+        str(subject.config.get(HOLDS, "")).lower(),
+        [tactic.name for tactic in HOLDING if is_allowed(plan, tactic)],
+    )
+    can_preempt = subject.world.capabilities.turns == CALLS and plan.profile.interruptions > 0
+    if given == "false" or not (allowed and can_preempt) or plan.strategy == EPISODES:
+        return subject, plan
+    others = 0 if {*allowed} & {*plan.tactics} else 1 if given else RUNS_WITHOUT_HOLDS
+    is_plain, turn = deal("lines", {True: others, False: 1}, seed, opens=True)
+    if is_plain:
+        return subject, plan
+    variant: Subject | None = subject
+    if not given:
+        # The variant needs a start of its own, so it is made only for threads that have lines.
+        nodes = {
+            subject.world.names[at] for at in shape_of(subject, plan, observer).nodes_with_lines
+        }
+        has_lines = nodes - {*plan.profile.installed_servers}
+        variant = subject.variant({HOLDS: TRIED}) if has_lines else None
+    if variant is None or not _has_lines(variant, plan, observer):
+        return subject, plan
+    return variant, replace(plan, variant=WITH_HOLDS, turn=turn)
+
+
+def _has_lines(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> bool:
+    """Return whether a survey has seen source lines. If the agents disturb the programs, it has not."""
+    if subject.world not in _starts:
+        try:
+            _starts[subject.world] = bool(shape_of(subject, plan, observer).lines)
+        except DemiError:
+            _starts[subject.world] = False
+    return _starts[subject.world]
 
 
 def _deal_statements(subject: Subject, plan: FuzzPlan, seed: int) -> tuple[Subject, FuzzPlan]:

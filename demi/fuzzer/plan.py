@@ -151,6 +151,11 @@ class FuzzPlan:
     full_length: bool = False
 
 
+def chosen_tactics() -> tuple[str, ...]:
+    """Return the words of `TACTICS_VARIABLE`."""
+    return tuple(os.environ.get(TACTICS_VARIABLE, "").replace(",", " ").split())
+
+
 def make_plan(
     target: Target,
     config: Config,
@@ -171,9 +176,7 @@ def make_plan(
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
     vary = variable_settings(target, config, chosen)
-    more.setdefault(
-        "tactics", tuple(os.environ.get(TACTICS_VARIABLE, "").replace(",", " ").split())
-    )
+    more.setdefault("tactics", chosen_tactics())
     return FuzzPlan(
         profile, name, depth, steps=profile.steps, vary=vary, full_length=steps > 0, **more
     )

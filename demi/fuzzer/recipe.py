@@ -51,6 +51,9 @@ LENGTH_MARGIN = 1.25
 OWN_CODE_FACTOR = 7  # A guess: none of the reports in benchmarks/ is a race inside its server.
 """A tactic aims at the user's programs so many times as often as at the installed servers beside them."""
 _EXTRAS = [tactic for tactic in TACTICS.values() if tactic.dimension is Dimension.EXTRA]
+HOLDING = [tactic for tactic in TACTICS.values() if tactic.dimension is Dimension.HOLDS]
+WITH_HOLDS = Dimension.HOLDS.value
+"""As the variant of a plan: the run has a tactic of holds, whose name then stands for the variant."""
 
 
 class Pick(NamedTuple):
@@ -79,21 +82,26 @@ class RunRecipe:
         """The names of its tactics."""
         picks = (self.disturbance, *self.extras)
         names = (self.variant, *(pick.tactic.name for pick in picks))
-        return [name for name in names if name not in (PLAIN.name, NONE.name)]
+        return [name for name in names if name not in (PLAIN.name, NONE.name, WITH_HOLDS)]
 
 
 def is_allowed(plan: FuzzPlan, tactic: Tactic) -> bool:
-    """Return whether `plan.tactics` leaves a tactic in the search. Raises UsageError for an unknown name.
+    """Return whether `plan.tactics` leaves a tactic in the search."""
+    return is_selected(plan.tactics, tactic)
+
+
+def is_selected(words: Sequence[str], tactic: Tactic) -> bool:
+    """Return whether the words of `TACTICS_VARIABLE` allow a tactic. Raises UsageError for an unknown name.
 
     `-NAME` leaves one out. `NAME` leaves out all others of its dimension that are not named, too.
     """
-    for name in (word.removeprefix("-") for word in plan.tactics):
+    for name in (word.removeprefix("-") for word in words):
         if name not in TACTICS:
             what = f"{TACTICS_VARIABLE} names {name!r}, which is no tactic"
             raise UsageError(what, remedy=nearest(name, TACTICS))
-    named = [TACTICS[word] for word in plan.tactics if word in TACTICS]
+    named = [TACTICS[word] for word in words if word in TACTICS]
     rivals = [one for one in named if one.dimension is tactic.dimension]
-    return f"-{tactic.name}" not in plan.tactics and (not rivals or tactic in rivals)
+    return f"-{tactic.name}" not in words and (not rivals or tactic in rivals)
 
 
 def choose_disturbance(terrain: Terrain, seed: int) -> Pick:
@@ -101,6 +109,8 @@ def choose_disturbance(terrain: Terrain, seed: int) -> Pick:
     plan = terrain.plan
     if not terrain.can_interrupt:
         return Pick(NONE, (), 0)
+    if plan.variant == WITH_HOLDS:
+        return _choose_holds(terrain)
     if not terrain.shape.runs:
         return _draw_unaimed(terrain, seed)
     if not seed and is_allowed(plan, NONE) and plan.variant in ("", PLAIN.name):
@@ -129,6 +139,16 @@ def choose_disturbance(terrain: Terrain, seed: int) -> Pick:
         return Pick(NONE, (), 0)
     index, turn = deal("disturbance", weights, seed if plan.turn is None else plan.turn)
     return Pick(cards[index][0], cards[index][1], turn)
+
+
+def _choose_holds(terrain: Terrain) -> Pick:
+    """Deal one of the tactics of holds that have a target."""
+    allowed = [tactic for tactic in HOLDING if is_allowed(terrain.plan, tactic)]
+    weights = {tactic.name: tactic.weight for tactic in allowed if tactic.targets(terrain)}
+    if not weights:
+        return Pick(NONE, (), 0)
+    name, turn = deal("holds", weights, terrain.plan.turn or 0)
+    return Pick(TACTICS[name], TACTICS[name].targets(terrain), turn)
 
 
 def _draw_unaimed(terrain: Terrain, seed: int) -> Pick:

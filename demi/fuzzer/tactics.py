@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import islice
 from typing import Any
 
 from demi.core.events import INTERRUPT, Event, Kind, Program
@@ -29,6 +30,7 @@ from demi.scheduler.strategies.delays import (
     PreemptionDelayer,
     ThreadDelayer,
 )
+from demi.scheduler.strategies.holding import HoldArmer
 from demi.scheduler.strategies.interruptions import (
     HasDurations,
     LoopInterrupter,
@@ -159,6 +161,8 @@ class Dimension(StrEnum):
     """Each run has one of these."""
     EXTRA = "extra"
     """Each of these is added to its share of the runs, whatever else they have."""
+    HOLDS = "holds"
+    """Each run of `demi test` has one of these, and some runs of processes in place of a disturbance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -452,7 +456,38 @@ def _node_of_place(place: PlaceStats) -> int:
     return place.node
 
 
-_VARIANT, _DISTURBANCE, _EXTRA = Dimension
+# ---- holds
+
+GIVE_WAY, SWEEP, GATHER, CROSS = "give_way", "sweep", "gather", "cross"
+LATE_DATA, MIX, LAG = "late_data", "mix", "lag"
+MAX_HOLD_PLANS = 400  # of one tactic for one node
+
+
+def _hold_plans(name: str, terrain: Terrain) -> list[tuple[int, list[dict[str, Any]]]]:
+    """Return what a tactic makes of the lines that the survey has seen: a node and the arguments of holds."""
+    shape = terrain.shape
+    if shape.lines and name not in shape.hold_plans:
+        from demi.fuzzer.hold_plans import HoldPlanner  # Only processes need it.
+
+        shape.hold_plans[name] = [
+            (node, [hold.arguments() for hold in plan.holds])
+            for node, visits in shape.lines.items()
+            for plan in islice(HoldPlanner.for_node(visits).plans(name), MAX_HOLD_PLANS)
+        ]
+    return shape.hold_plans.get(name, [])
+
+
+def _arm_holds(inner: Strategy, move: Move) -> Strategy:
+    # The planner puts the project's own lines first, so its order is kept.
+    node, holds = move.targets[move.turn % len(move.targets)]
+    return HoldArmer(inner, node, holds, move.draws, move.numbers)
+
+
+def _holding(name: str, weight: int, doc: str) -> Tactic:
+    return Tactic(name, Dimension.HOLDS, weight, doc, partial(_hold_plans, name), _arm_holds)
+
+
+_VARIANT, _DISTURBANCE, _EXTRA, _ = Dimension
 PLAIN = Tactic("plain", _VARIANT, 4, "Run the target as it is")
 STATEMENTS = Tactic(
     "statements",
@@ -646,6 +681,13 @@ _ROWS = (
         _where(lambda terrain: terrain.has_places and terrain.shape.has_workers),
         _spread,
     ),
+    _holding(GIVE_WAY, 1, "Let one kind of thread wait at every line at which another one can run"),
+    _holding(SWEEP, 2, "Hold a thread before each line in turn, those of the project first"),
+    _holding(GATHER, 1, "Hold all threads that run the same line"),
+    _holding(CROSS, 1, "Let one thread give way, and hold another in the work that it then begins"),
+    _holding(LATE_DATA, 1, "Deliver one packet on the loopback interface of a test late"),
+    _holding(MIX, 1, "Combine holds at random"),
+    _holding(LAG, 1, "Let threads lose time after wake-ups and looks at the clock"),
 )
 TACTICS = {tactic.name: tactic for tactic in _ROWS}
 """Every tactic by its name. Extras wrap a run's strategy in this order, and its disturbance comes last."""

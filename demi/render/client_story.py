@@ -83,6 +83,11 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
     entry = entries[step - 1]
     name, arguments = entry.name, entry.msg if isinstance(entry.msg, dict) else {}
     word, seconds = name.label or name.kind.name.lower(), arguments.get("seconds")
+    if word == INTERRUPT and "line" in arguments:
+        place = f"{arguments.get('file')}:{arguments['line']}"
+        return f"a thread of {name.node} is held before {place}" + f" for {seconds} s" * bool(
+            seconds
+        )
     if word == INTERRUPT and seconds and "function" not in arguments:
         if "turns" in arguments:
             return f"the event loop of {name.node} stalls for {seconds} s"

@@ -449,7 +449,7 @@ class Painter:
 
 def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
     """Describe an input that collects garbage, runs a test, or prepares a preemption or a hold."""
-    if name.label == "hold" and isinstance(entry.msg, dict) and "file" in entry.msg:
+    if name.label in ("hold", INTERRUPT) and isinstance(entry.msg, dict) and "file" in entry.msg:
         file, line, visit = (entry.msg.get(key) for key in ("file", "line", "visit"))
         place = f"{file}:{line}" if line else f"{file} {entry.msg.get('function')}"
         return safe(f"before {place}" + (f", visit {visit}" if visit else ""), plain)

@@ -18,13 +18,13 @@ from demi.core.events import (
 )
 from demi.core.invariant import Fault
 from demi.core.world import (
-    FUNCTION,
     SECONDS,
     STALL,
     Step,
     SupportsFunctions,
     World,
     due_of,
+    is_hold,
     node_time_of,
     supports,
 )
@@ -187,7 +187,7 @@ def _faults_after(faults: tuple[Fault, ...], external: External, now: float) -> 
         return faults
     seconds = external.args.get(SECONDS) if isinstance(external.args, dict) else None
     if name != "skew" and isinstance(seconds, int | float):
-        return *faults, Fault(STALL if FUNCTION in external.args else name, nodes, now + seconds)
+        return *faults, Fault(STALL if is_hold(external) else name, nodes, now + seconds)
     if name in (*crashes, "cut", PAUSE, *DISK_FAULTS):
         # A crash that was drawn together with its restart has a group.
         return *faults, Fault(name, nodes, inf, is_final=name in crashes and not external.group)

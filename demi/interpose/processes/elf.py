@@ -90,6 +90,10 @@ class ElfFile:
         """Return the content of a section, which is empty if the file has none of this name."""
         return next(map(self._content, self._find_sections(name)), b"")
 
+    def has_debug_information(self) -> bool:
+        """Return whether the file has a table of source lines."""
+        return any(any(self._find_sections(name)) for name in (".debug_line", ".zdebug_line"))
+
     def section_address(self, name: str) -> int:
         """Return the link-time address of a section, or 0."""
         return next((section.address for section in self._find_sections(name)), 0)

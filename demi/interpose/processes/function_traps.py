@@ -1,9 +1,10 @@
-"""See which functions a program enters, and stall one thread or goroutine at the entry of one.
+"""See which functions a program enters, and make their entries places for the holds of the fault `stall`.
 
-Both use breakpoints that are removed when they are hit, so a function costs one stop however often it runs.
+Unlike source lines, these need no debug information. Both use breakpoints that are removed when they are
+hit, so a function costs one stop however often it runs.
 
-A thread is simply left stopped. That would halt a whole Go program, because the thread holds the runtime's
-only processor. But nearly every Go function has a path for a stack that is too small, which saves the
+A stripped Go program does not tell where the runtime's structures are, so `holds/goroutines.py` cannot park
+its goroutines. But nearly every Go function has a path for a stack that is too small, which saves the
 arguments, calls `morestack`, and starts the function again. A stalled goroutine is sent down that path, and
 a second breakpoint calls `time.Sleep` in place of `morestack`. The runtime parks it like any other sleeper,
 and the garbage collector finds a frame that it knows.
@@ -14,13 +15,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from demi.core.errors import TargetError, nearest
 from demi.interpose.processes.elf import elf_of
-from demi.interpose.processes.function_table import Function, FunctionTable, read_functions
+from demi.interpose.processes.function_table import FunctionTable, read_functions
 from demi.interpose.processes.go_stack import return_addresses
-from demi.interpose.processes.node import Delay, ProcessNode
+from demi.interpose.processes.holds.node import NodeHolds
+from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
 from demi.interpose.processes.ptrace import RAX, RBP, RIP, RSP
 
@@ -106,11 +107,12 @@ def note_sync(node: ProcessNode, thread: Thread) -> None:
             node.recent_functions[name] = True
 
 
-def stall_function(node: ProcessNode, function: str, seconds: float) -> None:
+def stall_function(holds: NodeHolds, function: str, seconds: float) -> None:
     """Make the first thread or goroutine that enters a function within some seconds wait until they end.
 
     Raises TargetError if no program of the node has such a function, or can be made to wait.
     """
+    node = holds.node
     running = _running(node)
     if not running:
         raise TargetError(
@@ -161,43 +163,21 @@ def leave_breakpoint(node: ProcessNode, thread: Thread) -> int | None:
     end = max(traps.stalls.pop(name, 0), traps.stalls.pop(ANY_FUNCTION, 0)) if name else 0
     if end <= node.time.now:
         return thread.machine.go_on(changed=True)
-    return _begin_stall(node, thread, name, traps.table.functions[name], end)
+    return _hold(node.holds, thread, name, end)
 
 
-def _begin_stall(
-    node: ProcessNode, thread: Thread, name: str, function: Function, end: int
-) -> int | None:
-    """Delay the thread or goroutine that is entering `function` until the virtual time `end`. A goroutine
-    is diverted into `time.Sleep`, and the wait status of the next stop is returned; a native thread is
-    suspended, and None is returned.
-    """
+def _hold(holds: NodeHolds, thread: Thread, name: str, end: int) -> int | None:
+    """Hold what is entering a function until `end`. Return the thread's next stop, or None if it waits."""
     traps: FunctionTraps = thread.process.function_traps
-    nanoseconds = end - node.time.now
-    who = "goroutine" if function.grow_call else "thread"
-    node.stall_notes.append(f"a {who} waits {nanoseconds / 1e9:.3g} s before {name}")
-    node.stalled.append((end, f"the stalled {who} may now enter {name}"))
+    function = traps.table.functions[name]
+    taken = holds.stall(name, "goroutine" if function.grow_call else "thread", end)
     if function.grow_call:
         thread.machine.regs[RIP] = function.grow_path + traps.load_bias
-        traps.sleeps[function.grow_call] = nanoseconds
+        traps.sleeps[function.grow_call] = end - holds.node.time.now
         traps.plant(thread.process, [function.grow_call])
         return thread.machine.go_on(changed=True)
-    thread.machine.put()
-    thread.aside = True  # It goes on from an instruction, not from a system call.
-    node.alarms.append(Delay(end, partial(_resume, node, thread)))
+    holds.suspend_at_instruction(taken, thread)
     return None
-
-
-def end_stalls(node: ProcessNode) -> list[str]:
-    """Forget the stalls whose time is over, and return a line about each for the log of this step."""
-    ended = [note for end, note in node.stalled if end <= node.time.now]
-    node.stalled = [stall for stall in node.stalled if stall[0] > node.time.now]
-    return ended
-
-
-def _resume(node: ProcessNode, thread: Thread) -> None:
-    """Make a stalled thread runnable again, unless its process has ended or it has already resumed."""
-    if thread.process.ended is None and thread.aside:
-        node.ready(thread)
 
 
 def _call_sleep(thread: Thread, traps: FunctionTraps, nanoseconds: int) -> None:

@@ -232,6 +232,10 @@ class ProcessInspection(ProcessLifecycle):
                             return point._replace(path=str(twin))
         return point._replace(path=path)
 
+    def _original_of(self, thread: Thread, path: str) -> str:
+        node = thread.process.host.index
+        return self._in_project(node, thread, CodePoint(path, 0, "")).path
+
     def command_of_node(self, node: str) -> list[str]:
         """Return the command that starts a node, which is empty if the node only runs inputs."""
         return self._servers[self.index[node]].words

@@ -11,8 +11,12 @@ import os
 import re
 
 from demi.core.world import POLL_PLACE, PlaceVisit
-from demi.interpose.processes.process import Thread
+from demi.interpose.processes.elf import elf_of
+from demi.interpose.processes.holds.program_lines import is_users_program
+from demi.interpose.processes.process import Thread, mapped
 from demi.interpose.processes.ptrace import NAMES, NR, NUMBERS, RDI, RDX, RSI
+from demi.interpose.processes.python_stack import PythonInterpreter
+from demi.interpose.processes.stacks import is_standard_library, runtime_of
 
 _READS = ("read", "pread64", "readv", "preadv")
 _OPENS = {"open": RSI, "openat": RDX}  # The register that holds the flags.
@@ -34,6 +38,7 @@ POLLS = frozenset(NUMBERS[name] for name in _POLLS.split())
 _FCNTL = NUMBERS["fcntl"]
 _LOCK_COMMANDS = {fcntl.F_SETLK, fcntl.F_SETLKW, 37, 38}  # The last two are F_OFD_SETLK(W).
 _WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+_has_lines: dict[tuple[int, int, int], bool] = {}  # for each compiled program
 _DIGITS = re.compile(r"\d+")
 _PATH_REGISTERS = {
     **dict.fromkeys(
@@ -53,6 +58,27 @@ def is_place(thread: Thread) -> bool:
 def next_call(thread: Thread) -> str:
     """Describe the call that a thread is about to make, as in `openat stock.db`."""
     return f"{NAMES[thread.machine.regs[NR]]} {_file_name(thread)}".strip()
+
+
+def note_visit(visits: list[PlaceVisit], visit: PlaceVisit, thread: Thread) -> None:
+    """Add a visit to a survey, with whether holds could do more for its thread."""
+    visits.append(visit._replace(has_lines=visit.place != POLL_PLACE and _runs_lines(thread)))
+
+
+def _runs_lines(thread: Thread) -> bool:
+    """Return whether a thread has company in its process, and runs source lines that holds can name."""
+    process = thread.process
+    if thread.number == process.number and not process.monitor:
+        return False
+    status = os.stat(f"/proc/{process.pid}/exe")
+    if (key := (status.st_ino, status.st_size, status.st_mtime_ns)) in _has_lines:
+        return _has_lines[key]
+    if isinstance(runtime := runtime_of(process), PythonInterpreter):
+        return not all(map(is_standard_library, runtime.stack(thread)))
+    program = next((one for one in mapped(process.pid) if one.inode and not one.offset), None)
+    elf = elf_of(process.pid, program) if program and is_users_program(program.path) else None
+    _has_lines[key] = elf is not None and elf.has_debug_information()
+    return _has_lines[key]
 
 
 def visit_of(node: int, thread: Thread) -> PlaceVisit:

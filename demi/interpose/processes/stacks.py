@@ -19,9 +19,11 @@ from demi.interpose.processes.ptrace import RIP, RSP, SYSCALL_SIZE
 from demi.interpose.processes.python_stack import PythonInterpreter
 
 FRAMES_SHOWN = 8
-_DEBUGGER_AGENT = "/debugger/agent/sitecustomize.py"
+_DEBUGGER_AGENT = "/processes/agent/demi_pdb.py"
 _STACK_BYTES_SEARCHED = 16_384
-_STANDARD_LIBRARY = re.compile(r"^<|/lib(64)?/python3\.\d+t?/(?!(site|dist)-packages/)")
+_STANDARD_LIBRARY = re.compile(
+    r"^<|/processes/agent/demi_holds|/lib(64)?/python3\.\d+t?/(?!(site|dist)-packages/)"
+)
 _GO_STANDARD_FUNCTION = re.compile(
     r"(runtime|internal|syscall|os|io|bufio|fmt|log|net|crypto|database|encoding|sync|time|context"
     r"|reflect|vendor)[./]"

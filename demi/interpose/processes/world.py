@@ -22,6 +22,8 @@ from demi.interpose.processes.accepting import workers_of
 from demi.interpose.processes.assertions import AssertionLog
 from demi.interpose.processes.function_traps import watch_node
 from demi.interpose.processes.go_monitor import time_monitors
+from demi.interpose.processes.holds.node import Survey
+from demi.interpose.processes.holds.programs import follow_plan
 from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.launch import (
     RANDOM_ADDRESSES_NOTE,
@@ -438,6 +440,9 @@ class ProcessWorld(ProcessInspection):
         """Append each visit of a preemption point to a list, for the rest of the run."""
         for host in self.kernel.hosts:
             host.visits = visits
+            if host.holds and host.name in self.held_nodes:
+                host.holds.survey = Survey()
+                follow_plan(host.holds)
 
     def watch_functions(self) -> None:
         """Forget which functions were entered lately, and note those that are entered from now on."""

@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import (
@@ -152,6 +152,12 @@ class RunShape:
     """Several workers of a server could have accepted one connection."""
     has_unfinished_programs: bool = False
     """A process that is meant to exit was running when the recording began."""
+    nodes_with_lines: set[int] = field(default_factory=set)
+    """The processes whose threads could be held before source lines."""
+    lines: dict[int, list[Any]] = field(default_factory=dict)
+    """Where the world has places at such lines: each node's visits of them in the first run."""
+    hold_plans: dict[str, list[Any]] = field(default_factory=dict)
+    """What each tactic of holds makes of those, once it has been asked."""
 
     def turns_of(self, kind: StepKind) -> int:
         """Return after how many turns a step of an event loop can be interrupted at most."""
@@ -215,6 +221,7 @@ class ShapeRecorder:
     def after(self, step: Step) -> None:
         """Add a finished step to the run's length, together with the preemption points that it passed."""
         self._steps += 1
+        self._take_lines()
         self._has_crashed |= step.failure is not None
         track_timers(self._timers, step)
         uses_shared_state = any(visit.writes for visit in self._step_visits)
@@ -223,6 +230,15 @@ class ShapeRecorder:
         if self._kind is not None:
             self._add_visits(self._kind)
         self._step_visits.clear()
+
+    def _take_lines(self) -> None:
+        """Move the last step's visits of the source lines of processes into the shape."""
+        shape, visits = self._shape, self._step_visits
+        shape.nodes_with_lines.update(visit.node for visit in visits if visit.has_lines)
+        for visit in visits if not shape.runs else ():
+            if visit.line is not None:
+                shape.lines.setdefault(visit.node, []).append(visit.line)
+        visits[:] = [visit for visit in visits if visit.line is None]
 
     def _add_visits(self, kind: StepKind) -> None:
         """Add the preemption points that the last step passed to the shape."""

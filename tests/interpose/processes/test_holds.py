@@ -1,4 +1,4 @@
-"""`demi.hold` in a target with processes."""
+"""Holds in a target with processes: those that a user names, and those that a search chooses."""
 
 from __future__ import annotations
 
@@ -9,9 +9,14 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError, UsageError
-from demi.core.events import External
+from demi.core.events import External, Program, Wait
+from demi.core.invariant import Severity
+from demi.fuzzer.plan import TACTICS_VARIABLE
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.world import ProcessWorld
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.strategies.deviate import Deviate
+from tests.fuzzer.test_tactics import interrupts
 
 SOURCE = r"""#include <pthread.h>
 #include <stdio.h>
@@ -68,3 +73,107 @@ def test_one_thread_waits_while_the_other_goes_on(program: Path) -> None:
 def test_a_line_needs_its_file_and_number() -> None:
     with pytest.raises((TargetError, UsageError)):
         demi.hold("n", "two.c")
+
+
+ROUNDS = """import threading, time
+def work(name):
+    for round in (1, 2):
+        time.sleep(1)
+        print(f"{name}{round}", flush=True)
+thread = threading.Thread(target=work, args=["b"])
+thread.start()
+work("a")
+"""
+WITHDRAWALS = """import threading, time
+balance = [1]
+def withdraw():
+    time.sleep(1)
+    if min(balance) > 0:
+        balance.append(balance.pop() - 1)
+    print("done", flush=True)
+threads = [threading.Thread(target=withdraw) for _ in range(2)]
+for thread in threads: thread.start()
+for thread in threads: thread.join()
+assert balance == [0]
+"""
+WITHDRAWALS_IN_C = """#include <pthread.h>
+#include <unistd.h>
+static volatile int balance = 1;
+static void *withdraw(void *unused) {
+    sleep(1);
+    if (balance > 0)
+        balance--;
+    return (void *)write(1, "done\\n", 5);
+}
+int main(void) {
+    pthread_t thread;
+    pthread_create(&thread, 0, withdraw, 0);
+    withdraw(0);
+    pthread_join(thread, 0);
+    return balance != 0;
+}
+"""
+
+
+def printed_by_python(folder: Path, *holds: External, has_holds: bool = True) -> str:
+    (folder / "two.py").write_text(ROUNDS)
+    server = Server(f"python {folder}/two.py", ends=True)
+    with Subject(demi.processes("two", {"n": server}).target, {"holds": has_holds}) as subject:
+        program = Program((*holds, Wait(steps=1)))
+        execute(subject, Deviate(0, 1), 0, program=program, steps=30)
+        return " ".join(subject.world.speech[0].lines)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_a_python_thread_that_runs_already_is_held(tmp_path: Path) -> None:
+    assert printed_by_python(tmp_path) == "b1 a1 b2 a2"
+    assert printed_by_python(tmp_path, demi.hold("n", "two.py:5", visit=3)) == "b1 a1 a2 b2"
+    assert printed_by_python(tmp_path, demi.hold("n", "two.py:5", seconds=5)) == "a1 a2 b1 b2"
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(
+    ("line", "has_holds", "remedy"),
+    [("two.py:5", False, "holds=True"), ("two.py:50", True, " 8"), ("too.py:5", True, "imported")],
+)
+def test_a_python_line_that_cannot_be_held_is_an_error(
+    tmp_path: Path, line: str, has_holds: bool, remedy: str
+) -> None:
+    with pytest.raises(TargetError) as raised:
+        printed_by_python(tmp_path, demi.hold("n", line), has_holds=has_holds)
+    assert remedy in raised.value.remedy
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "cc")
+@pytest.mark.parametrize(("file", "line"), [("bank.py", 6), ("bank.c", 7)])
+def test_a_search_finds_a_race_in_memory_and_reduces_it_to_a_line(
+    tmp_path: Path, file: str, line: int
+) -> None:
+    (tmp_path / file).write_text(WITHDRAWALS if file.endswith(".py") else WITHDRAWALS_IN_C)
+    command = f"python {tmp_path / file}"
+    if file.endswith(".c"):
+        command = str(tmp_path / "bank")
+        subprocess.run(
+            ["cc", "-g", "-pthread", tmp_path / file, "-o", command], check=True, timeout=300
+        )
+    target = demi.processes("bank", {"n": Server(command, ends=True)})
+    (found,) = demi.fuzz(target, seed=1, runs=40, strict=True).violations
+    assert found.best.violation.severity is Severity.POSSIBLE
+    (hold,) = interrupts(found.best)
+    assert hold["line"] == line
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_a_target_decides_about_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(TACTICS_VARIABLE, "sweep")
+    (tmp_path / "bank.py").write_text(WITHDRAWALS)
+    nodes = {"n": Server(f"python {tmp_path}/bank.py", ends=True)}
+    assert not demi.fuzz(demi.processes("bank", nodes, holds=False), runs=4, strict=True)
+    (found,) = demi.fuzz(
+        demi.processes("bank", nodes, holds=True), runs=4, minimize=False
+    ).violations
+    assert found.violation.severity is Severity.FAILURE

@@ -193,9 +193,7 @@ class ThreadTraps:
         raise NotImplementedError
 
     def _hold(self, thread: Thread, taken: TakenHold) -> int | None:
-        thread.machine.put()
-        thread.aside = True  # It goes on from an instruction, not from a system call.
-        self.holds.suspend_thread(taken, thread)
+        self.holds.suspend_at_instruction(taken, thread)
         return None
 
     def stacks(self) -> list[Stack]:

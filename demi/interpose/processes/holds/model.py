@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -11,8 +11,10 @@ from demi.core.errors import TargetError
 from demi.core.events import External, Kind
 
 HOLD = "hold"
-"""The label of the external event that arms a hold."""
-SYSTEM_CALL, LOOPBACK = "<system call>", "<loopback>"
+"""The label of the event that arms a hold in `demi test`. A target may have an input of that name, so
+there it is an `interrupt` with the same arguments.
+"""
+SYSTEM_CALL, LOOPBACK, ENTRY = "<system call>", "<loopback>", "<entry>"
 """These stand for the file in places that are not source lines."""
 EVERY_VISIT, MAX_REPEATS = 0, 24
 """A hold with the visit `EVERY_VISIT` takes effect at the first `MAX_REPEATS` visits."""
@@ -40,6 +42,8 @@ class Place(NamedTuple):
     def __str__(self) -> str:
         if self.file == SYSTEM_CALL:
             return f"the return of {self.function}"
+        if self.file == ENTRY:
+            return self.function
         if self.file == LOOPBACK:
             return f"its arrival at {self.function}"
         return f"{self.file}:{self.line} in {self.function}" if self.file else "each line"
@@ -49,7 +53,9 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     """Makes a thread wait before one visit of a place.
 
     Attributes:
-        file: If it is empty, the thread waits before every place at which another one could run.
+        file: If it is empty, the thread waits before every place at which another one could run. If there
+            is no thread either, this is a stall: it holds the first thread that enters `function` within
+            `seconds` from now, until they are over.
         visit: Counts from 1: the visits of `thread`, or without one, those of all threads of a process.
         seconds: How long it waits. With 0 it waits until nothing else can run, and no time passes.
         rank: Among threads that may resume, the lowest rank does so first.
@@ -69,9 +75,23 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         """The place that it names."""
         return Place(self.file, self.line, self.function, self.part)
 
+    @property
+    def is_stall(self) -> bool:
+        """Whether its place is the entry of a function, which needs no debug information."""
+        return not (self.file or self.thread)
+
+    def is_in_file(self, path: str) -> bool:
+        """Return whether a path ends with its file, as a user has named that."""
+        return f"/{path}".endswith(f"/{self.file.lstrip('/')}")
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the arguments of the event that arms it."""
+        arguments: dict[str, Any] = msgspec.to_builtins(self)
+        return arguments
+
     def external(self, node: str, nth: int = 1) -> External:
         """Return the event that arms this hold on a node."""
-        return External(Kind.INJECT, (node,), HOLD, msgspec.to_builtins(self), nth)
+        return External(Kind.INJECT, (node,), HOLD, self.arguments(), nth)
 
 
 def parse_hold(external: External) -> Hold:
@@ -81,7 +101,8 @@ def parse_hold(external: External) -> Hold:
         hold = msgspec.convert(external.args, Hold)
     except msgspec.ValidationError as error:
         raise TargetError(f"invalid hold: {error}", where=external.id, remedy=remedy) from None
-    if not (0 <= hold.seconds < 1e9 and hold.visit >= 0 and (hold.file or hold.thread)):
+    has_place = not hold.is_stall or "function" in external.args
+    if not (0 <= hold.seconds < 1e9 and hold.visit >= 0 and has_place):
         what = "a hold needs a file or a thread, and no number of it may be negative"
         raise TargetError(what, where=external.id, remedy=remedy)
     return hold
@@ -100,6 +121,7 @@ class Visit(NamedTuple):
         follows_switch: The last visit was another thread's.
         follows_clock: A clock has been read, or time has passed, since the last visit.
         synchronizes: The line is known to use a lock, a channel or an atomic instruction.
+        is_own: The line is in the project, and not in an installed package.
     """
 
     place: Place
@@ -112,6 +134,7 @@ class Visit(NamedTuple):
     follows_switch: bool = False
     follows_clock: bool = False
     synchronizes: bool = False
+    is_own: bool = False
 
     def hold(self, seconds: float = 0.0, rank: int = 0) -> Hold:
         """Return the hold that takes effect at exactly this visit."""

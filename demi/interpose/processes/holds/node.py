@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
-from demi.interpose.processes.holds.agent.demi_holds import kind_of
+from demi.core.world import PlaceVisit
+from demi.interpose.processes.agent.demi_holds import kind_of
 from demi.interpose.processes.holds.model import (
+    ENTRY,
     EVERY_VISIT,
     LOOPBACK,
     MAX_REPEATS,
@@ -16,6 +18,7 @@ from demi.interpose.processes.holds.model import (
     Place,
     TakenHold,
     Visit,
+    is_in_project,
 )
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
@@ -25,6 +28,10 @@ MAX_YIELDS = 1500
 MAX_SURVEYED_VISITS = 20_000
 _SLICE_VISITS, _FIRST_SLICE_SECONDS, _MAX_SLICE_DOUBLINGS = 8, 1e-6, 20
 SLICE_RANK = 1 << 30
+_MOMENT_SECONDS = 0.001
+"""In a target, a hold without a length lasts this long. Timers that were set one after the other then all
+expire in it, and messages reach a Go program, whose goroutines would otherwise resume once it is idle.
+"""
 
 
 @dataclass(slots=True)
@@ -57,7 +64,13 @@ class NodeHolds:
 
     Attributes:
         project: The folder relative to which source files are named.
-        has_lines: Says by its path whether a compiled program gets places at its source lines.
+        has_lines: Says by its path whether a compiled program gets places at its source lines. While it is
+            None, there are only stalls and this object is false, so that the node runs at full speed.
+        locate: Returns the original of a Python file, of which the node's folder may have a copy.
+        has_agents: Whether the node's Python programs start an agent that listens for holds.
+        is_in_target: False under `demi test`. A target counts no hang while a hold lasts.
+        unresolved: The holds at Python lines that a user has named, and no thread has reached yet.
+        listeners: The agents' threads that wait for a change of the plan.
         spin_loops: A place in each loop that never waits.
         taken: The holds that have taken effect, in order.
         main: The process whose threads are named without a prefix.
@@ -65,9 +78,15 @@ class NodeHolds:
     """
 
     def __init__(
-        self, node: ProcessNode, project: str, has_lines: Callable[[str], bool] = bool
+        self, node: ProcessNode, project: str, has_lines: Callable[[str], bool] | None = None
     ) -> None:
         self.node, self.project, self.has_lines = node, project, has_lines
+        self.locate: Callable[[Thread, str], str] = _as_it_is
+        self.has_agents, self.is_in_target = False, True
+        self.unresolved: list[Hold] = []
+        self.loaded_files: dict[str, None] = {}
+        self.listeners: list[Thread] = []
+        self.up_to_date: set[int] = set()  # the numbers of the processes whose agents have the plan
         self.at: int | None = None
         self.armed: dict[Place, list[Hold]] = {}
         self.yielding: list[Hold] = []
@@ -89,6 +108,9 @@ class NodeHolds:
         self._waiting: list[_Waiting] = []
         self._last_thread = ""
         node.alarms.append(self)
+
+    def __bool__(self) -> bool:
+        return self.has_lines is not None
 
     def arm(self, hold: Hold) -> None:
         """Let a hold take effect when its visit comes."""
@@ -114,7 +136,9 @@ class NodeHolds:
     def visit(self, visit: Visit) -> TakenHold | None:
         """Record a visit, and return the hold that takes effect at it. The caller makes the thread wait."""
         if self.survey is not None and len(self.survey.visits) < MAX_SURVEYED_VISITS:
-            self.survey.visits.append(visit)
+            self._record(
+                self.survey, visit._replace(is_own=is_in_project(visit.path, self.project))
+            )
         hold = self._find_hold(visit)
         if hold is None:
             return None
@@ -122,7 +146,31 @@ class NodeHolds:
         self.taken.append(taken)
         self.node.past.append((visit.place, visit.thread, visit.nth))
         self.node.stall_notes.append(taken.describe())
+        if taken.seconds and self.is_in_target:
+            self.node.stalled.append((self.due_of(taken), ""))
         return taken
+
+    def _record(self, survey: Survey, visit: Visit) -> None:
+        survey.visits.append(visit)
+        if self.node.visits is not None and visit.place.is_line:
+            # A message from another node can give any thread a rival.
+            line = visit._replace(is_contended=True)
+            self.node.visits.append(PlaceVisit(self.node.index, str(visit.place), 0, line=line))
+
+    def stall(self, function: str, who: str, end: int) -> TakenHold:
+        """Return the hold of a thread or goroutine that enters a function whose stall lasts until `end`."""
+        visit = Visit(Place(ENTRY, 0, function), "", 1, 1, f"a {who}")
+        self.taken.append(taken := TakenHold(visit, (end - self.node.time.now) / 1e9, 0))
+        self.node.stall_notes.append(f"a {who} waits {taken.seconds:.3g} s before {function}")
+        self.node.stalled.append((end, f"the stalled {who} may now enter {function}"))
+        return taken
+
+    def end_stalls(self) -> list[str]:
+        """Forget the holds whose time is over, and return the lines about them for the log of this step."""
+        node = self.node
+        ended = [note for end, note in node.stalled if note and end <= node.time.now]
+        node.stalled = [stall for stall in node.stalled if stall[0] > node.time.now]
+        return ended
 
     def _find_hold(self, visit: Visit) -> Hold | None:
         for hold in self.armed.get(visit.place, ()):
@@ -155,11 +203,12 @@ class NodeHolds:
 
     def due_of(self, taken: TakenHold) -> int:
         """Return the virtual time at which a hold that begins now may end."""
-        return self.node.time.now + round(taken.seconds * 1e9)
+        is_line = self.is_in_target and taken.visit.place.is_line and not self.yielding
+        return self.node.time.now + round((taken.seconds or _MOMENT_SECONDS * is_line) * 1e9)
 
     def note_resumption(self, taken: TakenHold) -> None:
         """Log that a hold has ended."""
-        if taken.rank == SLICE_RANK:
+        if taken.rank == SLICE_RANK or taken.visit.place.file == ENTRY:
             return
         verb = "arrives" if taken.visit.place.file == LOOPBACK else "resumes"
         self.node.stall_notes.append(f"{taken.visit.who} {verb}")
@@ -174,14 +223,26 @@ class NodeHolds:
         """Leave a thread stopped until its hold is over."""
         self.suspend(taken, partial(_resume, self.node, thread))
 
+    def suspend_at_instruction(self, taken: TakenHold, thread: Thread) -> None:
+        """The same for a thread that goes on from its registers, and not from a trapped system call."""
+        thread.machine.put()
+        thread.aside = True
+        self.suspend_thread(taken, thread)
+
     def ring(self, now: int) -> None:
-        """End one of the holds that are due, if any is."""
-        if due := [waiting for waiting in self._waiting if waiting.due <= now]:
+        """End one of the holds that are due, if any is. Stalls end together."""
+        while due := [waiting for waiting in self._waiting if waiting.due <= now]:
             first = min(due)
             self._waiting.remove(first)
             self.at = min((waiting.due for waiting in self._waiting), default=None)
             self.note_resumption(first.taken)
             first.resume()
+            if first.taken.visit.place.file != ENTRY:
+                return
+
+
+def _as_it_is(thread: Thread, path: str) -> str:
+    return path
 
 
 def _resume(node: ProcessNode, thread: Thread) -> None:

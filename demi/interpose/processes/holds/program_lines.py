@@ -252,6 +252,11 @@ def _read_line_rows(path: str) -> Iterator[tuple[int, str, int, bool]]:
                 yield row.address, source, row.line, bool(row.is_stmt)
 
 
+def is_users_program(path: str) -> bool:
+    """Return whether a compiled program is none of those that the system has installed."""
+    return not path.startswith(("/usr/bin/", "/usr/sbin/", "/usr/lib", "/bin/", "/sbin/", "/lib"))
+
+
 _programs: dict[tuple[object, ...], ProgramLines] = {}
 
 

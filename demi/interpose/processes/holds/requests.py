@@ -12,7 +12,9 @@ from __future__ import annotations
 import os
 import struct
 
-from demi.interpose.processes.holds.agent.demi_holds import DESCRIPTOR, SEPARATOR
+from msgspec.structs import replace
+
+from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, SEPARATOR
 from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
 from demi.interpose.processes.holds.node import SLICE_RANK, NodeHolds
 from demi.interpose.processes.holds.statements import find_loop_body, may_hold
@@ -67,9 +69,16 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
     if kind == "slice":
         visit = Visit(Place(), "", 0, 0, "")
         return _hold(holds, thread, TakenHold(visit, _SLICE_SECONDS, SLICE_RANK))
-    if kind == "plan":
+    if kind == "next plan" and process.number in holds.up_to_date:
+        holds.listeners += [thread] * (thread not in holds.listeners)
+        thread.waits, thread.result, thread.signaled = True, None, False
+        return None
+    if kind in ("plan", "next plan"):
         process.has_agent = True
+        holds.up_to_date.add(process.number)
         reply = _plan_of(holds, process)
+    elif kind == "files":
+        holds.loaded_files.update(dict.fromkeys(holds.locate(thread, path) for path in fields))
     elif kind == "tests":
         if holds.tests is None:
             holds.tests, holds.main, holds.is_open = fields, process, False
@@ -91,7 +100,7 @@ def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
     if runtime is None or sum(len(process.threads) for process in holds.node.processes) < 2:
         return None
     for point in runtime.stack(thread):
-        is_wanted = not is_standard_library(point) and "/holds/agent/" not in point.path
+        is_wanted = not is_standard_library(point) and "/processes/agent/" not in point.path
         if is_wanted and (line := find_loop_body(point.path, point.line)):
             return Place(portable_name(point.path, holds.project), line, point.function)
     return None
@@ -109,6 +118,7 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
     prefix = holds.prefix_of(process)
     plan = ["survey"] * (holds.survey is not None)
     plan += [f"line {place.line} {place.function}" for place in holds.armed if place.is_line]
+    plan += [f"file {hold.line} {hold.file}" for hold in holds.unresolved]
     plan += [f"loop {place.line} {place.function}" for place in holds.spin_loops]
     threads = (hold.thread for hold in holds.yielding if hold.thread.startswith(prefix))
     return [*plan, *(f"thread {name.removeprefix(prefix)}" for name in threads)]
@@ -117,11 +127,17 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
 def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | None:
     """Hold a Python thread at the line that it reports, if that is due."""
     name, path, line, function, nth, overall, flags = fields
-    taken = None
+    path, taken = holds.locate(thread, path), None
     is_place = may_hold(path, int(line), function, has_gil="g" in flags)
     if is_place:
         name = holds.prefix_of(thread.process) + name
         place = Place(portable_name(path, holds.project), int(line), function)
+        for hold in [
+            one for one in holds.unresolved if one.line == place.line and one.is_in_file(path)
+        ]:
+            holds.unresolved.remove(hold)
+            visit = hold.visit + int(overall) - 1  # The count goes on from an earlier hold.
+            holds.arm(replace(hold, file=place.file, function=function, visit=visit))
         facts = "c" in flags, "s" in flags, "t" in flags
         taken = holds.visit(Visit(place, name, int(nth), int(overall), name, path, *facts))
     if taken is None:
@@ -133,7 +149,5 @@ def _hold(holds: NodeHolds, thread: Thread, taken: TakenHold) -> int | None:
     """Answer a thread's request, but leave it stopped."""
     machine = thread.machine
     machine.regs[NR], machine.regs[RAX] = SKIPPED, 1
-    machine.put()
-    thread.aside = True  # It goes on from the answered call, which is not asked again.
-    holds.suspend_thread(taken, thread)
+    holds.suspend_at_instruction(taken, thread)
     return None

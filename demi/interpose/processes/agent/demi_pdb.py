@@ -1,4 +1,4 @@
-"""Run pdb inside a Python process under test. `demi debug` puts this folder first in its PYTHONPATH.
+"""Run pdb inside a Python process under test, for `demi debug`.
 
 This file runs in the program's own interpreter, which need not have demi, and must work from Python 3.8
 on. It imports pdb only at the first stop, so that the run up to there stays the recorded one.
@@ -185,18 +185,6 @@ def _stack(frame: FrameType | None) -> list[FrameType]:
     return frames
 
 
-def _import_next_sitecustomize() -> None:
-    """Import the module of this name that the program would have had without the debugger."""
-    sys.path.remove(os.path.dirname(__file__))
-    this = sys.modules.pop(__name__)
-    try:
-        __import__(__name__)
-    except ModuleNotFoundError as error:
-        sys.modules[__name__] = this
-        if error.name != __name__:
-            raise
-
-
-if __name__ == "sitecustomize":
-    _import_next_sitecustomize()
+def install() -> None:
+    """Start the agent in this process."""
     Agent().install()

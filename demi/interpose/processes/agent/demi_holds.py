@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import sys
-from _thread import get_ident
+from _thread import _count, get_ident, start_new_thread
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -33,7 +33,6 @@ _STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
 _NOT_UNDER_TEST = (
     os.path.dirname(__file__) + "/",
     *("/_pytest/", "/pluggy/", "/site-packages/pytest_", "/site-packages/coverage/"),
-    "/debugger/agent/",
 )
 LIBRARY_PLACES = {"Thread.run", "_WorkItem.run", "Handle._run", "BaseProcess.run"}
 """Where the standard library begins a piece of the program's work."""
@@ -104,17 +103,56 @@ def _map_clock_page() -> Sequence[int]:
     return words
 
 
+def _find_loaded(endings: tuple[str, ...]) -> list[str]:
+    """Return the files of the imported modules that have one of some endings."""
+    # Looking up an attribute would load a lazy module.
+    modules = [one for one in [*sys.modules.values()] if type(one) is type(sys)]
+    files = (vars(module).get("__file__") for module in modules)
+    return [file for file in files if isinstance(file, str) and file.endswith(endings)]
+
+
+def _trace_running_threads(on_call: Callable[..., Any]) -> None:
+    """Give all threads and their frames the trace function of this thread. Python 3.11 has no call for it."""
+    import ctypes
+
+    def call(name: str, *arguments: int) -> int:
+        function = ctypes.pythonapi[name]
+        function.restype = ctypes.c_void_p
+        return function(*map(ctypes.c_void_p, arguments)) or 0
+
+    # In a thread's state, the C function that calls the trace function lies two words before it.
+    words = [*(ctypes.c_size_t * 16).from_address(call("PyThreadState_Get"))]
+    trampoline = words[words.index(id(on_call)) - 2]
+    state = call("PyInterpreterState_ThreadHead", call("PyInterpreterState_Get"))
+    while state:
+        call("_PyEval_SetTrace", state, trampoline, id(on_call))
+        state = call("PyThreadState_Next", state)
+    for innermost in sys._current_frames().values():
+        frame: FrameType | None = innermost
+        while frame is not None:
+            frame.f_trace, frame = on_call(frame, "call", None), frame.f_back
+
+
 class _Agent:
     """Counts the visits of lines, and reports those that demi has asked for."""
 
     def __init__(self) -> None:
         self.main_thread = get_ident()
+        self.listener = 0  # the thread that waits for changes of the plan, if there is one
         self._is_tracing = False
+        self._counts: dict[object, int] = {}
         self._codes: dict[int, tuple[CodeType, dict[int | None, int] | None]] = {}
 
-    def follow_plan(self) -> None:
-        """Ask demi what to report from now on."""
-        plan = [entry.partition(" ") for entry in request("plan")]
+    def follow_plan(self, kind: str = "plan") -> None:
+        """Ask demi what to report from now on. With `next plan`, wait until that changes, and count on."""
+        plan = [entry.partition(" ") for entry in request(kind)]
+        if kind == "plan":
+            self._counts = {}
+        named = [rest.partition(" ") for kind, _, rest in plan if kind == "file"]
+        self._named_lines = {int(line) for line, _, _ in named}
+        self._named_files = tuple(f"/{file.lstrip('/')}" for _, _, file in named)
+        if named:
+            request("files", *_find_loaded(self._named_files))
         self._is_survey = ("survey", "", "") in plan
         self._yielding = {rest for kind, _, rest in plan if kind == "thread"}
         lines = [rest.partition(" ") for kind, _, rest in plan if kind == "line"]
@@ -124,15 +162,14 @@ class _Agent:
         self._rounds = {(int(line), function): 0 for line, _, function in loops}
         self._functions |= {function for _, function in self._rounds}
         self._sees_all = self._is_survey or bool(self._yielding)
-        self._counts: dict[object, int] = {}
         self._last_thread, self._last_time, self._has_threads = get_ident(), 0, False
         self._words = _map_clock_page() if self._sees_all else [0] * (RUNNABLE_WORD + 1)
         self._gil = "g" if getattr(sys, "_is_gil_enabled", lambda: True)() else ""
-        if plan and not self._is_tracing:
-            self._is_tracing = True
-            self._start_monitoring() if hasattr(sys, "monitoring") else self._start_tracing()
-        elif plan and hasattr(sys, "monitoring"):
-            sys.monitoring.restart_events()
+        if plan and hasattr(sys, "monitoring"):
+            sys.monitoring.restart_events() if self._is_tracing else self._start_monitoring()
+        elif plan and (self.listener or not self._is_tracing):
+            self._start_tracing()
+        self._is_tracing |= bool(plan)
 
     def _offsets_of(self, frame: FrameType) -> dict[int | None, int] | None:
         """Return `_first_offsets` of a frame's code, or None if it has no places."""
@@ -151,7 +188,9 @@ class _Agent:
             if not self._rounds[loop] % _SLICE_ROUNDS:
                 _readv(DESCRIPTOR, [bytearray(b"slice"), bytearray(1)])
             return True
-        is_armed = (line, code.co_qualname) in self._lines
+        is_armed = (line, code.co_qualname) in self._lines or (
+            line in self._named_lines and code.co_filename.endswith(self._named_files)
+        )
         offsets = self._offsets_of(frame) if is_armed or self._sees_all else None
         if offsets is None or offsets.get(line, frame.f_lasti) != frame.f_lasti:
             return False
@@ -169,6 +208,8 @@ class _Agent:
             is_wanted = (
                 "s" in flags or (bool(flags) and is_early) or (self._has_threads and nth == 1)
             )
+            # In a target, a message from another node can wake any other thread but the listener.
+            is_wanted |= bool(self.listener) and _count() > 1 and nth < 3
         else:
             is_wanted = bool(flags) and not self._yielding.isdisjoint((thread, kind_of(thread)))
         if is_armed or is_wanted:
@@ -209,7 +250,8 @@ class _Agent:
         """Get line events from Python 3.11, beside those of `demi debug`."""
         import threading
 
-        other: Any = sys.gettrace()
+        other: Any = self._other_tracer if self._is_tracing else threading.gettrace()
+        self._other_tracer: object = other
         is_debugged = type(getattr(other, "__self__", None)).__name__ == "Agent"
 
         def on_line(frame: FrameType, event: str, argument: object) -> Callable[..., Any]:
@@ -221,11 +263,15 @@ class _Agent:
 
         def on_call(frame: FrameType, event: str, argument: object) -> Any:
             others = other(frame, event, argument) if is_debugged else None
-            is_wanted = self._sees_all or frame.f_code.co_qualname in self._functions
+            code = frame.f_code
+            is_wanted = self._sees_all or code.co_qualname in self._functions
+            is_wanted = is_wanted or code.co_filename.endswith(self._named_files)
             return on_line if is_wanted and self._offsets_of(frame) is not None else others
 
         threading.settrace(on_call)
         sys.settrace(on_call)
+        if self.listener:
+            _trace_running_threads(on_call)
 
 
 _agent = _Agent()
@@ -233,11 +279,53 @@ _agent = _Agent()
 
 def install() -> None:
     """Follow demi's plan in this process and in its forks. Outside demi, do nothing."""
+    if _can_follow_plan():
+        os.register_at_fork(after_in_child=_agent.follow_plan)
+
+
+def _can_follow_plan() -> bool:
+    if sys.version_info < (3, 11):  # noqa: UP036 - a program may start any Python
+        return False
     try:
         _agent.follow_plan()
     except OSError:
-        return
-    os.register_at_fork(after_in_child=_agent.follow_plan)
+        return False
+    return True
+
+
+def listen() -> None:
+    """Like `install`, but for the programs of a target, whose holds are armed while they run.
+
+    A thread waits for that, so the program runs at full speed until then.
+    """
+    for name in (
+        "_signal",
+        "threading",
+        "ctypes",
+    ):  # Later, a held thread may have the import lock.
+        try:  # noqa: SIM105 - contextlib is not imported yet
+            __import__(name)
+        except ImportError:
+            pass
+    if _start_listener():
+        os.register_at_fork(after_in_child=_start_listener)
+
+
+def _start_listener() -> bool:
+    _agent.listener = 0
+    if not _can_follow_plan():
+        return False
+    signals = sys.modules["_signal"]
+    # The thread inherits this mask, so that every signal goes to the program's own threads.
+    mask = signals.pthread_sigmask(signals.SIG_BLOCK, signals.valid_signals())
+    _agent.listener = start_new_thread(_follow_plans, ())
+    signals.pthread_sigmask(signals.SIG_SETMASK, mask)
+    return True
+
+
+def _follow_plans() -> None:
+    while True:
+        _agent.follow_plan("next plan")
 
 
 def wait_for_test(names: Sequence[str]) -> int:

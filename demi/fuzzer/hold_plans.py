@@ -1,23 +1,25 @@
-"""Propose the schedules of a search from the visits of the default run.
+"""Propose the holds of runs from the visits of source lines in an ordinary run.
 
-Those that only change the order come first, so that a cheap finding about timing cannot hide a better one.
-The tuning numbers are guesses that `benchmarks/flaky.py` has not contradicted.
+Each method named in `HoldPlanner.plans` is a row of the table of tactics. `demi test` takes their plans in
+the order of `by_order` and `by_delay`, and `demi fuzz` deals them to some runs of processes. The tuning
+numbers are guesses that `benchmarks/flaky.py` has not contradicted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice, zip_longest
+from typing import NamedTuple
 
-from demi.flaky.runs import CUT, RESTART, Fault, Schedule
-from demi.interpose.processes.holds.agent.demi_holds import LIBRARY_PLACES, kind_of
+from demi.fuzzer.tactics import CROSS, GATHER, GIVE_WAY, LAG, LATE_DATA, MIX, SWEEP
+from demi.interpose.processes.agent.demi_holds import LIBRARY_PLACES, kind_of
 from demi.interpose.processes.holds.model import (
     EVERY_VISIT,
     LOOPBACK,
     Hold,
     Place,
     Visit,
-    is_in_project,
 )
 from demi.interpose.random_stream import Stream
 
@@ -31,8 +33,16 @@ _RANKS = 4
 _SEED_BITS = 31
 
 
-class Schedules:
-    """The schedules for one test.
+class HoldPlan(NamedTuple):
+    """The holds of one run. If `seed` is not 0, it decides the order of messages and Go's `select`."""
+
+    tactic: str
+    holds: tuple[Hold, ...]
+    seed: int = 0
+
+
+class HoldPlanner:
+    """Makes the plans for one test, or for one node.
 
     Args:
         visits: Those of the default run.
@@ -43,16 +53,21 @@ class Schedules:
     def __init__(
         self,
         visits: Sequence[Visit],
-        project: str,
         seed: int,
         *,
         is_compiled: bool,
         has_choices: bool,
     ) -> None:
-        self._visits, self._project, self._random = visits, project, Stream(seed)
+        self._visits, self._random = visits, Stream(seed)
         self._is_compiled, self._has_choices = is_compiled, has_choices
         self._latest: dict[tuple[Place, str], Visit] = {}
         self.learn(visits)
+
+    @classmethod
+    def for_node(cls, visits: Sequence[Visit]) -> HoldPlanner:
+        """Return the planner for a node of a target, whose strategy decides everything but the holds."""
+        is_compiled = not any(visit.path.endswith(".py") for visit in visits)
+        return cls(visits, 0, is_compiled=is_compiled, has_choices=False)
 
     def learn(self, visits: Sequence[Visit]) -> None:
         """Let later draws use the places that a run has reached."""
@@ -71,28 +86,41 @@ class Schedules:
         is_contended = any(visit.is_contended for visit in self._visits)
         return len(threads) > 1 or is_contended or self._has_choices
 
-    def _is_own(self, visit: Visit) -> bool:
-        return is_in_project(visit.path, self._project)
-
     def _seed(self) -> int:
         return self._random.getrandbits(_SEED_BITS) + 1 if self._has_choices else 0
 
-    def by_order(self) -> Iterator[Schedule]:
-        """Yield schedules in which no time is lost."""
+    def plans(self, tactic: str) -> Iterator[HoldPlan]:
+        """Yield the plans of one tactic."""
+        makers: dict[str, Callable[[], Iterator[HoldPlan]]] = {
+            GIVE_WAY: self._yielding,
+            SWEEP: self._sweeps,
+            GATHER: self._gatherings,
+            CROSS: self._crossings,
+            LATE_DATA: self._late_packets,
+            MIX: self._draws,
+            LAG: partial(self.by_delay, DELAYS[0]),
+        }
+        return makers[tactic]()
+
+    def by_order(self) -> Iterator[HoldPlan]:
+        """Yield the plans in which no time is lost. A cheap finding about timing could hide a better one."""
         if not self.is_concurrent:
             return
         sweeps, draws = self._sweeps(), self._draws()
         yielding = [*self._yielding()]
         yield from yielding[:_MAX_YIELDING_KINDS]
         rest = iter(yielding[_MAX_YIELDING_KINDS:])
-        packets = (one for one in self._visits if one.place.file == LOOPBACK)
-        late = (Schedule((visit.hold(),)) for visit in islice(packets, _MAX_SINGLE_PACKETS))
-        turns = [sweeps, self._gatherings(), late, draws]
+        turns = [sweeps, self._gatherings(), self._late_packets(), draws]
         turns += [draws] if self._is_compiled else [self._crossings(), sweeps, rest]
-        for schedules in zip_longest(*turns):
-            yield from filter(None, schedules)
+        for plans in zip_longest(*turns):
+            yield from filter(None, plans)
 
-    def _yielding(self) -> Iterator[Schedule]:
+    def _late_packets(self) -> Iterator[HoldPlan]:
+        packets = (one for one in self._visits if one.place.file == LOOPBACK)
+        for visit in islice(packets, _MAX_SINGLE_PACKETS):
+            yield HoldPlan(LATE_DATA, (visit.hold(),))
+
+    def _yielding(self) -> Iterator[HoldPlan]:
         """Let each kind of thread always give way, and then single threads of one kind."""
         threads = [*dict.fromkeys(one.thread for one in self._visits if one.is_contended)]
         threads = [name for name in threads if name]
@@ -102,9 +130,9 @@ class Schedules:
         groups = [names[0] if len(names) == 1 else kind for kind, names in kinds.items()]
         singles = [names[:_MAX_YIELDING_THREADS] for names in kinds.values() if len(names) > 1]
         for name in [*groups, *(name for names in singles for name in names)]:
-            yield Schedule((Hold(thread=name),))
+            yield HoldPlan(GIVE_WAY, (Hold(thread=name),))
 
-    def _sweeps(self) -> Iterator[Schedule]:
+    def _sweeps(self) -> Iterator[HoldPlan]:
         """Hold at each contended visit once, at the project's own lines first.
 
         A window is what one thread executes between two switches. Only one hold of a window can show
@@ -118,41 +146,39 @@ class Schedules:
             if visit.is_contended:
                 windows[-1].append(visit)
         for window in windows:
-            window.sort(
-                key=lambda one: (self._is_own(one), -one.nth, one.synchronizes, random.random())
-            )
+            window.sort(key=lambda one: (one.is_own, -one.nth, one.synchronizes, random.random()))
         while windows := [window for window in windows if window]:
             count = random.choice((1, 1, 2, 4)) + len(windows) // 20
             chosen = random.sample(windows, min(len(windows), count))
-            yield Schedule(tuple(window.pop().hold() for window in chosen))
+            yield HoldPlan(SWEEP, tuple(window.pop().hold() for window in chosen))
 
-    def _gatherings(self) -> Iterator[Schedule]:
+    def _gatherings(self) -> Iterator[HoldPlan]:
         """Hold all threads that run the same line, so that each has done what comes before it."""
         threads: dict[Place, set[str]] = {}
         for visit in self._visits:
-            if visit.place.is_line and self._is_own(visit):
+            if visit.place.is_line and visit.is_own:
                 threads.setdefault(visit.place, set()).add(visit.who)
         shared = [place for place, names in threads.items() if len(names) > 1]
         for place in self._random.sample(shared, len(shared)):
-            yield Schedule((Hold(*place, EVERY_VISIT),))
+            yield HoldPlan(GATHER, (Hold(*place, EVERY_VISIT),))
 
-    def _crossings(self) -> Iterator[Schedule]:
+    def _crossings(self) -> Iterator[HoldPlan]:
         """Let one thread give way, and stop another in the middle of the work that it then begins.
 
         In the default run that work may come only when the first thread is long past.
         """
         first = {(one.place, kind_of(one.thread)): one for one in reversed(self._visits)}
         pairs = [
-            (schedule.holds[0], visit)
-            for schedule in islice(self._yielding(), _MAX_YIELDING_KINDS)
+            (plan.holds[0], visit)
+            for plan in islice(self._yielding(), _MAX_YIELDING_KINDS)
             for (place, kind), visit in first.items()
-            if place.is_line and kind != kind_of(schedule.holds[0].thread)
+            if place.is_line and kind != kind_of(plan.holds[0].thread)
         ]
-        pairs.sort(key=lambda pair: (not self._is_own(pair[1]), self._random.random()))
+        pairs.sort(key=lambda pair: (not pair[1].is_own, self._random.random()))
         for yielding, visit in pairs:
-            yield Schedule((yielding, Hold(*visit.place, EVERY_VISIT, rank=1)))
+            yield HoldPlan(CROSS, (yielding, Hold(*visit.place, EVERY_VISIT, rank=1)))
 
-    def _draws(self) -> Iterator[Schedule]:
+    def _draws(self) -> Iterator[HoldPlan]:
         """Combine holds at random, also at visits that only another hold makes contended."""
         random, made = self._random, 0
         per_place = _DRAWS_PER_PLACE if self._is_compiled else _DRAWS_PER_PLACE // 10
@@ -160,7 +186,7 @@ class Schedules:
             made += 1
             known = [*self._latest.values()]
             weights = [
-                (_SYNCHRONIZING_WEIGHT if one.synchronizes else 1) * (1 + 2 * self._is_own(one))
+                (_SYNCHRONIZING_WEIGHT if one.synchronizes else 1) * (1 + 2 * one.is_own)
                 for one in known
             ]
             count = int((max(4, len(known) // 12) + 1) ** random.random()) + (not self._is_compiled)
@@ -172,22 +198,10 @@ class Schedules:
             if self._is_compiled and self._visits and random.random() < 0.5:
                 # The other threads get to finish before the program's last line ends them.
                 holds.append(self._visits[-1].hold(rank=_RANKS))
-            yield Schedule(tuple(holds), self._seed())
+            yield HoldPlan(MIX, tuple(holds), self._seed())
 
-    def with_faults(self, servers: Sequence[str], messages: int) -> Iterator[Schedule]:
-        """Yield a schedule for each fault after each message of the default run, in a random order."""
-        faults = [
-            Fault(kind, server, after)
-            for kind in (CUT, RESTART)
-            for server in servers
-            for after in range(1, messages + 1)
-        ]
-        self._random.shuffle(faults)
-        for fault in faults:
-            yield Schedule(fault=fault)
-
-    def by_delay(self, longest: float) -> Iterator[Schedule]:
-        """Yield schedules in which threads lose time: after a wake-up or a look at the clock, where a piece
+    def by_delay(self, longest: float) -> Iterator[HoldPlan]:
+        """Yield plans in which threads lose time: after a wake-up or a look at the clock, where a piece
         of work begins, and in the project's own lines.
         """
         early = [visit for visit in self._visits if visit.nth < 3]
@@ -195,17 +209,17 @@ class Schedules:
             one for one in early if one.follows_switch or one.follows_clock or one.synchronizes
         ]
         starts = [one for one in early if one.place.function in LIBRARY_PLACES]
-        chosen = [*dict.fromkeys([*timed, *starts, *filter(self._is_own, early)])]
+        chosen = [*dict.fromkeys([*timed, *starts, *(one for one in early if one.is_own)])]
         if not (self.is_concurrent or any(one.follows_clock for one in early[1:])):
             return
         passes = [self._delaying(chosen, delay) for delay in DELAYS if delay <= longest]
-        for schedules in zip_longest(*passes):
-            yield from filter(None, schedules)
+        for plans in zip_longest(*passes):
+            yield from filter(None, plans)
         # An early delay can keep a thread from ever reaching the later ones of its run.
         for visit in self._random.sample(chosen, len(chosen)) if passes else ():
-            yield Schedule((visit.hold(DELAYS[0]),))
+            yield HoldPlan(LAG, (visit.hold(DELAYS[0]),))
 
-    def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[Schedule]:
+    def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[HoldPlan]:
         """Delay at each visit once. Delays of several threads can cancel each other, so a run has few."""
         random = self._random
         numbers: dict[str, int] = {}
@@ -219,4 +233,4 @@ class Schedules:
             own = left.pop(random.randrange(len(left)))
             if chosen := [*islice(own, random.randint(1, 2 * size))]:
                 left.append(own)
-                yield Schedule(tuple(visit.hold(delay) for visit in chosen), self._seed())
+                yield HoldPlan(LAG, tuple(visit.hold(delay) for visit in chosen), self._seed())

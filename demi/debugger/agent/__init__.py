@@ -1,1 +1,0 @@
-"""The code that `demi debug` loads into a Python process under test."""
