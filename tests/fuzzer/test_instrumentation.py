@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +12,8 @@ from demi.core.invariant import Severity
 from demi.fuzzer.instrumentation import build_import_variant, modules_to_try
 from demi.fuzzer.plan import TACTICS_VARIABLE, make_plan
 from demi.fuzzer.survey import shape_of
+from demi.interpose.threads import watchdog
+from demi.interpose.threads.visits import VisitRecorder
 from demi.scheduler.execute import Subject
 from tests.fuzzer.test_tactics import AUGMENTED, interrupts, program
 
@@ -194,6 +197,23 @@ def test_threads_that_never_wait_get_time_slices(tmp_path):
     assert possible(spinning(tmp_path, SPINNING % "del table[1]")).violation.detail.key.startswith(
         "KeyError"
     )
+
+
+def test_the_watchdog_never_leaves_a_thread_inside_the_profile_function(monkeypatch):
+    class Overdue:
+        stops = 0
+
+        def tick(self, frame):
+            return True
+
+        def stop(self, frame):
+            self.stops += 1
+
+    monkeypatch.setattr(watchdog._ALARM, "step", step := Overdue())
+    for code in (VisitRecorder._note_call.__code__, possible.__code__):
+        frame = SimpleNamespace(f_code=code, f_back=None, f_globals={})
+        watchdog._tick(0, frame)
+    assert step.stops == 1
 
 
 @pytest.mark.slow

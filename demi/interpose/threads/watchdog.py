@@ -26,6 +26,7 @@ import greenlet
 from demi.interpose.python.call_sites import call_site, first_in_program, place_in_program, site_of
 from demi.interpose.python.sandbox import must_end
 from demi.interpose.threads.host import CURRENT, Task
+from demi.interpose.threads.visits import VisitRecorder
 
 _LEFT: list[Any] = []  # greenlets that cannot be ended; they stay suspended for ever
 _signal: Any = importlib.import_module("_signal")  # `signal` wraps each call in enums
@@ -35,6 +36,7 @@ WAIT_TICKS = 10  # that an interrupt waits for the garbage collector, or for dem
 _IMPORT = 0.1  # of a tick counts while the program imports, which may take long the first time
 _KNOWN = 0.1  # of its time is left to a function that has used all of it before
 _SWITCH = __file__.replace("watchdog", "module_switch")
+_PROFILER = VisitRecorder._note_call.__code__
 _SIGNAL, _REAL = _signal.SIGALRM, _signal.ITIMER_REAL
 _INTERRUPTS = _signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP
 
@@ -175,7 +177,9 @@ def _tick(number: int, frame: types.FrameType | None) -> Any:
     if _ALARM.interrupted is not None:
         _interrupt(number, frame)
     step = _ALARM.step
-    if step is not None and not must_end(frame) and step.tick(frame):
+    # After a switch out of the survey's profile function, Python would never call such a function again.
+    is_in_profiler = any(code is _PROFILER for code in _calls(frame)[-2:]) if step else False
+    if step is not None and not (is_in_profiler or must_end(frame)) and step.tick(frame):
         step.stop(frame)
 
 
