@@ -75,7 +75,10 @@ EARLIER_REPORTS = {
         'faults={"crash": ["worker"]}',
         others=(
             ("scheduler", "python -m distributed.cli.dask_scheduler --no-dashboard"),
-            ("worker", "python -m distributed.cli.dask_worker {scheduler}:8786 --no-nanny --nthreads 1"),
+            (
+                "worker",
+                "python -m distributed.cli.dask_worker {scheduler}:8786 --no-nanny --nthreads 1",
+            ),
         ),
         arguments=" {scheduler}",
     ),

@@ -55,7 +55,7 @@ from demi.core.target import (
 )
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
-from demi.interpose.processes import agent
+from demi.interpose.processes.agent import loading
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.node_output import NodeOutput
@@ -573,7 +573,7 @@ class _Processes:
         held = [name for name, one in servers.items() if not _is_installed(one)]
         held = held if holds in ("true", TRIED) else []
         for name in held:
-            environment = agent.with_agent(servers[name].environment, agent.HOLDS)
+            environment = loading.with_agent(servers[name].environment, loading.HOLDS)
             servers[name] = replace(servers[name], environment=environment)
         world = make(
             servers,

@@ -19,7 +19,7 @@ from demi.console.activity import (
 from demi.console.messages import command, summary
 from demi.console.violation import MAY_DIFFER, next_commands
 from demi.console.writer import Line, Message
-from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Gap, Inconclusive
+from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Exercise, Gap, Inconclusive
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, Severity
 from demi.core.world import CALLS, LOOP, Capabilities
@@ -47,6 +47,10 @@ NO_RACES_INSIDE_NODES = (
 NO_MEMORY_RACES = (
     "threads of servers were preempted at system calls, and any worker could accept a connection;"
     " races in memory alone were not tested"
+)
+NO_RACES_IN_STATEMENTS = (
+    "threads were preempted at system calls, and those of your programs before source lines; races"
+    " inside one statement were not tested"
 )
 KNOWN_IS_APPROXIMATE = (
     "a different bug is also treated as known if it violates the same invariant with the same"
@@ -219,9 +223,7 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
         "tactics": _describe_tactics(result.activity.tactics) if driver.seeds_select_runs else "",
-        "given": _untested_races(
-            prepared.subject.world.capabilities, result.activity.has_interrupted
-        ),
+        "given": _untested_races(prepared.subject.world.capabilities, result.activity),
         "bounds": describe_bounds(prepared.subject, plan, result.activity)
         if driver.seeds_select_runs
         else "",
@@ -247,9 +249,11 @@ def _describe_tactics(runs: Mapping[str, int]) -> str:
     return ", ".join(f"{name} {count(runs[name])}" for name in names)
 
 
-def _untested_races(can: Capabilities, has_interrupted: bool) -> str:
+def _untested_races(can: Capabilities, activity: Exercise) -> str:
     """Name the races inside nodes that the runtime cannot produce, or return ""."""
-    if can.turns == CALLS and has_interrupted:
+    if any(TACTICS[name].dimension is Dimension.HOLDS for name in activity.tactics):
+        return NO_RACES_IN_STATEMENTS
+    if can.turns == CALLS and activity.has_interrupted:
         return NO_MEMORY_RACES
     return f"{can.given}: {NO_RACES_INSIDE_NODES}" if can.given and can.turns in ("", CALLS) else ""
 

@@ -24,7 +24,7 @@ from demi.debugger.program import require_code, split_breakpoint, split_line
 from demi.debugger.program_visit import VisitOver
 from demi.debugger.visiting import VisitEnd
 from demi.debugger.visits import Visit, title
-from demi.interpose.processes.agent import DEBUGGER, with_agent
+from demi.interpose.processes.agent.loading import DEBUGGER, with_agent
 from demi.interpose.processes.holds.model import HOLD, parse_hold
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread

@@ -16,7 +16,7 @@ from hashlib import blake2b
 from pathlib import Path
 
 from demi.core.errors import TargetError, UsageError
-from demi.interpose.processes import agent
+from demi.interpose.processes.agent import loading
 from demi.interpose.processes.holds.program_lines import read_program
 from demi.interpose.processes.program import search_path
 from demi.interpose.processes.workspace import own_folder
@@ -110,7 +110,7 @@ def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
     environment = {
         name: value for name, value in os.environ.items() if name not in _LEFT_OUT_VARIABLES
     }
-    environment = {**agent.with_agent(environment, agent.TESTS), "PWD": str(folder)}
+    environment = {**loading.with_agent(environment, loading.TESTS), "PWD": str(folder)}
     whole = Program(
         Harness.COMMAND,
         (_find_program(words[0], folder), *words[1:]),
@@ -155,11 +155,11 @@ def _recognize_python(whole: Program) -> Program | None:
         at = next(at for at, name in enumerate(names) if name in ("pytest", "py.test")) + 1
         words = *words[:at], "-p", "demi_pytest", *words[at:]
     elif is_python and rest[:2] == ("-m", "unittest"):
-        words = *python, f"{agent.FOLDER}/demi_unittest.py", *rest[2:]
+        words = *python, f"{loading.FOLDER}/demi_unittest.py", *rest[2:]
     elif is_python and rest and rest[0].endswith(".py"):
         if not Path(whole.folder, rest[0]).is_file():
             raise UsageError(f"the script {rest[0]} does not exist", remedy="correct its path")
-        words = *python, f"{agent.FOLDER}/demi_script.py", *rest
+        words = *python, f"{loading.FOLDER}/demi_script.py", *rest
     else:
         return whole if is_python else None
     return replace(whole, harness=Harness.PYTHON, words=words)

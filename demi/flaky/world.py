@@ -23,7 +23,7 @@ from demi.core.locations import PREEMPTED, WAITING, CodePoint, Suspension
 from demi.core.world import Step
 from demi.flaky.commands import Harness, Program
 from demi.flaky.outcomes import Ending, Outcome, innermost_own, parse_output, parse_report
-from demi.interpose.processes import agent
+from demi.interpose.processes.agent import loading
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.holds.breakpoints import Stack
@@ -48,7 +48,7 @@ AFTER_THE_END = "the program goes on after its last test"
 _START_SECONDS = 600
 _FOR_EVER_SECONDS = 24 * 3600
 _SHOWN_LINES = 8
-_HARNESS = agent.FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
+_HARNESS = loading.FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
 
 
 class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

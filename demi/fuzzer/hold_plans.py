@@ -93,7 +93,7 @@ class HoldPlanner:
         """Yield the plans of one tactic."""
         makers: dict[str, Callable[[], Iterator[HoldPlan]]] = {
             GIVE_WAY: self._yielding,
-            SWEEP: self._sweeps,
+            SWEEP: partial(self._sweeps, in_one_thread=True),
             GATHER: self._gatherings,
             CROSS: self._crossings,
             LATE_DATA: self._late_packets,
@@ -132,11 +132,12 @@ class HoldPlanner:
         for name in [*groups, *(name for names in singles for name in names)]:
             yield HoldPlan(GIVE_WAY, (Hold(thread=name),))
 
-    def _sweeps(self) -> Iterator[HoldPlan]:
+    def _sweeps(self, in_one_thread: bool = False) -> Iterator[HoldPlan]:
         """Hold at each contended visit once, at the project's own lines first.
 
         A window is what one thread executes between two switches. Only one hold of a window can show
-        what it does, so a run takes one from each of several windows.
+        what it does, so a run takes one from each of several windows. Holds of several threads can
+        cancel each other, which is left to `_draws` to make up for only where runs are cheap.
         """
         random = self._random
         windows: list[list[Visit]] = [[]]
@@ -150,6 +151,8 @@ class HoldPlanner:
         while windows := [window for window in windows if window]:
             count = random.choice((1, 1, 2, 4)) + len(windows) // 20
             chosen = random.sample(windows, min(len(windows), count))
+            if in_one_thread:
+                chosen = [window for window in chosen if window[-1].who == chosen[0][-1].who]
             yield HoldPlan(SWEEP, tuple(window.pop().hold() for window in chosen))
 
     def _gatherings(self) -> Iterator[HoldPlan]:

@@ -44,6 +44,9 @@ from demi.scheduler.outcome import Observer
 
 RUNS_WITHOUT_HOLDS = 7
 """For each run of processes with holds that the target has not asked for. This is a guess."""
+RUNS_IN_A_ROW = 8
+"""Those runs come together, so that most short searches need not pay for the start of the variant. With
+single runs, DBOS in `benchmarks/reported_bugs.py` took three times as long."""
 IMPORTED_BYTES_MAX = 1_500_000
 """Each of these runs repeats the imports, which takes a fraction of a second for so much source."""
 SOURCE_BYTES_MAX = 1_500_000
@@ -207,7 +210,8 @@ def _deal_holds(
     if given == "false" or not (allowed and can_preempt) or plan.strategy == EPISODES:
         return subject, plan
     others = 0 if {*allowed} & {*plan.tactics} else 1 if given else RUNS_WITHOUT_HOLDS
-    is_plain, turn = deal("lines", {True: others, False: 1}, seed, opens=True)
+    length = 1 if given else RUNS_IN_A_ROW
+    is_plain, row = deal("lines", {True: others, False: 1}, seed // length, opens=True)
     if is_plain:
         return subject, plan
     variant: Subject | None = subject
@@ -220,7 +224,7 @@ def _deal_holds(
         variant = subject.variant({HOLDS: TRIED}) if has_lines else None
     if variant is None or not _has_lines(variant, plan, observer):
         return subject, plan
-    return variant, replace(plan, variant=WITH_HOLDS, turn=turn)
+    return variant, replace(plan, variant=WITH_HOLDS, turn=row * length + seed % length)
 
 
 def _has_lines(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> bool:

@@ -682,7 +682,7 @@ _ROWS = (
         _spread,
     ),
     _holding(GIVE_WAY, 1, "Let one kind of thread wait at every line at which another one can run"),
-    _holding(SWEEP, 2, "Hold a thread before each line in turn, those of the project first"),
+    _holding(SWEEP, 4, "Hold a thread before each line in turn, those of the project first"),
     _holding(GATHER, 1, "Hold all threads that run the same line"),
     _holding(CROSS, 1, "Let one thread give way, and hold another in the work that it then begins"),
     _holding(LATE_DATA, 1, "Deliver one packet on the loopback interface of a test late"),

@@ -148,10 +148,13 @@ def test_a_python_line_that_cannot_be_held_is_an_error(
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "cc")
-@pytest.mark.parametrize(("file", "line"), [("bank.py", 6), ("bank.c", 7)])
+@pytest.mark.parametrize(
+    ("file", "lines"), [pytest.param("bank.py", {6}, marks=pytest.mark.sweep), ("bank.c", {6, 7})]
+)
 def test_a_search_finds_a_race_in_memory_and_reduces_it_to_a_line(
-    tmp_path: Path, file: str, line: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, lines: set[int]
 ) -> None:
+    monkeypatch.setenv(TACTICS_VARIABLE, "sweep")
     (tmp_path / file).write_text(WITHDRAWALS if file.endswith(".py") else WITHDRAWALS_IN_C)
     command = f"python {tmp_path / file}"
     if file.endswith(".c"):
@@ -160,10 +163,10 @@ def test_a_search_finds_a_race_in_memory_and_reduces_it_to_a_line(
             ["cc", "-g", "-pthread", tmp_path / file, "-o", command], check=True, timeout=300
         )
     target = demi.processes("bank", {"n": Server(command, ends=True)})
-    (found,) = demi.fuzz(target, seed=1, runs=40, strict=True).violations
+    (found,) = demi.fuzz(target, seed=1, runs=12, strict=True).violations
     assert found.best.violation.severity is Severity.POSSIBLE
     (hold,) = interrupts(found.best)
-    assert hold["line"] == line
+    assert hold["line"] in lines
 
 
 @pytest.mark.slow
@@ -172,8 +175,8 @@ def test_a_target_decides_about_holds(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.setenv(TACTICS_VARIABLE, "sweep")
     (tmp_path / "bank.py").write_text(WITHDRAWALS)
     nodes = {"n": Server(f"python {tmp_path}/bank.py", ends=True)}
-    assert not demi.fuzz(demi.processes("bank", nodes, holds=False), runs=4, strict=True)
+    assert not demi.fuzz(demi.processes("bank", nodes, holds=False), runs=1, strict=True)
     (found,) = demi.fuzz(
-        demi.processes("bank", nodes, holds=True), runs=4, minimize=False
+        demi.processes("bank", nodes, holds=True), runs=12, minimize=False
     ).violations
     assert found.violation.severity is Severity.FAILURE

@@ -1,20 +1,5 @@
 """The agents that demi loads into Python programs, by putting this folder into their PYTHONPATH.
 
-These modules run in the project's own interpreter, which need not have demi, so they import only each other.
+All but `loading.py` run in the project's own interpreter, which need not have demi, so they import only
+each other.
 """
-
-from __future__ import annotations
-
-import os
-from collections.abc import Mapping
-
-FOLDER = os.path.dirname(__file__)
-TESTS, HOLDS, DEBUGGER = "demi_holds:install", "demi_holds:listen", "demi_pdb:install"
-"""The functions that start the agents of `demi test`, of a target's holds, and of `demi debug`."""
-
-
-def with_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:
-    """Return an environment in which every Python process starts one more agent."""
-    path = os.pathsep.join(filter(None, [FOLDER, environment.get("PYTHONPATH")]))
-    agents = " ".join(dict.fromkeys([*environment.get("DEMI_AGENTS", "").split(), agent]))
-    return {**environment, "PYTHONPATH": path, "DEMI_AGENTS": agents}

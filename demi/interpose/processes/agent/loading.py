@@ -1,0 +1,17 @@
+"""Make the Python processes of a command start an agent."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+
+FOLDER = os.path.dirname(__file__)
+TESTS, HOLDS, DEBUGGER = "demi_holds:install", "demi_holds:listen", "demi_pdb:install"
+"""The functions that start the agents of `demi test`, of a target's holds, and of `demi debug`."""
+
+
+def with_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:
+    """Return an environment in which every Python process starts one more agent."""
+    path = os.pathsep.join(filter(None, [FOLDER, environment.get("PYTHONPATH")]))
+    agents = " ".join(dict.fromkeys([*environment.get("DEMI_AGENTS", "").split(), agent]))
+    return {**environment, "PYTHONPATH": path, "DEMI_AGENTS": agents}
