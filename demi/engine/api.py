@@ -269,6 +269,7 @@ def replay(
         TraceError: `run` is not a trace.
         TargetError: The target is unknown.
     """
+    from demi.fuzzer.fault_replay import replay_faults
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
     from demi.scheduler.replay import replay as strictly
@@ -282,7 +283,10 @@ def replay(
             differs = done.divergence
             return Replay(Run(again, chosen), differs.describe() if differs else "")
         again, absent = follow(subject, trace)
-    followed = Replay(Run(again, chosen), absent=absent)
+        followed = Replay(Run(again, chosen), absent=absent)
+        if is_vacuous_replay(trace, followed):
+            with_faults = replay_faults(subject, trace)
+            followed = followed if with_faults is None else Replay(Run(with_faults, chosen))
     if is_vacuous_replay(trace, followed):
         happened = len(trace) - len(absent)
         warnings.warn(

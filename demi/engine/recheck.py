@@ -223,6 +223,8 @@ def _interpret_passing_replay(
             UNCLEAR, f"only {replay['used']} of its {total} recorded events can still happen"
         )
     reason = "its minimized run does not fail"
+    if replay.get("only_faults"):
+        reason = "a run with its inputs and faults, but today's messages, does not fail"
     if orders:
         reason += f", nor {'does' if orders['tried'] == 1 else 'do'}"
         reason += f" {plural(orders['tried'], 'other order')} of its inputs"

@@ -297,10 +297,27 @@ def _report_rate(job: ReplayJob, hits: int, times: int) -> None:
         )
 
 
+def _report_replayed_faults(job: ReplayJob, again: Trace) -> tuple[ExitCode, Violation | None]:
+    """Report a lenient replay that has repeated only the inputs and faults of a cluster's trace."""
+    used, seen = sum(entry.is_external for entry in again), again.violation
+    text = (
+        "most recorded messages are no longer sent, so only the inputs and faults were repeated at"
+        f" their recorded steps, in a run of {plural(len(again), 'event')}"
+    )
+    data = {
+        **{"lenient": True, "times": 1, "used": used, "absent": [], "alike": [], "left": 0},
+        **{"steps": len(again), "fingerprint": seen and seen.fingerprint, "only_faults": True},
+    }
+    job.session.writer.emit(Message("replay", data, (Line("replayed", text),)))
+    return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
+
+
 def _replay_leniently(
     job: ReplayJob, stop: int, times: int, expect: str
 ) -> tuple[ExitCode, Violation | None]:
     """Replay leniently, and return the exit code and the expected violation, or else the first."""
+    from demi.engine.recheck import MIN_EVENT_SHARE
+    from demi.fuzzer.fault_replay import replay_faults
     from demi.scheduler.candidate import trace_to_candidate
     from demi.scheduler.execute import execute
     from demi.scheduler.lenient import FollowRecorded
@@ -316,6 +333,10 @@ def _replay_leniently(
         found += [outcome.violation] if outcome.violation else []
         hits += is_same_violation(wanted, outcome.violation)
     absent = [plan[index].name for index in strategy.absent]
+    is_vacuous = not found and len(strategy.used) < MIN_EVENT_SHARE * len(job.trace)
+    again = replay_faults(job.subject, job.trace) if is_vacuous and stop == len(job.trace) else None
+    if again is not None:
+        return _report_replayed_faults(job, again)
     left = len(plan) - len(strategy.used) - len(absent)  # after the violation
     text = f"{count(len(strategy.used))} of {plural(len(plan), 'event')} used"
     text += f" ({len(strategy.alike)} matched by type only)" if strategy.alike else ""

@@ -31,7 +31,13 @@ def add(host, value):
     ask(host, "add", value)
 
 
+def add_and_read(host, value):
+    ask(host, "all")
+    add(host, value)
+
+
 as_set = make("as_set", add=add, read=read_all)
+chatty_set = make("as_set", add=add_and_read, read=read_all)
 as_log = make("as_log", append=add, read=read_all, fresh_reads=True, exactly_once=True)
 as_register = make(
     "as_register",

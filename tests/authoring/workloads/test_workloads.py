@@ -83,6 +83,18 @@ def test_a_loss_is_reduced_to_one_crash_and_its_story_is_shown():
 
 
 @pytest.mark.slow
+def test_the_faults_of_a_trace_are_repeated_when_its_messages_have_changed():
+    (found,) = fuzz("as_set", "forgets", runs=30).violations
+    target = f"{HERE / 'stores.py'}:chatty_set"
+    faults = [entry.id for entry in found.run.trace if entry.is_external]
+    still = demi.replay(found.run, target, lenient=True)
+    assert still.violation.invariant == "nothing_lost"
+    fixed = demi.replay(found.run, target, lenient=True, settings={"defect": ""})
+    assert fixed.violation is None and not fixed.absent
+    assert [entry.id for entry in fixed.run.trace if entry.is_external] == faults
+
+
+@pytest.mark.slow
 def test_commands_in_a_toml_file():
     (found,) = demi.fuzz(HERE / "store.toml", seed=1, runs=10, minimize=False).violations
     assert found.violation.invariant == "nothing_lost"
