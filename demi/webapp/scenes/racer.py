@@ -465,6 +465,12 @@ class Racer:
             entry for entry in suspects if entry.finding.detail.severity is not Severity.NOTE
         ]
         first_of_kind: dict[object, Suspect] = {}
+        # A message in the session only repeats what has gone wrong in another table.
+        for other in [entry for entry in serious if not _is_about_session(entry)][:1]:
+            if other.finding.detail.rank > Grade.ERROR:
+                first_of_kind = dict.fromkeys(
+                    map(_kind_of, filter(_is_about_session, serious)), other
+                )
         # A page that shows half of another request's work is too common even for a note.
         for suspect in (serious or suspects) if pair.partner.donor.observed.writes else serious:
             first = first_of_kind.setdefault(_kind_of(suspect), suspect)
@@ -515,6 +521,12 @@ def _without_requests(trace: Trace) -> Trace:
     rows = tuple(row for row in violation.detail.rows if row[0] != REQUEST)
     violation = replace(violation, detail=replace(violation.detail, rows=rows))
     return replace(trace, footer=replace(trace.footer, violation=violation))
+
+
+def _is_about_session(suspect: Suspect) -> bool:
+    """Return whether a suspect is named after a write of a session."""
+    table = re.search(r": table (\S+) in ", suspect.finding.detail.key)
+    return table is not None and is_session_table(table[1])
 
 
 def _kind_of(suspect: Suspect) -> object:
