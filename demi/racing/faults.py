@@ -197,6 +197,11 @@ def describe_crash(node: str, before: Effect, after: Effect | None) -> str:
     return f"{node} crashed after {before.name}{at(first)}{ending}"
 
 
+def _matters(name: str) -> bool:
+    """Return whether a call, mail or job is more than a notification, which may be lost or repeated."""
+    return cost_of_name(name) > Cost.OUTSIDE_EFFECT or not _NOTIFICATION.search(name)
+
+
 def _times(count: int) -> str:
     """Return how often something happens, in words."""
     return {0: "never", 1: "once", 2: "twice"}.get(count, f"{count} times")
@@ -274,13 +279,12 @@ class FaultChecker:
         for name in sent - expected:
             effect = next((entry for entry in once.effects if entry.name == name), None)
             if effect is not None:
-                # Receivers of jobs, mail and notifications usually bear a repetition.
-                matters = cost_of_name(name) > Cost.OUTSIDE_EFFECT or not _NOTIFICATION.search(name)
+                # Receivers of jobs usually bear a repetition.
                 yield FaultFinding(
                     f"sent twice: {name}{within(''.join(effect.frames[:1]))}",
                     f"{story} {name} had been sent {_times(sent[name])}, not {_times(expected[name])}.",
                     Severity.POSSIBLE
-                    if effect.kind is EffectKind.CALL and matters
+                    if effect.kind is EffectKind.CALL and _matters(name)
                     else Severity.NOTE,
                     [Difference(Grade.STATE, OUTGOING + name, "")],
                     "Send an idempotency key that is the same in every attempt, such as the order's id.",
@@ -314,11 +318,13 @@ class FaultChecker:
             if entry.field and cost_of_name(entry.field) >= Cost.STOCK
         ]
         is_refused = not 0 < seen.statuses[-1] < 400
-        is_stuck = is_refused and any(cost_of_name(entry.place) > Cost.DATA for entry in from_once)
+        is_stuck = is_refused and any(
+            cost_of_name(entry.place) >= Cost.STOCK for entry in from_once
+        )
         lost = [entry for entry in once.effects if entry.name in missing]
         # The client has then got a complete second one, and never heard of the first.
         is_harmless = is_repeated and max(map(cost_of_name, [*stored, *missing])) < Cost.MONEY
-        serious = [entry for entry in lost if entry.kind is not EffectKind.MAIL and not is_harmless]
+        serious = [entry for entry in lost if _matters(entry.name) and not is_harmless]
         swept = sweep() if serious or (is_half_done and (costly or is_stuck)) else Sweep()
         outbox = sorted(table for table in stored if _OUTBOX.search(table) or table in swept.tables)
         unsent = missing - count_sent(swept.effects)
