@@ -345,7 +345,8 @@ class Linearizable(_HistoryInvariant):
                 raise TargetError(
                     f"the journal of {node} has the operation {event.f!r}, which the model "
                     f"{self.model.name} does not know",
-                    remedy=f"known: {known}; or check another model, see docs/histories.md",
+                    remedy=f"known: {known}; or check another model, or give a set-up input weight=0;"
+                    " see docs/histories.md",
                 )
             slot = sweep.free_slot()
             begun = sweep.after_invoke(PendingOperation(slot, event.f, event.value))
