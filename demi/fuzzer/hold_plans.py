@@ -12,7 +12,6 @@ from functools import partial
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
-from demi.fuzzer.tactics import CROSS, GATHER, GIVE_WAY, LAG, LATE_DATA, MIX, SWEEP
 from demi.interpose.processes.agent.demi_holds import LIBRARY_PLACES, kind_of
 from demi.interpose.processes.holds.model import (
     EVERY_VISIT,
@@ -22,6 +21,7 @@ from demi.interpose.processes.holds.model import (
     Visit,
 )
 from demi.interpose.random_stream import Stream
+from demi.scheduler.strategies.holding import CROSS, GATHER, GIVE_WAY, LAG, LATE_DATA, MIX, SWEEP
 
 DELAYS = 0.1, 0.01, 1.0
 """The delays that are tried, in seconds. A long one can hide a failure that a short one shows."""

@@ -30,7 +30,16 @@ from demi.scheduler.strategies.delays import (
     PreemptionDelayer,
     ThreadDelayer,
 )
-from demi.scheduler.strategies.holding import HoldArmer
+from demi.scheduler.strategies.holding import (
+    CROSS,
+    GATHER,
+    GIVE_WAY,
+    LAG,
+    LATE_DATA,
+    MIX,
+    SWEEP,
+    HoldArmer,
+)
 from demi.scheduler.strategies.interruptions import (
     HasDurations,
     LoopInterrupter,
@@ -458,8 +467,6 @@ def _node_of_place(place: PlaceStats) -> int:
 
 # ---- holds
 
-GIVE_WAY, SWEEP, GATHER, CROSS = "give_way", "sweep", "gather", "cross"
-LATE_DATA, MIX, LAG = "late_data", "mix", "lag"
 MAX_HOLD_PLANS = 400  # of one tactic for one node
 
 

@@ -8,6 +8,10 @@ from demi.core.events import INTERRUPT, Event
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
+GIVE_WAY, SWEEP, GATHER, CROSS = "give_way", "sweep", "gather", "cross"
+LATE_DATA, MIX, LAG = "late_data", "mix", "lag"
+"""The names of the tactics of holds; see `demi/fuzzer/hold_plans.py`."""
+
 
 class HoldArmer(Inserter):
     """Arms some holds of one node before its first step, which is where a survey begins to count visits."""
