@@ -160,9 +160,15 @@ class ScratchMysql(MysqlCopy):
         return self.switch_to(database)
 
     def switch_to(self, database: str) -> Self:
-        """Return another database of the server."""
+        """Return another database of the server. It is created when a client first names it, since
+        some clients log in without a database and select theirs afterwards.
+        """
         first = self._first
         if database not in first._others:
+            with suppress(QueryError):  # The client then gets the server's own refusal.
+                first._connection.retrying(
+                    f"create database if not exists {quote_name(database, '`')}"
+                )
             first._others[database] = type(self)(replace(self.address, database=database), first)
             first._others[database].observer = first.observer
         return first._others[database]

@@ -142,6 +142,16 @@ def test_a_command_that_crashes_at_its_start_is_told_so(tmp_path):
     assert "exit code 7" in summary["why"] and "HTTP_PROXY" not in summary["remedy"]
 
 
+@pytest.mark.needs("mariadb")
+def test_a_mysql_database_exists_when_it_is_selected_after_the_login(tmp_path):
+    client = (
+        "import os, pymysql;"
+        " pymysql.connect(host='127.0.0.1', port=int(os.environ['DB_PORT'])).select_db('mart')"
+    )
+    summary, _, _ = demi(tmp_path, "races", "--with", "mysql", "--", sys.executable, "-c", client)
+    assert summary["command_exit"] == 0
+
+
 @on_node
 def test_a_server_outside_the_command_is_out_of_reach(shop):
     with closing(socket.create_server(("127.0.0.1", 0))) as outside:
