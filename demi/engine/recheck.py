@@ -179,8 +179,9 @@ def interpret_replay(
         is_race = orders and all(name.startswith(f"{INVARIANT}/") for name in (fingerprint, seen))
         return Reproduction(UNCLEAR, f"its run now shows {seen}", other=seen if is_race else "")
     if replay is None:
-        tried = plural(orders["tried"] if orders else 0, "order")
-        return Reproduction(GONE, f"the finding's requests do not fail in any of {tried}")
+        tried = orders["tried"] if orders else 0
+        where = f"any of {tried} orders" if tried > 1 else "the orders that were tried"
+        return Reproduction(GONE, f"the finding's requests do not fail in {where}")
     return _interpret_passing_replay(replay, orders)
 
 
