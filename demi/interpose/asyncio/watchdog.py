@@ -20,8 +20,9 @@ from types import FrameType
 
 from demi.interpose.asyncio.host import Stuck, program_site
 
-TRACING_SECONDS = 0.25
-"""How long a blocked step is traced at most, to find the loop in which it is."""
+TRACING_SECONDS, TRACING_PERIODS = 0.08, 3
+"""How long a blocked step is traced at most, to find the loop in which it is. On a busy machine one period
+can pass while the process does not run, and the few lines that were seen would then misname the loop."""
 MAX_TRACED_LINES = 5000
 MAX_INTERRUPTIONS = 3  # of one step, each after another wait
 _exit, _write, _set_timer = os._exit, os.write, signal.setitimer  # bound before they are patched
@@ -103,6 +104,7 @@ class Watchdog:
         self._busy = 0.0  # seconds for which alarms have found this run at work
         self._is_late = False
         self._finder: _LoopFinder | None = None
+        self._tracing_periods = 0
 
     def interval(self) -> float:
         """Return the seconds between two looks at the running step."""
@@ -135,7 +137,11 @@ class Watchdog:
     def alarm(self, seconds: float, frame: FrameType | None) -> None:
         """Handle an alarm, some seconds after the previous one. Raise Stuck if the step is blocked."""
         if self._finder is not None:
-            self._stop(frame)
+            self._tracing_periods += 1
+            if self._tracing_periods < TRACING_PERIODS:
+                _set_timer(signal.ITIMER_REAL, min(seconds, TRACING_SECONDS), seconds)
+            else:
+                self._stop(frame)
             return
         if self.running or self.ticks != self._before:
             self._busy += seconds
@@ -150,7 +156,7 @@ class Watchdog:
         else:
             self._blocked += seconds
             if self._blocked >= self.interval():
-                self._finder = _LoopFinder(frame, self._stop)
+                self._finder, self._tracing_periods = _LoopFinder(frame, self._stop), 0
                 _set_timer(signal.ITIMER_REAL, min(seconds, TRACING_SECONDS), seconds)
 
     def _stop(self, frame: FrameType | None) -> None:
