@@ -74,7 +74,36 @@ def answers_from_cache(field):
     return fetch
 
 
+class Redirecting(Service):
+    """A service that reports an update for each request whose response says that it has saved."""
+
+    def run(self, *arguments):
+        run = super().run(*arguments)
+        saved = (n for n, result in enumerate(run.at_once) if result and result.body == "saved")
+        return replace(run, statements=tuple(Statement(n, "UPDATE main SET n = 1") for n in saved))
+
+
+def redirects(*, checks_again):
+    def accept(c):
+        c.row["tries"] = c.row.get("tries", 0) + 1  # A rate limiter counts without a statement.
+        if c.row["n"]:
+            return 410, None
+        yield
+        if checks_again and c.row["n"]:
+            c.insert("django_session", message="already accepted")
+            return 302, None
+        c.row["n"] = 1
+        c.insert("members", user="ann")
+        return 302, "saved"
+
+    return accept
+
+
 CASES = {
+    "turned away": (
+        Redirecting(redirects(checks_again=True)),
+        Redirecting(redirects(checks_again=False)),
+    ),
     "deletion": (Observed(once((404, None)), method="DELETE"), Observed(once((404, None)))),
     "history": (
         Observed(optimistic((409, None), audit=True)),
