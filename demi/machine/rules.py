@@ -21,8 +21,10 @@ class Rules:
     older traces still replay. The defaults are those of the newest version.
     """
 
-    machine: int = 4
+    machine: int = 5
     """The version number that traces store."""
+
+    # ---- the behaviour of versions 1 to 4
 
     # ---- the behaviour of versions 1 to 3
 
@@ -156,7 +158,11 @@ class Rules:
 
 
 NEWEST = Rules()
-_VERSION_3 = Rules(
+_VERSION_4 = Rules(
+    machine=4,
+)
+_VERSION_3 = replace(
+    _VERSION_4,
     machine=3,
     all_threads_nap=True,
     changes_rights_of_placeholders=True,
@@ -218,7 +224,9 @@ _VERSION_1 = replace(
     wake_idle_go_sysmon=True,
     descriptors_from_512=True,
 )
-_RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, _VERSION_3, NEWEST)}
+_RULES = {
+    rules.machine: rules for rules in (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4, NEWEST)
+}
 
 
 @runtime_checkable
