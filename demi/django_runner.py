@@ -65,6 +65,11 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
             help="Race only the requests that run a file which has changed since this git reference.",
         )
         parser.add_argument(
+            "--demi-races-skip",
+            metavar="PATTERN",
+            help="Never repeat the requests whose method and path match this regular expression.",
+        )
+        parser.add_argument(
             "--demi-races-without",
             action="append",
             metavar="CHECKS",

@@ -83,6 +83,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="Race only the requests that run a file which has changed since this git reference.",
     )
     group.addoption(
+        "--demi-races-skip",
+        metavar="PATTERN",
+        help="Never repeat the requests whose method and path match this regular expression.",
+    )
+    group.addoption(
         "--demi-races-without",
         action="append",
         metavar="CHECKS",

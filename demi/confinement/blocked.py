@@ -166,6 +166,8 @@ class BlockedLog:
         self._entries = _GrowingFile("demi-blocked")
         self.descriptor = self._entries.descriptor
         self._stacks: _GrowingFile | None = None
+        self._is_reading = False
+        self._has_news = False
 
     def append(self, pid: int, thread: int, connection: BlockedConnection) -> None:
         """In the supervisor, record an attempt and signal the thread that made it."""
@@ -187,12 +189,22 @@ class BlockedLog:
         """Make the blocked-connection signal dump the thread's stack, even from inside compiled code."""
         # The file of the parent stays open: a fork may have closed it and reused its number.
         self._stacks = _GrowingFile("demi-stacks")
+        self._is_reading = False  # Another thread may have forked in the middle of the handler.
         faulthandler.register(SIGNAL, self._stacks.descriptor, all_threads=False, chain=True)
 
     def _read_entries(self, number: int, frame: FrameType | None) -> None:
-        """Handle the signal: pass this process's new blocked connections, with their stacks, to the
-        listeners.
-        """
+        """Handle the signal. The next one can interrupt this handler, and then only leaves it more work."""
+        self._has_news = True
+        while self._has_news and not self._is_reading:
+            try:
+                self._is_reading = True
+                self._has_news = False
+                self._notify_of_entries()
+            finally:
+                self._is_reading = False
+
+    def _notify_of_entries(self) -> None:
+        """Pass this process's new blocked connections, with their stacks, to the listeners."""
         assert self._stacks is not None
         entries = map(json.loads, self._entries.read_new_lines().splitlines())
         own = [BlockedConnection(*address) for pid, *address in entries if pid == posix.getpid()]

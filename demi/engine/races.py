@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -99,6 +100,12 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
     kept.sort(key=lambda entry: (worst_first(entry.violation), entry.race.fingerprint))
     accepted = load_accepted(Path.cwd())
     warnings += accepted.describe_unused(entry.violation.detail for entry in kept)
+    if report.skip_pattern and not report.skip_matches:
+        warnings.append(
+            f"--skip {shlex.quote(report.skip_pattern)} matched none of"
+            f" {plural(report.requests, 'request')}, so it left nothing out; it is compared with the"
+            " method and the path, as in POST /orders/17/pay"
+        )
     exercise = exercise_of(report)
     exit_code = ExitCode.NOTHING if exercise.inconclusive else ExitCode.OK
     if any(entry.violation.severity.fails(settings.strict) for entry in kept):

@@ -71,6 +71,13 @@ def races(
     without: Annotated[
         str, _option(metavar="KINDS", help="Python: leave out faults, tasks or clients.")
     ] = "",
+    skip: Annotated[
+        str,
+        _option(
+            metavar="PATTERN",
+            help="Never repeat the requests whose method and path match this regular expression.",
+        ),
+    ] = "",
     strict: Strict = None,
     out: Annotated[
         str | None, _option(metavar="DIR", help="The directory for traces [traces].")
@@ -113,13 +120,6 @@ def races(
         str, _option(metavar="COMMAND", help="The shell command that starts that server.")
     ] = "",
     port: Annotated[int, _option(metavar="N", help="The port of demi's HTTP proxy [any].")] = 0,
-    skip: Annotated[
-        str,
-        _option(
-            metavar="PATTERN",
-            help="Never repeat the operations that match this regular expression.",
-        ),
-    ] = "",
     proxies: Annotated[
         bool,
         typer.Option("--proxies", help="Treat pytest or Django's runner like any other command."),
@@ -147,8 +147,11 @@ def races(
         "baseline": baseline,
         "since": since,
         "without": without,
+        "skip": skip,
     }
-    if not (proxies or with_ or env or copy or server or start or port or skip):
+    # Only behind the proxies can a repeated request reach a real service, so these two ask for them.
+    guards_real_calls = skip and "socket" in allowed()
+    if not (proxies or with_ or env or copy or server or start or port or guards_real_calls):
         options = [
             f"--demi-races-{name}" + ("" if value is True else f"={value}")
             for name, value in [*given.items(), *(("host", name) for name in host or ())]

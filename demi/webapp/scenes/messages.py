@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import _socket
 import array
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
+from urllib.parse import unquote
 
 import msgspec
 from msgspec import Struct, field
@@ -40,6 +42,7 @@ ROUTES_ONLY, WITH_EFFECTS = 1, 2
 DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
 IDEMPOTENCY_KEY = "idempotency key"
 """The field of an outgoing message that a provider would carry out only once."""
+SKIPPED = "--skip leaves it out"
 REPLAY_VARIABLE = "DEMI_RACES_REPLAY"
 """Tells a test process the descriptor of its channel to `demi replay`, and which scenes to take."""
 
@@ -83,6 +86,13 @@ class Request(Struct):
     def is_http(self) -> bool:
         """Whether this is a request of a test client."""
         return not self.is_task and self.method not in (FUNCTION, LOGIN, SIGN)
+
+    def matches(self, pattern: str) -> bool:
+        """Return whether a pattern of `--skip` matches this request's operation or its real path."""
+        target = f"{self.path}?{self.query}" if self.query else self.path
+        paths = self.path, unquote(self.path), target
+        names = self.operation, *(f"{self.method} {path}" for path in paths)
+        return bool(pattern) and any(re.search(pattern, name, re.IGNORECASE) for name in names)
 
     def header(self, name: str) -> str:
         """Return the value of a header, or ""."""
@@ -155,6 +165,8 @@ class RaceOptions(Struct):
     """Those of `OPTIONAL_CHECKS` that are left out."""
     since: str = ""
     """The git reference since which a request's code must have changed for it to be raced."""
+    skip: str = ""
+    """A regular expression for the requests that are never sent again."""
 
     @classmethod
     def from_arguments(cls, root: str, given: Mapping[str, Any]) -> RaceOptions:
@@ -169,7 +181,23 @@ class RaceOptions(Struct):
                 raise UsageError(problem, remedy=nearest(name, OPTIONAL_CHECKS))
         default = DEFAULT_EXHAUSTIVE_RUNS if exhaustive else DEFAULT_RUNS
         hosts, since = given.get("demi_races_host") or [], given.get("demi_races_since") or ""
-        return cls(root, runs or default, exhaustive, hosts, without=without, since=since)
+        skip = given.get("demi_races_skip") or ""
+        check_skip_pattern(skip)
+        return cls(
+            root, runs or default, exhaustive, hosts, without=without, since=since, skip=skip
+        )
+
+
+def check_skip_pattern(pattern: str) -> None:
+    """Raise UsageError if the value of `--skip` is no regular expression."""
+    try:
+        re.compile(pattern)
+    except re.error as error:
+        raise UsageError(
+            f"not a regular expression: {error}",
+            where="--skip",
+            remedy="write it as in --skip 'POST /(payments|uploads)'",
+        ) from None
 
 
 class Race(Struct):
@@ -250,6 +278,10 @@ class SceneReport(Struct, tag=True):
     """The operations that were left out because they run no changed file."""
     races: list[Race] = []
     skips: set[Skip] = set()
+    skip_pattern: str = ""
+    """The value of `--skip`."""
+    skip_matches: int = 0
+    """The number of requests that it has matched."""
 
     def add(self, other: SceneReport) -> None:
         """Add another report, keeping the first race of each fingerprint unless a later one shows more."""
@@ -268,6 +300,8 @@ class SceneReport(Struct, tag=True):
         self.faults += other.faults
         self.faulted |= other.faulted
         self.unchanged |= other.unchanged
+        self.skip_pattern = self.skip_pattern or other.skip_pattern
+        self.skip_matches += other.skip_matches
 
 
 # ---- between the scheduler and the scene's fork

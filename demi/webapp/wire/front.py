@@ -29,6 +29,7 @@ from demi.webapp.wire.http import (
     Reply,
     Sending,
     TooLongError,
+    announce_close,
     encode_request,
     read_body,
     splice,
@@ -193,7 +194,7 @@ class HttpFront:
         else:
             exchange.finish(self.ask_stub(exchange))
         exchange.finished.wait()
-        exchange.client.sendall(exchange.reply.raw)
+        exchange.client.sendall(announce_close(exchange.reply.raw))
         if exchange.reply.rest is not None:
             splice(exchange.client, exchange.reply.rest)
 

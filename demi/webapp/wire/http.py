@@ -22,6 +22,11 @@ HOLD_BYTES_MAX = 8 << 20
 """A longer request or response is passed on as it comes, and is not raced."""
 HostPort = tuple[str, int]
 REQUEST_LINE = re.compile(rb"([A-Z-]+) (\S+) HTTP/1\.[01]\r?\n")
+_FINAL_HEAD = re.compile(
+    rb"(?:HTTP/1\.[01] 1\d\d.*\n(?:[^\r\n].*\n)*\r?\n)*"
+    rb"HTTP/1\.[01] [2-9]\d\d.*\n(?P<headers>(?:[^\r\n].*\n)*)\r?\n"
+)
+_PERSISTENCE = re.compile(rb"^(?:connection|keep-alive):.*\n", re.IGNORECASE | re.MULTILINE)
 _OF_ONE_HOP = ("connection", "proxy-connection", "keep-alive", "transfer-encoding", "expect")
 
 
@@ -138,10 +143,29 @@ class Sending:
             self._server.close()
 
 
+class _FinalResponse(http.client.HTTPResponse):
+    """Reads past all interim responses, such as `103 Early Hints`. Its base class knows only 100."""
+
+    def _read_status(self) -> tuple[str, int, str]:
+        """Read a status line, and report any interim status as `100 Continue`."""
+        version, status, reason = super()._read_status()  # type: ignore[misc]
+        return version, 100 if 101 < status < 200 else status, reason
+
+
+def announce_close(response: bytes) -> bytes:
+    """Return a response that tells its client not to use the connection again."""
+    head = _FINAL_HEAD.match(response)
+    if head is None:
+        return response
+    headers = _PERSISTENCE.sub(b"", head["headers"])
+    before, after = response[: head.start("headers")], response[head.end("headers") :]
+    return before + headers + b"Connection: close\r\n" + after
+
+
 def _read_reply(server: socket.socket, request: Request) -> Reply:
     """Read a response, or as much of it as may be held."""
     reader = RecordingReader(server)
-    response, status = http.client.HTTPResponse(reader, method=request.method), 0  # type: ignore[arg-type]
+    response, status = _FinalResponse(reader, method=request.method), 0  # type: ignore[arg-type]
     try:
         response.begin()
         status = response.status

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from demi.core.errors import TargetError, UsageError
 from demi.core.secrets import mask_arguments
 from demi.machine.addresses import is_local
+from demi.webapp.scenes.messages import check_skip_pattern
 
 TARGET_NAME = "command-races"
 """The target that the traces of this backend name."""
@@ -77,10 +78,7 @@ class CommandOptions(msgspec.Struct, frozen=True):
             raise UsageError(
                 "demi cannot tell when the application is ready", where="--start", remedy=remedy
             )
-        try:
-            re.compile(self.skip)
-        except re.error as error:
-            raise UsageError(f"not a regular expression: {error}", where="--skip") from None
+        check_skip_pattern(self.skip)
 
     @property
     def key(self) -> str:

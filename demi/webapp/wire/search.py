@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -15,7 +14,7 @@ from demi.core.formatting import plural
 from demi.databases.model import SceneError
 from demi.trace.codec import encode, loads
 from demi.webapp.scenes.capture.recorder import FRUITLESS_WRITES, SCENES_PER_OPERATION
-from demi.webapp.scenes.messages import Observation, Race, RaceOptions, SceneReport, Skip
+from demi.webapp.scenes.messages import SKIPPED, Observation, Race, RaceOptions, SceneReport, Skip
 from demi.webapp.scenes.racer import Racer
 from demi.webapp.wire.launcher import NOT_STARTED
 from demi.webapp.wire.options import CONSENT, TARGET_NAME, CommandOptions
@@ -63,7 +62,7 @@ class CommandSearch:
         self._options = options
         self._notify, self._on_tick = notify, on_tick
         self._racer = Racer(race_options)
-        self.report = CommandReport()
+        self.report = CommandReport(skip_pattern=options.skip)
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._fruitless, self._attempts = Counter[str](), Counter[str]()
 
@@ -110,10 +109,8 @@ class CommandSearch:
 
     def wants(self, operation: str) -> bool:
         """Return whether a request of this operation could show something new."""
-        is_skipped = self._options.skip and re.search(self._options.skip, operation)
         return (
-            not is_skipped
-            and self.report.passes < PASSES_MAX
+            self.report.passes < PASSES_MAX
             and len(self._shapes[operation]) < SCENES_PER_OPERATION
             and self._fruitless[operation] < FRUITLESS_WRITES
             and self._attempts[operation] < ATTEMPTS
@@ -128,12 +125,15 @@ class CommandSearch:
         )
         report.requests += 1
         report.database_requests += bool(observed.databases)
+        is_skipped = observed.request.matches(self._options.skip)
+        report.skip_matches += is_skipped
         if not observed.is_successful_write:
             return False
         report.writing.add(operation)
-        if self._options.skip and re.search(self._options.skip, operation):
-            report.skips.add(Skip("--skip leaves it out", operation))
-        elif (
+        if is_skipped:
+            report.skips.add(Skip(SKIPPED, operation))
+            return False
+        if (
             report.passes == PASSES_MAX
             and not self._shapes[operation]
             and not self._attempts[operation]

@@ -348,6 +348,54 @@ def test_the_runner_of_django_is_raced_in_its_own_process(tmp_path):
     assert (summary["exit"], found) == (1, ["wrong state: table likes in lost_update"])
 
 
+PAYING = """
+import http.client, http.server, os, threading, pg8000.native
+
+def query(sql):
+    with pg8000.native.Connection("postgres", port=int(os.environ["PGPORT"])) as db:
+        db.run(sql)
+
+class Shop(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_POST(self):
+        query("UPDATE wallets SET balance = balance - 10")
+        with open("payments.log", "a") as log:
+            print(self.path, file=log)
+        self.send_response(204)
+        self.end_headers()
+
+query("CREATE TABLE wallets AS SELECT 1 AS id, 100 AS balance")
+server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Shop)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+client = http.client.HTTPConnection("127.0.0.1", server.server_port)
+for path in ("/orders/17/pay", "/tips"):
+    client.request("POST", path)
+    client.getresponse().read()
+"""
+
+
+@pytest.mark.needs("postgres")
+def test_a_skipped_path_is_sent_once_by_a_client_that_keeps_its_connection(tmp_path):
+    (tmp_path / "pay.py").write_text(PAYING)
+    command = sys.executable, "pay.py"
+    summary, _, _ = demi(tmp_path, "races", "--skip", r"post /orders/\d+/pay", "--", *command)
+    sent = (tmp_path / "payments.log").read_text().split()
+    assert summary["exit"] == 0 and sent.count("/orders/17/pay") == 1 < sent.count("/tips")
+
+
+@pytest.mark.parametrize(("pattern", "code"), [("post /", 5), ("POST /nowhere", 1)])
+def test_skip_works_under_pytest_and_is_named_if_it_matches_nothing(tmp_path, pattern, code):
+    pytest.importorskip("fastapi")
+    for name in ("seats_app.py", "test_seats_app.py"):
+        shutil.copy(EXAMPLES / name, tmp_path)
+    command = [*DEMI[:-1], "races", "--skip", pattern, "--", sys.executable, "-m", "pytest"]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT, check=False
+    )
+    assert (done.returncode, "matched none" in done.stdout) == (code, code == 1), done.stdout
+
+
 def test_pytest_is_raced_in_its_own_process(tmp_path):
     pytest.importorskip("fastapi")
     for name in ("seats_app.py", "test_seats_app.py"):

@@ -11,6 +11,7 @@ from demi.core.errors import TargetError, UsageError
 from demi.engine.python_runners import DJANGO_RUNNER, with_races
 from demi.servers.databases import database_kind
 from demi.webapp.outside.stub import Stub
+from demi.webapp.scenes.messages import Request
 from demi.webapp.wire import http
 from demi.webapp.wire.front import HttpFront
 from demi.webapp.wire.options import CommandOptions
@@ -152,3 +153,30 @@ def test_a_long_body_is_passed_on_without_being_held(front):
         with server.accept()[0] as upstream:
             assert upstream.recv(11) == b"PUT /upload"
     assert [*front.passed_on] == ["PUT /upload"] and not front.arrived
+
+
+@pytest.mark.parametrize(
+    ("pattern", "matches"),
+    [
+        (r"POST /orders/\d+/pay$", True),
+        ("post /orders/{id}/pay", True),
+        (r"pay\?card=1", True),
+        ("PUT /orders", False),
+        ("", False),
+    ],
+)
+def test_skip_matches_the_operation_and_the_real_path(pattern, matches):
+    request = Request("POST /orders/{id}/pay", "POST", "/orders/17/pay", "card=1")
+    assert request.matches(pattern) is matches
+
+
+def test_the_final_response_follows_early_hints_and_announces_the_close():
+    hints = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n"
+    final = b"HTTP/1.1 201 Created\r\nContent-Length: 2\r\nConnection: keep-alive\r\n\r\nok"
+    near, far = socket.socketpair()
+    with near, far:
+        far.sendall(hints + final)
+        far.shutdown(socket.SHUT_WR)
+        reply = http._read_reply(near, Request("POST /", "POST", "/"))
+    assert reply.status == 201
+    assert http.announce_close(reply.raw) == hints + final.replace(b"keep-alive", b"close")

@@ -27,6 +27,7 @@ from demi.webapp.scenes.messages import (
     FUNCTION,
     LOGIN,
     SIGN,
+    SKIPPED,
     TASKS,
     WITH_EFFECTS,
     Channel,
@@ -71,7 +72,7 @@ class Recorder:
         """The channel to the process that races the scenes."""
         self.wanted: list[tuple[str, int]] | None = None
         """For a replay, the test and the request number of each scene to take."""
-        self.report = SceneReport()
+        self.report = SceneReport(skip_pattern=options.skip)
         self._test = ""
         self._observations: list[Observation] = []
         self._scenes: list[_Scene] = []
@@ -178,7 +179,7 @@ class Recorder:
         scene = None
         if request.is_http:
             self._latest_client = send
-        if not problem and self._wants_scene(request):
+        if not problem and not request.matches(self._options.skip) and self._wants_scene(request):
             sender = partial(_send, send or self._latest_client, contextvars.copy_context())
             scene = _Scene(observed, SceneFork(sender, self._options.root))
         self._observations.append(observed)
@@ -190,8 +191,13 @@ class Recorder:
             yield observed
         finally:
             TRACKER.observation = None
+            if request.matches(self._options.skip):  # Only now is its operation's name final.
+                self.report.skip_matches += 1
+                problem = SKIPPED
             if problem:
                 self._refuse(observed, problem)
+                if scene is not None:
+                    scene.fork.close()
             elif self._should_keep(observed, scene) and scene is not None:
                 scene.imported = list(sys.modules)[module_count:]
                 self._scenes.append(scene)
@@ -204,7 +210,7 @@ class Recorder:
         self.report.database_requests += bool(observed.databases)
         if observed.is_successful_write:
             self.report.writing.add(observed.request.operation)
-        if observed.has_effects or observed.request.is_http:
+        if observed.has_effects or (observed.request.is_http and problem != SKIPPED):
             self._skip(observed, problem)
         observed.status = 0
 
