@@ -8,17 +8,19 @@ BIN := .venv/bin
 export PYTHONDONTWRITEBYTECODE := 1
 COMPILED = @$(BIN)/python -m compileall -q demi targets
 TESTS := $(shell find tests -name 'test_*.py')
-INSTALL := -m pip install --quiet --disable-pip-version-check
+# uv installs in seconds what takes pip minutes. Builds from source are pinned too: raftos needs a setuptools
+# that still has pkg_resources.
+UV := .venvs/uv/bin/uv
+INSTALL := $(UV) pip install --quiet --build-constraint constraints.txt
+PINNED := --constraint constraints.txt
 # A worker that has done its share takes over half of what another one has left.  Plugins are named: pytest
 # compiles anew all of a package whose plugin it finds by itself, demi too, in each worker.
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p _hypothesis_pytestplugin -p demi.pytest_plugin
 # Tests wait a third of their time, so there are three workers for two processors.
 WORKERS := $(shell expr 3 \* $$(getconf _NPROCESSORS_ONLN) / 2)
-PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs)
-# Builds from source are pinned too (raftos needs a setuptools that still has pkg_resources); pip from
-# 25.3 on reads the second name for that, older ones the first.
-export PIP_CONSTRAINT := $(CURDIR)/constraints.txt
-export PIP_BUILD_CONSTRAINT := $(CURDIR)/constraints.txt
+PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs) $(SHARD:%=--shard=%)
+# uv writes no bytecode, and the tests may not.  It is compiled once, except for what few or no tests import.
+NOT_IMPORTED := /(tests?|mypy|mypyc|debugpy|pip|setuptools|babel|z3|mkdocs\w*|material|pymdownx|locale)/
 PYSYNCOBJ_VERSIONS := 0.3.11 0.3.12 0.3.17
 PYTHONS := 3.11 3.12 3.13 3.14
 AXE := axe-core@4.14.1
@@ -49,7 +51,8 @@ help:
 demo: $(DEMO)/.stamp
 	@$(DEMO)/bin/demi demo
 
-# Those of `make kept` would be done twice.  TIMES=FILE: write there what each test costs.
+# Those of `make kept` would be done twice.  TIMES=FILE: write there what each test costs.  SHARD=2/4: only
+# that part, here and in the targets below.
 test: .venv/.tests
 	$(COMPILED)
 	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept $(TIMES:%=--cpu-times=%)
@@ -74,12 +77,12 @@ unprivileged: .venv/.stamp
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.
-kept: .venv/.stamp
+kept: .venv/.stamp | $(UV)
 	@rm -rf build/kept .venvs/wheel
-	@$(BIN)/uv build --quiet --wheel --out-dir build/kept .
-	@$(BIN)/uv venv --quiet --python $(BIN)/python .venvs/wheel
-	@$(BIN)/uv pip install --quiet --python .venvs/wheel/bin/python --constraint constraints.txt \
-		"$$(ls build/kept/*.whl)[asyncio,threads]" flask pytest pytest-xdist
+	@$(UV) build --quiet --wheel --out-dir build/kept .
+	@$(UV) venv --quiet --python $(BIN)/python .venvs/wheel
+	@$(UV) pip install --quiet --python .venvs/wheel/bin/python --constraint constraints.txt \
+		"$$(ls build/kept/*.whl)[asyncio,threads]" flask requests pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
 	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow or server'
@@ -130,17 +133,30 @@ define require_python
 	echo "demi: no '$(PYTHON)' on the PATH; install Python 3.11 or newer, or: make PYTHON=/path/to/python3" >&2; exit 1; }
 @$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
 	echo "demi: needs Python 3.11 or newer, but $(PYTHON) is $$($(PYTHON) -V 2>&1); try: make PYTHON=python3.12" >&2; exit 1; }
-@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || { \
-	echo "demi: $(PYTHON) cannot make virtual environments (no venv or ensurepip); on Debian or Ubuntu: apt install python3-venv" >&2; exit 1; }
+@$(PYTHON) -c 'import pip' 2>/dev/null || $(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || { \
+	echo "demi: $(PYTHON) has neither pip nor ensurepip; on Debian or Ubuntu: apt install python3-venv" >&2; exit 1; }
 endef
 
-# The stamp comes last, so an interrupted install is done again.
-.venv/.stamp: pyproject.toml constraints.txt
+# The pinned uv, from the Python's own pip or else from that of a new environment.
+$(UV):
 	$(require_python)
+	@if $(PYTHON) -c 'import pip' 2>/dev/null; then \
+		PIP_ROOT_USER_ACTION=ignore $(PYTHON) -m pip install --quiet --quiet --disable-pip-version-check \
+			--upgrade --target .venvs/uv $(PINNED) uv; \
+	else \
+		$(PYTHON) -m venv .venvs/uv && .venvs/uv/bin/python -m pip install --quiet $(PINNED) uv; \
+	fi
+
+# $(call new_environment,FOLDER,PYTHON); uv is given the interpreter itself, since a shim may choose another.
+new_environment = $(UV) venv --quiet --allow-existing --python "$$($(2) -c 'import sys; print(sys.executable)')" $(1)
+
+# The stamp comes last, so an interrupted install is done again.
+.venv/.stamp: pyproject.toml constraints.txt | $(UV)
 	@echo 'demi: installing into .venv'
-	@$(PYTHON) -m venv .venv
-	@.venv/bin/python $(INSTALL) -e '.[dev,all]'
-	@.venv/bin/python $(INSTALL) --no-deps raftos
+	@$(call new_environment,.venv,$(PYTHON))
+	@$(INSTALL) $(PINNED) --python $(BIN)/python -e '.[dev,all]' pip
+	@$(INSTALL) $(PINNED) --python $(BIN)/python --no-deps raftos
+	@$(BIN)/python -m compileall -q -j 0 -x '$(NOT_IMPORTED)' .venv/lib > /dev/null || true
 	@touch $@
 
 # Collecting a test module writes its cache; what is wrong with it is told by the run.
@@ -149,11 +165,10 @@ endef
 		$(BIN)/python -m pytest $(PLUGINS) -p no:cacheprovider --collect-only > /dev/null 2>&1 || true
 	@touch $@
 
-.venvs/demo/.stamp: pyproject.toml constraints.txt
-	$(require_python)
+.venvs/demo/.stamp: pyproject.toml constraints.txt | $(UV)
 	@echo 'demi: installing into $(@D)'
-	@$(PYTHON) -m venv $(@D)
-	@$(@D)/bin/python $(INSTALL) -e '.[pysyncobj]'
+	@$(call new_environment,$(@D),$(PYTHON))
+	@$(INSTALL) $(PINNED) --python $(@D)/bin/python -e '.[pysyncobj]'
 	@touch $@
 
 # Finds what people with a keyboard or a screen reader stumble over; only tests load it.
@@ -163,18 +178,17 @@ endef
 		|| echo 'demi: $(AXE) was not installed (apt-get install npm); its tests are skipped'
 	@touch $@
 
-.venvs/python-%/.stamp: pyproject.toml constraints.txt
+.venvs/python-%/.stamp: pyproject.toml constraints.txt | $(UV)
 	@echo 'demi: installing into $(@D)'
-	@python$* -m venv $(@D)
-	@$(@D)/bin/python $(INSTALL) -e '.[dev,all]'
-	@$(@D)/bin/python $(INSTALL) --no-deps raftos
+	@$(call new_environment,$(@D),python$*)
+	@$(INSTALL) $(PINNED) --python $(@D)/bin/python -e '.[dev,all]' pip
+	@$(INSTALL) $(PINNED) --python $(@D)/bin/python --no-deps raftos
 	@touch $@
 
 # The same environment with another pysyncobj in place of the pinned one.
-.venvs/pysyncobj-%/.stamp: pyproject.toml constraints.txt
-	$(require_python)
+.venvs/pysyncobj-%/.stamp: pyproject.toml constraints.txt | $(UV)
 	@echo 'demi: installing into $(@D)'
-	@$(PYTHON) -m venv $(@D)
+	@$(call new_environment,$(@D),$(PYTHON))
 	@sed 's/^pysyncobj==.*/pysyncobj==$*/' constraints.txt > $(@D)/constraints.txt
-	@PIP_CONSTRAINT=$(@D)/constraints.txt $(@D)/bin/python $(INSTALL) -e '.[dev,pysyncobj]'
+	@$(INSTALL) --constraint $(@D)/constraints.txt --python $(@D)/bin/python -e '.[dev,pysyncobj]'
 	@touch $@

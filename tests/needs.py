@@ -58,6 +58,16 @@ def is_in_slice(test: str, commit_count: int) -> bool:
     return zlib.crc32(test.encode()) % SLICES == commit_count % SLICES
 
 
+def is_in_shard(file: str, shard: str | None) -> bool:
+    """Return whether a machine runs the tests of a file. They stay together, since they share fixtures."""
+    if shard is None:
+        return True
+    index, _, count = shard.partition("/")
+    if not (index.isdecimal() and count.isdecimal() and 1 <= int(index) <= int(count)):
+        raise pytest.UsageError(f"--shard needs a part and a number of parts, such as 2/4: {shard}")
+    return zlib.crc32(file.encode()) % int(count) == int(index) - 1
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--slice",
@@ -65,6 +75,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="N",
         help=f"of further seeds and installations, run only slice N modulo {SLICES}",
     )
+    parser.addoption("--shard", metavar="I/N", help="run only part I of N, counted from 1")
     parser.addoption(
         "--require-needs", action="store_true", help="fail, not skip, where a need is absent"
     )
@@ -92,6 +103,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if rotates or item.get_closest_marker("browser"):
             item.add_marker("slow")
         is_kept = not rotates or number is None or is_in_slice(item.nodeid, number)
+        is_kept = is_kept and is_in_shard(
+            item.nodeid.partition("::")[0], config.getoption("--shard")
+        )
         (kept if is_kept else left_out).append(item)
     config.hook.pytest_deselected(items=left_out)
     items[:] = kept

@@ -8,35 +8,18 @@ moved or taken away.
 
 from __future__ import annotations
 
+import importlib
+import importlib.util
 import inspect
 import json
 import sys
 from collections.abc import Iterator
 from enum import Enum
+from importlib import metadata
 from typing import Any, get_type_hints
 
-WORLDS = ("ActorWorld", "AsyncioWorld", "ProcessWorld", "ThreadsWorld")
-WORLD = (
-    "names",
-    "capabilities",
-    "reset",
-    "offer",
-    "withdraw",
-    "external",
-    "enabled",
-    "allowed",
-    "take",
-    "step",
-    "observe",
-    "label",
-    "payload",
-    "fingerprint",
-    "in_flight",
-    "digest",
-    "node_digest",
-    "close",
-)
-"""What programs may use of a world; its other members were never documented."""
+MODULES = ("plugins", "conformance")
+"""The public modules below `demi`. The first release has neither."""
 Call = list[list[Any]]
 """Each argument: its name, its kind, and its default as text, null where it must be given."""
 ANY = "..."  # a default that has no text of its own
@@ -76,20 +59,55 @@ def members(kind: type) -> Iterator[tuple[str, Call | None]]:
             yield name, call_of(getattr(kind, name)) if routine else None
 
 
-def names() -> dict[str, Any]:
-    """name -> how it is called, and its members."""
+def public_objects() -> Iterator[tuple[str, Any]]:
+    """Everything that `demi` and its public modules offer, by its name below `demi`."""
     import demi
 
+    yield from ((name, getattr(demi, name)) for name in demi.__all__)
+    for part in MODULES:
+        if importlib.util.find_spec(f"demi.{part}") is None:
+            continue
+        module = importlib.import_module(f"demi.{part}")
+        own = [
+            name
+            for name, thing in vars(module).items()
+            if not name.startswith("_") and getattr(thing, "__module__", "") == module.__name__
+        ]
+        for name in getattr(module, "__all__", own):
+            yield f"{part}.{name}", getattr(module, name)
+
+
+def names() -> dict[str, Any]:
+    """name -> how it is called, and its members."""
     found = {}
-    for name in demi.__all__:
-        thing = getattr(demi, name)
+    for name, thing in public_objects():
         of = dict(members(thing)) if isinstance(thing, type) else {}
         if isinstance(thing, type) and issubclass(thing, Enum):
             of |= {one.name: None for one in thing}
-        if name in WORLDS:
-            of = {member: call for member, call in of.items() if member in WORLD}
         found[name] = {"call": call_of(thing), "members": of}
     return found
+
+
+def lists() -> dict[str, list[str]]:
+    """kind -> the names of the built-in targets, and of the options of the pytest plug-in."""
+    from demi import pytest_plugin
+
+    options: list[str] = []
+
+    class Parser:
+        def getgroup(self, *arguments: Any, **keywords: Any) -> Parser:
+            return self
+
+        def addoption(self, *flags: str, **keywords: Any) -> None:
+            options.extend(flags)
+
+        def addini(self, *arguments: Any, **keywords: Any) -> None:
+            pass
+
+    pytest_plugin.pytest_addoption(Parser())
+    points = metadata.distribution("demi-debugger").entry_points
+    targets = [point.name for point in points if point.group == "demi.targets"]
+    return {"target": sorted(targets), "pytest option": sorted(options)}
 
 
 def commands() -> dict[str, list[str]]:
@@ -149,6 +167,9 @@ def breaks(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
     for command, options in old["commands"].items():
         gone = set(options) - set(new["commands"].get(command, ()))
         yield from (f"demi {command} {option} is gone" for option in sorted(gone))
+    for kind, listed in old["lists"].items():
+        gone = set(listed) - set(new["lists"][kind])
+        yield from (f"the {kind} {name} is gone" for name in sorted(gone))
 
 
 def keys(lines: list[dict[str, Any]]) -> dict[str, dict[str, list[str]]]:
@@ -163,7 +184,7 @@ def keys(lines: list[dict[str, Any]]) -> dict[str, dict[str, list[str]]]:
 
 def look() -> dict[str, Any]:
     """The interface of the demi of this process."""
-    return {"names": names(), "commands": commands()}
+    return {"names": names(), "commands": commands(), "lists": lists()}
 
 
 if __name__ == "__main__":

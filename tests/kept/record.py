@@ -73,13 +73,13 @@ def main(programs: Path, folder: Path) -> None:
         "-c",
         os.devnull,
         "--rootdir",
-        here,
+        here / "test_kept.py",
         "--noconftest",
         "-o",
         f"pythonpath={here.parent.resolve()}",
         "-k",
         f"command and {folder.name}",
-        here,
+        here / "test_kept.py",
     ]
     subprocess.run(words, cwd=place, env={**environment, "RECORD": folder.name}, check=False)
 

@@ -10,6 +10,7 @@ import gzip
 import importlib.util
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -69,7 +70,8 @@ def test_a_trace_replays_event_for_event(file: Path) -> None:
     name, versions = header["target"], header["versions"]
     folder = next(folder for folder in RELEASES if folder in file.parents)
     by_command = RELEASES[folder].get("named_by_command", ())
-    if name in by_command or (folder / "programs" / f"{name}.toml").is_file():
+    is_test_command = name.startswith("tests: ")
+    if is_test_command or name in by_command or (folder / "programs" / f"{name}.toml").is_file():
         return  # only a command can name it; there is one in answers.toml
     if name in NEEDS:
         pytest.importorskip(NEEDS[name])
@@ -119,9 +121,14 @@ def test_a_command_answers_as_it_did(
         pytest.skip(f"{asked['needs']} is not installed")
     environment = {k: v for k, v in os.environ.items() if not k.startswith("DEMI_")}
     environment["PYTHONPATH"] = "plugin"  # as if it were installed
+    environment["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    if "imports" in asked:
+        pytest.importorskip(asked["imports"])
+    if "build" in asked:
+        subprocess.run(shlex.split(asked["build"]), cwd=projects[release], check=True)
     with server_variables(asked.get("server", "")) as variables:
         done = subprocess.run(
-            [sys.executable, "-m", "demi", "--json", *line.split()],
+            [sys.executable, "-m", "demi", "--json", *shlex.split(line)],
             cwd=projects[release] / asked.get("folder", ""),
             env=environment | variables,
             capture_output=True,
@@ -157,10 +164,18 @@ def test_the_check_of_the_interface_can_fail() -> None:
     new["commands"]["fuzz"].remove("--runs")
     new["names"]["minimize"]["call"][2][2] = "'fast'"
     del new["names"]["crash"]
+    del new["names"]["AsyncioWorld"]["members"]["follow"]
+    del new["names"]["conformance.check_target"]
+    new["lists"]["target"].remove("raft")
+    new["lists"]["pytest option"].remove("--demi-races")
     assert set(breaks(old, new)) == {
         "demi.fuzz: has no argument runs",
         "demi.explore: needs a new argument depth",
         "demi.crash is gone",
+        "demi.AsyncioWorld.follow is gone",
+        "demi.conformance.check_target is gone",
+        "the target raft is gone",
+        "the pytest option --demi-races is gone",
         "demi.Node.on_timer is gone",
         "demi fuzz --runs is gone",
         "demi.minimize: pipeline was 'default' by default, and is 'fast'",

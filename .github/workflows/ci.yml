@@ -1,0 +1,44 @@
+# The stages of .ci/run, side by side.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  stage:
+    name: ${{ matrix.stage }} ${{ matrix.shard }} on ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        # The jobs run as an ordinary user, so the stage `unprivileged` would only repeat tests.
+        include:
+          - { stage: check, python: "3.11" }
+          - { stage: test, python: "3.11" }
+          - { stage: test, python: "3.14" }
+          - { stage: slow, python: "3.11", shard: 1/4 }
+          - { stage: slow, python: "3.11", shard: 2/4 }
+          - { stage: slow, python: "3.11", shard: 3/4 }
+          - { stage: slow, python: "3.11", shard: 4/4 }
+          - { stage: kept, python: "3.11" }
+          - { stage: documents, python: "3.11" }
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The number of commits selects the rotating slice.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - name: Allow the user namespaces that confine a run
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/run ${{ matrix.stage }} ${{ matrix.shard }}
