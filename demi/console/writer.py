@@ -14,7 +14,7 @@ import msgspec
 
 from demi.core.errors import outcome_of
 from demi.core.quoting import visible
-from demi.core.secrets import Masker
+from demi.core.secrets import Masker, mask_text
 
 SCHEMA = 1  # the version of the JSON lines
 
@@ -172,8 +172,10 @@ class JsonWriter:
     def _write(self, message: Message) -> None:
         """Write a message as one line of JSON, with its secrets masked."""
         data = {"type": message.type, "schema": SCHEMAS.get(message.type, SCHEMA), **message.data}
-        data = self.masker.data(data) if self.masker.has_secrets else data
-        self._out.write(msgspec.json.encode(data).decode() + "\n")
+        text = msgspec.json.encode(data).decode()
+        if self.masker.may_change(text):
+            text = msgspec.json.encode(self.masker.data(msgspec.json.decode(text))).decode()
+        self._out.write(text + "\n")
         self._out.flush()
 
     def note(self, message: Message) -> None:
@@ -217,10 +219,11 @@ def has_screen() -> bool:
 
 
 def layout(line: Line, colored: bool = False) -> list[str]:
-    """Split a line into rows of the terminal, with control characters escaped."""
-    if line.painted and colored:
+    """Split a line into rows of the terminal, with secrets masked and control characters escaped."""
+    masked = mask_text(line.text)
+    if line.painted and colored and masked == line.text:
         return [line.painted]
-    text = visible(line.text)
+    text = visible(masked)
     head = visible(line.head)
     head = f"{head} " if 0 < line.room < len(head) else head.ljust(line.room)
     rows = [text]

@@ -1,16 +1,18 @@
 """Mask passwords, tokens and cookies in everything that demi shows or exports.
 
 A secret is recognized by its position, such as the value of an Authorization header, or by its
-value, once that is known from `--login`, `--header` or such a position. Trace files are never masked,
-because a replay needs the real values.
+value, once that is known from `--login`, `--header`, the environment or such a position. Trace files
+are never masked, because a replay needs the real values.
 """
 
 from __future__ import annotations
 
 import base64
 import json
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, TypeVar
 from urllib.parse import quote, quote_plus
 
@@ -35,6 +37,28 @@ _SECRET_COLUMN = r"\w*(?:token|secret|password|api_?key|session_key|session_data
 _SECRET_CELL = re.compile(rf'"({_SECRET_COLUMN}|key)": "([^"\\]+)("|$)', re.I)
 """A cell in the text of a row, which may have been cut off within the value."""
 _TABLE_OF_SECRETS = re.compile(r"table \S*(token|session|key)s?$", re.I)
+_SECRET_VARIABLE = re.compile(
+    r"(?:TOKEN|SECRET|PASSWORD|PASSWD|PASSPHRASE|APIKEY|_KEY|_PASS|_PWD|_AUTH|SECRET_KEY_BASE)$",
+    re.I,
+)
+_NO_SECRETS = ("postgres", "password", "secret", "testing", "mariadb", "default", "disabled")
+"""Well-known values of secret variables, which are ordinary words in demi's output."""
+MIN_VARIABLE_LENGTH = 6
+"""A shorter value of a secret variable is a switch or a placeholder."""
+_SECRET_PARAMETER = r"[\w-]*(?:token|secret|password|passwd|api[_-]?key|signature)"
+_VALUE_IN_URL = r"""[^&#\s"'\\<>{}]*[^&#\s"'\\<>{}.,;:)]"""
+_BY_POSITION = (
+    re.compile(rf"([?&]{_SECRET_PARAMETER}=){_VALUE_IN_URL}", re.I),
+    re.compile(r"(://[^\s:/@]*:)[^\s/@]+(?=@)"),
+    # Redis's AUTH as a list of words, with or without a user, however often it was quoted.
+    re.compile(
+        r"""((?:\[|\b[23]\\*["'], *)\\*["']AUTH\\*["'], *(?:\\*["'][^"'\\]*\\*["'], *)?\\*["'])[^"'\\]+""",
+        re.I,
+    ),
+)
+"""Secrets that their place in any text gives away. The first group is what precedes the secret."""
+MARKERS = re.compile(r"token|secret|passw|api[_-]?key|signature|auth|cookie|://[^\s/@]*@", re.I)
+"""Matches every text in which a secret can be recognized by its position, and many others."""
 
 Value = TypeVar("Value")
 
@@ -105,6 +129,42 @@ def secrets_in_rows(rows: Iterable[Sequence[str]]) -> Iterator[str]:
                 yield value
 
 
+def secret_variables() -> tuple[str, ...]:
+    """Return the values of the environment variables that are named like secrets."""
+    values = (os.environ[name] for name in os.environ if _SECRET_VARIABLE.search(name))
+    return tuple(
+        value
+        for value in values
+        if len(value) >= MIN_VARIABLE_LENGTH
+        and value.lower() not in _NO_SECRETS
+        and not (os.path.isabs(value) and os.path.exists(value))  # the file that holds a key
+    )
+
+
+def mask_text(text: str) -> str:
+    """Mask the secrets that are recognized without knowing a target, as any line of output needs."""
+    masker = _masker_of_environment(secret_variables())
+    return masker.text(text) if masker.may_change(text) else text
+
+
+@lru_cache(maxsize=1)
+def _masker_of_environment(values: tuple[str, ...]) -> Masker:
+    """Return a masker that knows only the environment. It is made anew when those `values` change."""
+    return Masker()
+
+
+def _redis_password_index(words: Sequence[object]) -> int | None:
+    """Return where the password stands among the words of a Redis command, if it has one."""
+    command = words[0].upper() if words and isinstance(words[0], str) else ""
+    if command == "AUTH" and len(words) in (2, 3):
+        return len(words) - 1
+    upper = [str(word).upper() for word in words] if command in ("HELLO", "CONFIG") else []
+    for keyword, distance in (("AUTH", 2), ("REQUIREPASS", 1), ("MASTERAUTH", 1)):
+        if keyword in upper[:-distance]:
+            return upper.index(keyword) + distance
+    return None
+
+
 def _encoded_forms(secret: str) -> set[str]:
     """Return the forms that a secret takes in JSON, URLs, Python reprs and SQL."""
     forms = {secret, repr(secret)[1:-1], secret.replace("'", "''")}
@@ -116,7 +176,7 @@ def _encoded_forms(secret: str) -> set[str]:
 
 
 class Masker:
-    """Masks secrets in text and in JSON data.
+    """Masks secrets in text and in JSON data. It knows those of the environment from the start.
 
     Args:
         config: The configuration of a target, whose `login` and `header` settings are secret.
@@ -131,11 +191,18 @@ class Masker:
         self._tokens: dict[str, set[str]] = {}
         """The long secrets, by their first characters."""
         self.learn_config(config or {})
+        variables = secret_variables()
+        self._learn(variables)
+        self._short_passwords.update(variables)
 
     @property
     def has_secrets(self) -> bool:
         """Whether any secret value or any header of the user's is known."""
         return bool(self._secrets or self._short_passwords or self._headers - set(SECRET_HEADERS))
+
+    def may_change(self, text: str) -> bool:
+        """Return whether masking may change a text, or the data whose JSON it is. This test is quick."""
+        return self.has_secrets or MARKERS.search(text) is not None
 
     def learn_config(self, config: Mapping[str, object]) -> None:
         """Remember the secrets of a target's configuration."""
@@ -157,6 +224,8 @@ class Masker:
         if isinstance(data, str):
             self._learn(_TOKEN_IN_TEXT.findall(data))
         elif isinstance(data, list | tuple):
+            if (index := _redis_password_index(data)) is not None:
+                self._learn([data[index]])
             for item in data:
                 self.learn_data(item)
         elif isinstance(data, dict):
@@ -217,7 +286,11 @@ class Masker:
         if isinstance(data, str):
             return MASK if key in self._fields or data in self._short_passwords else self.text(data)
         if type(data) in (list, tuple):
-            return type(data)(self._mask(item, "") for item in data)
+            password = _redis_password_index(data)
+            return type(data)(
+                MASK if index == password else self._mask(item, "")
+                for index, item in enumerate(data)
+            )
         if not isinstance(data, dict):
             return data
         masked = {name: self._mask(value, str(name)) for name, value in data.items()}
@@ -238,7 +311,7 @@ class Masker:
             """Return a regular expression that matches any of the texts, longest first."""
             return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
 
-        rules = []
+        rules: list[tuple[str | re.Pattern[str], str]] = []
         if self._secrets:
             forms = {form for secret in self._secrets for form in _encoded_forms(secret)}
             rules.append((any_of(forms), MASK))
@@ -256,4 +329,5 @@ class Masker:
             # A field of a JSON text, which may have been cut off within the value.
             (rf'("(?:{fields})": *")(?:[^"\\]|\\.)*', rf"\1{MASK}"),
         ]
+        rules += [(pattern, rf"\1{MASK}") for pattern in _BY_POSITION]
         return [(re.compile(pattern), replacement) for pattern, replacement in rules]

@@ -9,10 +9,10 @@ from dataclasses import replace
 import msgspec
 
 from demi.core.invariant import Violation
-from demi.core.secrets import SECRET_HEADERS, TOKEN_FIELDS, Masker, secrets_in_rows
+from demi.core.secrets import MARKERS, Masker, secrets_in_rows
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
-_MAY_HOLD_SECRET = re.compile("|".join((*SECRET_HEADERS, *TOKEN_FIELDS)).encode(), re.I)
+_MAY_HOLD_SECRET = re.compile(MARKERS.pattern.encode(), re.I)
 
 
 def learn_secrets(masker: Masker, header: RunHeader, entries: Sequence[Entry]) -> None:

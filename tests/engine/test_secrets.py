@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import base64
+import io
 import json
 from pathlib import Path
 from urllib.parse import quote_plus
 
 import pytest
 
+from demi.console.writer import JsonWriter, Line, Message, layout
 from demi.core.secrets import Masker, mask_arguments, set_masking
 from demi.export.registry import FORMATS
 from demi.testing import HuntRequest, PytestOptions, hunt_for
+from demi.trace.masking import mask_entry
+from demi.trace.model import Entry
 from demi.viewer.comparison import open_trace
 
 from .front_ends import run_json, run_text
@@ -143,3 +147,35 @@ def test_a_token_in_a_row_is_masked_also_where_the_row_was_cut():
     assert masker.text(rows[0][2]) == '{"token": "***"}, {"key": "***'
     assert masker.text(rows[1][2]) == rows[1][2]
     assert masker.text(f"GET /a/{token[:12]} … GET /b/{token[:20]}") == "GET /a/*** … GET /b/***"
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("GET /pay?id=1&token=abc: skipped", "GET /pay?id=1&token=***: skipped"),
+        ("GET /pay?X-Api-Key=abc&id=1", "GET /pay?X-Api-Key=***&id=1"),
+        ("redis://:abc@localhost:6379/0", "redis://:***@localhost:6379/0"),
+        ('["AUTH", "abc"]', '["AUTH", "***"]'),
+        ("['auth', 'ann', 'abc']", "['auth', 'ann', '***']"),
+        ('["HELLO","3","AUTH","ann","abc"]', '["HELLO","3","AUTH","ann","***"]'),
+        ("assert 'x' == 'from-the-environment'", "assert 'x' == '***'"),
+        ("postgres at http://localhost:80/?key=1", "postgres at http://localhost:80/?key=1"),
+    ],
+)
+def test_every_line_and_json_object_is_masked(text: str, shown: str, monkeypatch) -> None:
+    monkeypatch.setenv("PAYMENT_API_KEY", "from-the-environment")
+    monkeypatch.setenv("PGPASSWORD", "postgres")
+    assert layout(Line("", text)) == layout(Line("", shown))
+    assert shown in layout(Line("", text))[0]
+    out = io.StringIO()
+    JsonWriter(out, out).emit(Message("note", {"text": text}))
+    assert json.loads(out.getvalue())["text"] == shown
+
+
+@pytest.mark.parametrize(
+    "words",
+    [["AUTH"], ["auth", "ann"], ["HELLO", 3, "AUTH", "ann"], ["CONFIG", "SET", "requirepass"]],
+)
+def test_the_password_of_a_redis_command_is_masked_in_an_event(words: list[object]) -> None:
+    entry = mask_entry(Masker(), Entry("a>b:AUTH#1", msg=[*words, "abc"]))
+    assert entry.msg == [*words, "***"]

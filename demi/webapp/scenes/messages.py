@@ -167,6 +167,8 @@ class RaceOptions(Struct):
     """The git reference since which a request's code must have changed for it to be raced."""
     skip: str = ""
     """A regular expression for the requests that are never sent again."""
+    django_settings: str = ""
+    """The module that the runner's `--settings` or `--ds` names."""
 
     @classmethod
     def from_arguments(cls, root: str, given: Mapping[str, Any]) -> RaceOptions:
@@ -183,9 +185,11 @@ class RaceOptions(Struct):
         hosts, since = given.get("demi_races_host") or [], given.get("demi_races_since") or ""
         skip = given.get("demi_races_skip") or ""
         check_skip_pattern(skip)
-        return cls(
+        options = cls(
             root, runs or default, exhaustive, hosts, without=without, since=since, skip=skip
         )
+        options.django_settings = str(given.get("ds") or given.get("settings") or "")
+        return options
 
 
 def check_skip_pattern(pattern: str) -> None:

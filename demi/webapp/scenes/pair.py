@@ -26,7 +26,13 @@ from demi.webapp.scenes.world import REQUEST_NODES, SceneWorld
 
 TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
 INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"
-SINCE = {"rules": GRADED_RULES, "capture": ROUTES_ONLY, "second_client": "", "fault": ""}
+SINCE = {
+    "rules": GRADED_RULES,
+    "capture": ROUTES_ONLY,
+    "second_client": "",
+    "fault": "",
+    "django_settings": "",
+}
 """The values of the settings that older traces lack."""
 
 
@@ -56,6 +62,8 @@ class PairConfig(msgspec.Struct):
     """If B is A as a second client sends it, whether that has a new `session` or is a new `user`."""
     fault: str = ""
     """What is done to A, which then runs alone."""
+    django_settings: str = ""
+    """The settings module that was named on the command line of the tests."""
 
     def as_settings(self) -> dict[str, object]:
         """Return the fields as the settings of a target."""

@@ -132,9 +132,7 @@ class Racer:
     def _race_scene(self) -> None:
         """Check that the request works on the copy, and race it against itself and against other requests."""
         scene, report, self._runs_left = self._scene, self._report, self._options.runs
-        own = self._pair(
-            Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
-        )
+        own = self._pair(Partner(Donor(scene.observed)), self._make_config())
         self._reached: set[str] = set()
         """The tables that a second request of the same operation has written too."""
         self._unfinished: list[_Unfinished] = []
@@ -230,7 +228,7 @@ class Racer:
                 if twice.writes_of(0) <= set(known) and not twice.writes_of(1):
                     return pair if warm or self._runs_left < self._options.runs else None
                 warm = known
-                config = PairConfig(warm_tables=warm, manage_py=self._options.manage_py)
+                config = self._make_config(warm)
                 warmed = self._pair(Partner(Donor(self._scene.observed)), config)
                 again = warmed.sequential((0, 1))
                 # A form that refuses a row which exists may still redirect, and write its session.
@@ -265,12 +263,17 @@ class Racer:
             else:
                 return
         if index > 1:
-            config = PairConfig(
-                warm_tables=pair.config.warm_tables,
-                repeats=index - 1,
-                manage_py=self._options.manage_py,
-            )
+            config = self._make_config(pair.config.warm_tables, index - 1)
             self._search(self._pair(Partner(Donor(self._scene.observed)), config))
+
+    def _make_config(self, warm_tables: list[str] | None = None, repeats: int = 0) -> PairConfig:
+        """Return the settings of a pair with this start state, which say how its test is run again."""
+        return PairConfig(
+            warm_tables=warm_tables or [],
+            repeats=repeats,
+            manage_py=self._options.manage_py,
+            django_settings=self._options.django_settings,
+        )
 
     def _race_partners(self, own: Pair) -> None:
         """Race the request against requests of its own test, and then against those of earlier tests."""

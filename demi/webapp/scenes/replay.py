@@ -125,7 +125,7 @@ class PausedTest:
 def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
     """Return the command line that runs the recorded test.
 
-    A trace is data, so it may name only tests of the project in this folder, and no options.
+    A trace is data, so it may name only tests and settings of the project in this folder.
     """
     files = (
         [config.manage_py] if config.manage_py else [test.partition("::")[0] for test in selection]
@@ -143,6 +143,7 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
         raise TargetError(
             "the trace is invalid: the name of its test looks like an option of pytest"
         )
+    module = config.django_settings if _is_project_module(config) else ""
     if config.manage_py:
         return [
             sys.executable,
@@ -151,6 +152,7 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
             "--noinput",
             "--testrunner",
             DJANGO_RUNNER,
+            *([f"--settings={module}"] if module else []),
             *selection,
         ]
     serial = ["-n0"] if find_spec("xdist") else []
@@ -163,8 +165,20 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
         "-p",
         "no:randomly",
         *serial,
+        *([f"--ds={module}"] if module else []),
         *selection,
     ]
+
+
+def _is_project_module(config: PairConfig) -> bool:
+    """Return whether the recorded Django settings are a module in this folder."""
+    parts = config.django_settings.split(".")
+    if not all(part.isidentifier() for part in parts):
+        return False
+    test_file = Path(config.manage_py or config.test.partition("::")[0])
+    roots = [Path("src"), *test_file.parents]
+    paths = [root.joinpath(*parts) for root in roots if root.resolve().is_relative_to(Path.cwd())]
+    return any(path.is_dir() or path.with_suffix(".py").is_file() for path in paths)
 
 
 _paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}

@@ -20,6 +20,7 @@ from demi.webapp.scenes.capture.effects import hook_mail
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.task_queues import QueueHooks
 from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
+from demi.webapp.scenes.kept_databases import protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
     WITH_EFFECTS,
@@ -72,6 +73,7 @@ class RaceSession:
         self.is_replay = bool(replay)
         self.recorder = Recorder(options)
         if replay:
+            protect_kept_databases()
             descriptor, wanted, self.recorder.version = json.loads(replay)
             os.set_inheritable(descriptor, False)
             self.recorder.scheduler = Channel(descriptor)

@@ -6,9 +6,11 @@ import re
 import shutil
 import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import time
+from contextlib import closing
 from inspect import isfunction
 from pathlib import Path
 
@@ -339,6 +341,29 @@ def test_manage_py_on_postgres(tmp_path, postgres):
     assert any(key.endswith("in borrow") for key in traces)
     assert not any("Stock" in trace.header.config["test"] for trace in traces.values())
     assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+
+
+@pytest.mark.slow
+def test_a_replay_keeps_the_test_database_and_the_settings(tmp_path):
+    project = library(tmp_path)
+    kept = tmp_path / "kept.sqlite3"
+    (project.folder / "library" / "kept_settings.py").write_text(
+        f"from library.settings import *\nDATABASES['default']['TEST'] = {{'NAME': {str(kept)!r}}}\n"
+    )
+    runner = "--testrunner", "demi.django_runner.RaceRunner"
+    options = "--keepdb", "--settings", "library.kept_settings"
+    done = project.run("manage.py", "test", *runner, *options, "library.check_views.Lending")
+    assert done.returncode == ExitCode.VIOLATION
+    settings = {trace.header.config["django_settings"] for trace in project.traces().values()}
+    assert settings == {"library.kept_settings"}
+    with closing(sqlite3.connect(kept)) as database:
+        database.execute("create table precious (id integer)")
+    assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+    with closing(sqlite3.connect(kept)) as database:
+        assert database.execute("select count(*) from precious").fetchone() == (0,)
+    kept.unlink()
+    assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+    assert not kept.exists()
 
 
 def purse(folder, **variables):
