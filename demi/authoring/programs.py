@@ -38,6 +38,7 @@ from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
 from demi.core.invariant import Invariant
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import (
     EPISODES,
     HOLDS,
@@ -367,6 +368,8 @@ def processes_in(
     """
     check_formats(framing)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
+    if steady_clients is not None:
+        adapter.replicas = [node for node in nodes if node != WORKLOAD_CLIENT]
     builder = _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
     builder.steady_clients = steady_clients
     return builder
@@ -475,6 +478,7 @@ class _Processes:
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
     unlisted: Sequence[str] = ("search_start", "share_start", START_DATE, HOLDS)
+    replicas: Sequence[str] = ()
 
     def __init__(
         self,
@@ -592,6 +596,7 @@ class _Processes:
         )
         world.set_up_inputs = {label for label, declared in inputs.items() if declared.is_set_up}
         world.starts_later = roles.late
+        world.replicas = self.replicas
         world.held_nodes, world.tries_holds = held, holds == TRIED
         files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
         world.declared_assertions = [*declared_assertions(files)]

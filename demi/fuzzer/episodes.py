@@ -45,6 +45,8 @@ from demi.scheduler.strategies.roles import RECENT_SENDS, RecentSenders
 
 OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
+FAULTLESS_SECONDS = 20.0
+"""How long steady clients work in a target without inputs and faults."""
 CALM_SECONDS = 1.0, 5.0
 """The least time between two episodes, and the most that is spent waiting for enough traffic."""
 STEP_SECONDS = 0.001
@@ -128,6 +130,9 @@ class Episodes:
             yield from self._enter_work()
         else:
             yield from self._recover()
+        if not profile.choices:
+            yield from self._work(FAULTLESS_SECONDS if profile.steady_clients else 0.0)
+            yield from self._recover()
         for episode in count(1) if profile.choices else ():
             steps_before, busiest = self._session.steps, self._senders.busiest(self._world.names)
             yield from self._act(self._episodes.draw_episode(busiest))
@@ -167,6 +172,12 @@ class Episodes:
             work.after(self._last_step)
         more = int(MAX_STEPS_INTO_WORK ** self._draws.unit()) - 1
         yield from islice(iter(self._next_in_order, None), more)
+
+    def _work(self, seconds: float) -> Iterator[Event]:
+        """Yield the default schedule's events for so many virtual seconds."""
+        end = self._now() + seconds
+        while self._now() < end and (event := self._next_in_order()) is not None:
+            yield event
 
     def _recover(self) -> Iterator[Event]:
         """Yield the default schedule's events until all liveness obligations are met and enough traffic

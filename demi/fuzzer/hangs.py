@@ -1,8 +1,8 @@
 """Find out whether an obligation that is still open at the end of a run would stay open.
 
-A heartbeat or a polling loop keeps a hung system from ever becoming quiescent. So a run that reaches
-its step limit with an open obligation continues in a fair order, without new inputs or faults, until
-the obligation is met or has made no progress for its time limit.
+A heartbeat or a polling loop keeps a hung system from ever becoming quiescent. So a run that its
+step limit or its strategy ends with an open obligation continues in a fair order, without new inputs or
+faults, until the obligation is met or has made no progress for its time limit.
 
 An obligation that states no limit is given `DEFAULT_HANG_SECONDS`. That limit is applied only at the
 end of a run, so that it never hides a certain violation which the run would have reached later.
@@ -106,7 +106,7 @@ def has_open_obligation(session: Session) -> bool:
 def look_for_hang(
     subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
 ) -> Outcome:
-    """Check a finished run for unmet liveness obligations, continuing it fairly if it hit the step limit.
+    """Check a finished run for unmet liveness obligations, continuing it fairly if it could go on.
     Return an outcome with the violation found, or else the run's own.
     """
     checks = {
@@ -116,7 +116,7 @@ def look_for_hang(
     }
     if outcome.violation is not None or not checks:
         return outcome
-    if outcome.reason is ExitReason.STEPS:
+    if outcome.reason in (ExitReason.STEPS, ExitReason.STRATEGY):
         strategy = _FairContinuation(session, checks)
         longer = execute(subject, strategy, session.seed, observer=observer, session=session)
         if longer.violation is not None:

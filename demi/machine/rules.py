@@ -26,6 +26,9 @@ class Rules:
 
     # ---- the behaviour of versions 1 to 4
 
+    replicas_write_outside: bool = False
+    """The servers of `demi.replicated` change the real files outside their folders."""
+
     # ---- the behaviour of versions 1 to 3
 
     all_threads_nap: bool = False
@@ -160,6 +163,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_4 = Rules(
     machine=4,
+    replicas_write_outside=True,
 )
 _VERSION_3 = replace(
     _VERSION_4,

@@ -170,6 +170,23 @@ def is_repair(external: External) -> bool:
     return external.kind in (Kind.RESTART, Kind.HEAL) or external.label in (RESUME, _DISK_WORKS)
 
 
+class _OneWayCut(Fault):
+    """A cut that affects only the messages from its first node to its second."""
+
+    __slots__ = ()
+
+
+def _heal_one_way(faults: tuple[Fault, ...], way: tuple[str, ...]) -> tuple[Fault, ...]:
+    """Return the faults that are in force after one direction of a link has healed."""
+    others = tuple(one for one in faults if not (isinstance(one, _OneWayCut) and one.nodes == way))
+    if len(others) < len(faults):
+        return others
+    remaining = _OneWayCut("cut", way[::-1], inf)
+    return tuple(
+        remaining if one.kind == "cut" and {*one.nodes} == {*way} else one for one in faults
+    )
+
+
 def _faults_after(faults: tuple[Fault, ...], external: External, now: float) -> tuple[Fault, ...]:
     """Return the faults that are in force after a fault or a repair."""
     from demi.machine.disk import CRASHES
@@ -178,9 +195,13 @@ def _faults_after(faults: tuple[Fault, ...], external: External, now: float) -> 
     name, nodes = external.label or external.kind.name.lower(), external.nodes
     crashes = ("crash", *CRASHES)
     ended = {"restart": crashes, "heal": ("cut",), RESUME: (PAUSE,), _DISK_WORKS: DISK_FAULTS}
+    if external.one_way and name == "heal":
+        return _heal_one_way(faults, nodes)
+    if external.one_way:
+        return *faults, _OneWayCut(name, nodes, inf)
     if name in ended or name in crashes:
         kinds = ended.get(name, (PAUSE,))  # A crash ends a pause.
-        both_ways = (nodes,) if external.one_way else (nodes, nodes[::-1])
+        both_ways = nodes, nodes[::-1]
         faults = tuple(
             fault for fault in faults if not (fault.kind in kinds and fault.nodes in both_ways)
         )

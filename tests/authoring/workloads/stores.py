@@ -87,3 +87,12 @@ without_limit = demi.replicated(
     add=add,
     read=read_all,
 )
+
+
+def add_and_lose(host, value):
+    """Acknowledge a value that no server has got."""
+    if value % 5:
+        add(host, value)
+
+
+without_faults = make("without_faults", faults=[], add=add_and_lose, read=read_all)

@@ -1,7 +1,10 @@
 """`demi.replicated` from the outside, on a small store with planted defects."""
 
+import os
 import sys
+from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -9,6 +12,7 @@ import demi
 from demi.core.events import REST
 from demi.render.cause import find_cause
 from demi.render.outline import outline
+from demi.scheduler.execute import Subject
 
 HERE = Path(__file__).parent
 WORKLOADS = ["as_set", "as_log", "as_register", "as_queue", "as_lock", "as_transactions"]
@@ -112,6 +116,30 @@ def test_only_the_endpoints_get_a_client():
     (found,) = fuzz("behind_proxies", "forgets", runs=30).violations
     clients = {line[:2] for entry in found.run.trace for line in entry.log if "begins" in line}
     assert found.violation.invariant == "nothing_lost" and clients == {"n2", "n3"}
+
+
+@pytest.mark.slow
+def test_a_loss_that_needs_no_fault_is_found_in_the_first_run():
+    (found,) = fuzz("without_faults", runs=1).violations
+    assert found.violation.fingerprint == "nothing_lost/never read/hang"
+
+
+@pytest.mark.slow
+def test_servers_change_no_real_file_except_in_old_traces():
+    def content_after_start(machine):
+        # For root, the usual temporary folder is private in any case.
+        with TemporaryDirectory(dir=HERE) as folder:
+            data = Path(folder, "data")
+            data.write_text("precious")
+            server = f"sh -c 'echo overwritten > {data}; cat {data}; exec sleep 1000'"
+            target = demi.replicated("store", {"n1": server}, add="true", read="true").target
+            with Subject(replace(target, machine=machine), {}) as subject:
+                assert "overwritten" in subject.session(1).start().boot_logs[0]
+            return data.read_text().strip()
+
+    assert content_after_start(5) == "precious"
+    if os.getuid() or HERE.parts[1] not in ("tmp", "var", "run"):
+        assert content_after_start(4) == "overwritten"
 
 
 @pytest.mark.slow
