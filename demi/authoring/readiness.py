@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import ClassVar
@@ -10,8 +11,31 @@ from demi.authoring.properties import PropertyInvariant
 from demi.core.errors import TargetError
 from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.phase import set_phase
 
 START_SECONDS = 60.0
+QUOTED_LINES = 2
+LINE_CHARACTERS = 200
+_ERROR = re.compile(r"error|exception|panic|fatal", re.I)
+
+
+def quote_last_output(view: View) -> str:
+    """Return sentences with the last lines of each server, and its last error if others have followed."""
+    servers_by_output: dict[str, list[str]] = {}
+    for name in view.names:
+        if name == WORKLOAD_CLIENT:  # What is missing already quotes it.
+            continue
+        lines = [line.strip() for line in view.printed(name) if line.strip(" ^~")]
+        last = lines[-QUOTED_LINES:]
+        errors = [line for line in lines if _ERROR.search(line)][-1:]
+        shown = [line for line in errors if line not in last] + last
+        output = " | ".join(line[:LINE_CHARACTERS] for line in shown)
+        servers_by_output.setdefault(output, []).append(name)
+    return "".join(
+        f". The last output of {', '.join(names)}: {output or 'none'}"
+        for output, names in servers_by_output.items()
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +72,19 @@ class Readiness(PropertyInvariant):
             )
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        missing = None if memory else self.judge.evaluate(view, view)
+        if memory:
+            return True, None
+        missing = self.judge.evaluate(view, view)
         if missing is None:
+            set_phase("")
             return True, None
         is_in_time = view.run_facts().now() < self.seconds and not view.quiescent()
         if is_in_time or not self.has_begun(view):
+            set_phase(f"starting: {missing.text}")
             return False, None
+        set_phase("")
         raise TargetError(
-            f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}",
+            f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}"
+            f"{quote_last_output(view)}",
             remedy="correct the commands, or allow more time for a system that is slow to start",
         )

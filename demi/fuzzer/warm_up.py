@@ -167,7 +167,14 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
     share_start(world, shared)
     watch = _ReadinessWatch(world, meter)
     works_alone = not stated and ANY_INPUT not in goals_of(profile, world.names)
-    session = Session(world, [*filter(is_hang_check, subject.invariants)] * works_alone, 0)
+    # The check behind a wait enforces the limit on the start, and says what is still missing.
+    awaited = {item.condition for item in stated if isinstance(item, Wait)}
+    checks = [
+        check
+        for check in subject.invariants
+        if check.name in awaited or (works_alone and is_hang_check(check))
+    ]
+    session = Session(world, checks, 0)
     work = WorkWatch(session)
     observers: list[Observer] = [watch, work] if works_alone else [watch]
     trial = _WarmUp(subject, session, Observers(*observers, *filter(None, [observer])))

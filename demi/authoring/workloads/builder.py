@@ -149,11 +149,31 @@ def replicated_in(
         **servers,
         WORKLOAD_CLIENT: with_parameters(settings, partial(_make_client, plan, file.parent)),
     }
+    checker = CHECKERS[kind]
+    reader = LedgerReader(partial(checker, served, promises))
+    target = with_steady_client(file.parent, name, nodes, names, served, framing, options)
+    add_checks(target, reader, checker.invariant, seconds)
+    return target
+
+
+def with_steady_client(
+    folder: Path,
+    name: str,
+    nodes: Mapping[str, Command],
+    names: Sequence[str],
+    served: Sequence[str],
+    framing: Mapping[int, MakeDecoder] | None,
+    options: TargetOptions,
+) -> TargetBuilder:
+    """Begin a target whose `nodes` include a client that logs its operations as `client.py` does.
+
+    Faults hit the servers in `names`, and the client works with those in `served`.
+    """
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
     target = processes_in(
-        file.parent, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=_rests_of(served)
+        folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=_rests_of(served)
     )
     target.input(WORKLOAD_CLIENT, weight=0, order=[client.FEWER_WRITES])(demi_rest)
     for word, (places, weight) in faults.items():
@@ -162,10 +182,6 @@ def replicated_in(
             target.external(weight=weight)(_SCENARIOS[word](among, names))
         elif not word.startswith("cut") or len(among) > 1:
             target.fault(word, *among, weight=weight)
-    checker = CHECKERS[kind]
-    _add_checks(
-        target, LedgerReader(partial(checker, served, promises)), checker.invariant, seconds
-    )
     return target
 
 
@@ -326,9 +342,17 @@ class _Consistency:
         return str(memory)
 
 
-def _add_checks(
-    target: TargetBuilder, reader: LedgerReader[Any], invariant: str, seconds: Mapping[str, float]
+def add_checks(
+    target: TargetBuilder,
+    reader: LedgerReader[Any],
+    invariant: str,
+    seconds: Mapping[str, float],
+    loss: str = "nothing_lost",
 ) -> None:
+    """Add the start, the recovery and the checks of a ledger to a target. `invariant` is the name under
+    which an anomaly is reported, and `loss` that for an acknowledged write which stays missing.
+    """
+
     def read(view: View) -> Ledger:
         ledger: Ledger = reader.read(view)
         if (call := ledger.malformed) is not None:
@@ -344,13 +368,15 @@ def _add_checks(
 
     target.check(_Consistency(read, invariant))
 
-    @target.eventually(within=seconds["recovery"])
     def nothing_lost(view: View) -> Detail | None:
         """Once all faults are repaired, every server has every acknowledged write."""
         ledger = read(view)
         # What a server that is down last returned says nothing about what it has now.
         is_unknown = ledger.resting or ledger.find_unready() or ledger.find_outage()
         return None if is_unknown else ledger.find_loss()
+
+    nothing_lost.__name__ = loss
+    target.eventually(within=seconds["recovery"])(nothing_lost)
 
     @target.eventually(within=seconds["recovery"])
     def available(view: View) -> Detail | None:

@@ -106,6 +106,11 @@ class SetChecker(_Values):
             or self._check_freshness(call, values)
         )
 
+    def forget_reads(self, call: Call) -> None:
+        if call.name == "read":
+            self._missing.pop(call.server, None)
+            self._reads.pop(call.server, None)
+
     def check_sequence(self, read: Call, values: list[int]) -> Detail | None:
         repeated = [value for value, count in Counter(values).items() if count > 1]
         if not (repeated and self.promises.exactly_once):
@@ -301,6 +306,10 @@ class TransactionChecker(_Checker):
             servers = tuple(dict.fromkeys(one.process for one in anomaly.transactions))
             return Detail(servers, anomaly.sentence, anomaly.name)
         return None
+
+    def forget_reads(self, call: Call) -> None:
+        for one in self._lists.values():
+            one.forget_reads(replace(call, name="read"))
 
     def find_loss(self) -> Detail | None:
         return next(filter(None, (one.find_loss() for one in self._lists.values())), None)

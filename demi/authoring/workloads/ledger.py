@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -13,6 +14,12 @@ from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 
 _LINE = re.compile(r"(\S+) (\w+)\((.*?)\) (begins|ok|fails|unknown|malformed)(?:: (.*))?")
+_NOT_THE_LEADER = re.compile(
+    r"^Refused:|\b(?:leader|primary|master|follower|redirect)|not_?leader|read.?only", re.I
+)
+"""The errors with which a server that works leaves an operation to another one."""
+REFUSALS_OF_A_FOLLOWER = 3
+"""A server that declines an operation so often after another has served it is not merely starting."""
 
 
 @dataclass(slots=True)
@@ -30,6 +37,11 @@ class Call:
 
     def __str__(self) -> str:
         return f"{self.server} {self.name}({', '.join(map(str, self.arguments))})"
+
+    @property
+    def is_declined(self) -> bool:
+        """Whether the server has answered that it is not the one to serve this call."""
+        return self.status != OK and _NOT_THE_LEADER.search(self.reason) is not None
 
     @property
     def outcome(self) -> str:
@@ -61,6 +73,8 @@ class Ledger:
         self.resting: set[str] = set()
         """The servers whose clients leave out their operations. What they last saw is out of date."""
         self._served: set[tuple[str, str]] = set()
+        self._declined = Counter[tuple[str, str]]()
+        """How often a server has declined an operation that others serve, before the first fault."""
 
     def add_line(self, line: str) -> None:
         server, _, verb = line.partition(" ")
@@ -80,12 +94,33 @@ class Ledger:
         if status == OK:
             call.result = json.loads(detail or "null")
             self._served.add((server, name))
+            if not self.last_fault:  # It was only slow to start.
+                del self._declined[server, name]
         else:
             call.reason = detail
+            self._note_failure(call)
         if status == MALFORMED:
             self.malformed = self.malformed or call
         elif name != "setup":
             self.anomaly = self.anomaly or self.end(call)
+
+    def _note_failure(self, call: Call) -> None:
+        if not call.is_declined:
+            return
+        if not self.last_fault and any(name == call.name for _, name in self._served):
+            self._declined[call.server, call.name] += 1
+        if self.is_for_leader(call.name):
+            self.forget_reads(call)
+
+    def is_for_leader(self, name: str) -> bool:
+        """Return whether the start has shown that only some servers, such as a leader, take an operation."""
+        return any(self._is_follower(server, name) for server in self.servers)
+
+    def _is_follower(self, server: str, name: str) -> bool:
+        return self._declined[server, name] >= REFUSALS_OF_A_FOLLOWER
+
+    def forget_reads(self, call: Call) -> None:
+        """Note that a server has left an operation to its leader, so what it once returned is obsolete."""
 
     def begin(self, call: Call) -> None:
         """Note that an operation has begun."""
@@ -109,10 +144,13 @@ class Ledger:
             return f"setup never succeeded; last: {setup.outcome}"
         for server in self.servers:
             for name in self.operations:
-                if (server, name) not in self._served:
+                if (server, name) not in self._served and not self._is_follower(server, name):
                     last = self.latest.get((server, name))
                     outcome = last.outcome if last else "it was not attempted"
-                    return f"{name} never succeeded on {server}; last: {outcome}"
+                    is_served = any(served == name for _, served in self._served)
+                    hint = "; if only a leader takes it, raise demi.Refused on the other servers"
+                    text = f"{name} never succeeded on {server}; last: {outcome}"
+                    return text + hint if is_served else text
         return None
 
     def find_outage(self) -> Detail | None:
@@ -123,11 +161,20 @@ class Ledger:
         for server in self.servers:
             for name in self.operations:
                 last = self.latest.get((server, name))
-                if last is not None and (last.status != OK or last.began <= self.last_fault):
+                if last is not None and not self.has_recovered(last):
                     # The text must stay the same while the errors vary, since a new one is progress.
                     text = f"{server} does not serve {name}, although all faults are repaired"
                     return Detail((server,), text, rows=(("last", str(last), last.outcome),))
         return None
+
+    def has_recovered(self, last: Call) -> bool:
+        """Return whether a server's latest call of an operation shows that it works since the last fault."""
+        if last.began <= self.last_fault:
+            return False
+        if not (last.is_declined and self.is_for_leader(last.name)):
+            return last.status == OK
+        calls = (self.latest.get((server, last.name)) for server in self.servers)
+        return any(call and call.status == OK and call.began > self.last_fault for call in calls)
 
 
 Kind = TypeVar("Kind", bound=Ledger)

@@ -157,3 +157,41 @@ def test_a_register_checker_that_gives_up_says_so():
     assert not checker.why_stopped()
     checker.add_line('n0 write("k1", 0) ok')
     assert checker.why_stopped()
+
+
+def follower_start(reason):
+    """Return a start in which only `a` takes writes, and `b` fails them for this reason."""
+    refusals = [f"b add({value}) unknown: {reason}" for value in (2, 3, 4)]
+    return ["a add(1) ok", *refusals, read("a", "1"), read("b", "1")]
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_ready"),
+    [
+        ("Refused: no", True),
+        ("OSError: not the leader", True),
+        ("ConnectionRefusedError: no", False),
+    ],
+)
+def test_a_store_is_ready_if_its_followers_leave_writes_to_the_leader(reason, is_ready):
+    assert (ledger("set", *follower_start(reason)).find_unready() is None) == is_ready
+
+
+@pytest.mark.parametrize(
+    ("on_a", "on_b", "has_recovered"),
+    [
+        ("fails: Refused: no", "ok", True),
+        ("fails: Refused: no", "fails: Refused: no", False),
+        ("unknown: no response within 3 s", "ok", False),
+    ],
+)
+def test_after_a_fault_some_leader_must_serve_and_the_others_answer(on_a, on_b, has_recovered):
+    after = f"a add(5) {on_a}", f"b add(6) {on_b}", read("a", "1"), read("b", "1")
+    made = ledger("set", *follower_start("Refused: no"), FAULT, *after)
+    assert (made.find_outage() is None) == has_recovered
+
+
+def test_a_server_that_has_taken_writes_at_the_start_must_take_them_again():
+    start = *follower_start("Refused: starting"), "b add(5) ok"
+    after = "a add(6) ok", "b add(7) fails: Refused: no", read("a", "1"), read("b", "1")
+    assert ledger("set", *start, FAULT, *after).find_outage().nodes == ("b",)

@@ -1,0 +1,36 @@
+"""A cluster that is started for the first time says what keeps it from working."""
+
+import pytest
+
+import demi
+from demi.core.phase import current_phase
+
+pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
+
+MISTYPED = """
+import socket, threading, time
+threading.Thread(target=lambda: socket.create_servr(("", 7000))).start()
+while True:
+    time.sleep(0.05)
+"""
+TARGET = """
+import socket, demi
+def add(host, value):
+    socket.create_connection((host, 7000)).close()
+def read(host):
+    return []
+servers = dict.fromkeys(["n1", "n2"], "python3 -S server.py")
+target = demi.replicated("never_ready", servers, add=add, read=read, startup=2)
+"""
+
+
+def test_the_limit_on_the_start_holds_and_the_error_quotes_the_servers(tmp_path, monkeypatch):
+    (tmp_path / "server.py").write_text(MISTYPED)
+    (tmp_path / "never_ready.py").write_text(TARGET)
+    phases = []
+    monkeypatch.setattr("demi.authoring.readiness.set_phase", phases.append)
+    with pytest.raises(demi.TargetError) as raised:
+        demi.fuzz(tmp_path / "never_ready.py", seed=1, runs=1, workers=1)
+    assert "n1, n2: " in raised.value.what and "create_servr'" in raised.value.what
+    assert any("add never succeeded on n1" in phase for phase in phases)
+    assert len(phases) < 500 and not current_phase()
