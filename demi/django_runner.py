@@ -15,7 +15,9 @@ from importlib import import_module
 from typing import Any
 
 from demi.core.errors import DemiError
-from demi.webapp.scenes.messages import RaceOptions
+from demi.core.race_arguments import RACE_ARGUMENTS
+from demi.engine.races import read_race_options
+from demi.webapp.scenes.handover import RunnerReport, hand_over
 from demi.webapp.scenes.session import RaceSession
 
 _DEFAULT_RUNNER = "django.test.runner.DiscoverRunner"
@@ -35,52 +37,10 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
 
     @classmethod
     def add_arguments(cls, parser: ArgumentParser) -> None:
-        """Add the `--demi-races-*` and `--demi-strict` options to `manage.py test`."""
+        """Add demi's options to `manage.py test`."""
         super().add_arguments(parser)
-        parser.add_argument(
-            "--demi-races-runs",
-            type=int,
-            metavar="N",
-            help="The most concurrent runs for each request of a test.",
-        )
-        parser.add_argument(
-            "--demi-races-exhaustive",
-            action="store_true",
-            help="Try every order of conflicting statements, not only those with one preemption.",
-        )
-        parser.add_argument(
-            "--demi-races-host",
-            action="append",
-            metavar="HOST",
-            help="Allow copies on this database server although it is not local; repeatable.",
-        )
-        parser.add_argument(
-            "--demi-races-baseline",
-            action="store_true",
-            help="Add today's findings to demi-baseline.toml, so that later runs fail only on new ones.",
-        )
-        parser.add_argument(
-            "--demi-races-since",
-            metavar="REF",
-            help="Race only the requests that run a file which has changed since this git reference.",
-        )
-        parser.add_argument(
-            "--demi-races-skip",
-            metavar="PATTERN",
-            help="Never repeat the requests whose method and path match this regular expression.",
-        )
-        parser.add_argument(
-            "--demi-races-without",
-            action="append",
-            metavar="CHECKS",
-            help="Leave out some of faults, tasks and clients, separated by commas.",
-        )
-        parser.add_argument(
-            "--demi-strict",
-            action="store_true",
-            default=None,
-            help="Let possible violations and notes fail a test, too.",
-        )
+        for name, keywords in RACE_ARGUMENTS.items():
+            parser.add_argument(name, **keywords)
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         # Parallel test processes would share one channel to the scheduler.
@@ -92,7 +52,7 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         given = self._demi_arguments
         is_script = os.path.basename(sys.argv[0]) == "manage.py"
         try:
-            race_options = RaceOptions.from_arguments(os.getcwd(), given)
+            race_options = read_race_options(os.getcwd(), given)
             race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
             session = RaceSession(race_options)
         except DemiError as error:
@@ -125,15 +85,18 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         report, given = session.finish(), self._demi_arguments
         if session.is_replay:
             return 0
-        from demi.console.races import report_races
-
-        verbose = given.get("verbosity", 1) > 1
-        lines, exit_code = report_races(
+        runner = RunnerReport(
             report,
-            {"strict": given.get("demi_strict")},
-            "",
-            verbose,
+            given.get("verbosity", 1) > 1,
             bool(given.get("demi_races_baseline")),
+            given.get("demi_save"),
+            given.get("demi_strict"),
+            given.get("demi_profile") or "",
         )
+        if hand_over(runner):
+            return 0
+        from demi.console.races import report_in_runner
+
+        lines, exit_code = report_in_runner(runner)
         print("\ndemi: races", *lines, sep="\n")
         return exit_code

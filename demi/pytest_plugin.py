@@ -1,6 +1,6 @@
 """The pytest plug-in: searches as tests, runs driven by hand, and traces as regression tests.
 
-Every pytest run in an environment with demi loads this module, so it imports only pytest. The work
+Every pytest run in an environment with demi loads this module, so it imports next to nothing. The work
 is done by `testing.py`, which is imported when a test needs it. For the same reason it uses nothing that
 an old pytest or pluggy lacks, such as `hookimpl(wrapper=True)` or `item.stash`.
 """
@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from demi.core.race_arguments import RACE_ARGUMENTS
 
 if TYPE_CHECKING:
     from demi.core.target import Target
@@ -33,19 +35,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--demi-seed", metavar="N", help="The seed of the first run, or random.")
     group.addoption("--demi-runs", metavar="N", help="The number of runs of each search.")
     group.addoption(
-        "--demi-profile",
-        metavar="NAME",
-        default="",
-        help="Use the settings of [tool.demi.profiles.NAME].",
-    )
-    group.addoption("--demi-save", metavar="DIR", help="The directory for traces [traces].")
-    group.addoption(
-        "--demi-strict",
-        action="store_true",
-        default=None,
-        help="Let possible violations and notes fail a test, too.",
-    )
-    group.addoption(
         "--demi-update",
         action="store_true",
         help="Record a trace again if it no longer replays exactly but still shows its violation.",
@@ -55,44 +44,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="Race the writing requests of passing tests, on a private copy of their database.",
     )
-    group.addoption(
-        "--demi-races-runs",
-        type=int,
-        metavar="N",
-        help="The most concurrent runs for each request of a test.",
-    )
-    group.addoption(
-        "--demi-races-exhaustive",
-        action="store_true",
-        help="Try every order of conflicting statements, not only those with one preemption.",
-    )
-    group.addoption(
-        "--demi-races-host",
-        action="append",
-        metavar="HOST",
-        help="Allow copies on this database server although it is not local; repeatable.",
-    )
-    group.addoption(
-        "--demi-races-baseline",
-        action="store_true",
-        help="Add today's findings to demi-baseline.toml, so that later runs fail only on new ones.",
-    )
-    group.addoption(
-        "--demi-races-since",
-        metavar="REF",
-        help="Race only the requests that run a file which has changed since this git reference.",
-    )
-    group.addoption(
-        "--demi-races-skip",
-        metavar="PATTERN",
-        help="Never repeat the requests whose method and path match this regular expression.",
-    )
-    group.addoption(
-        "--demi-races-without",
-        action="append",
-        metavar="CHECKS",
-        help="Leave out some of faults, tasks and clients, separated by commas.",
-    )
+    for name, keywords in RACE_ARGUMENTS.items():
+        group.addoption(name, **keywords)
 
 
 @pytest.hookimpl(tryfirst=True)

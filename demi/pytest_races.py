@@ -12,7 +12,9 @@ import pytest
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity
-from demi.webapp.scenes.messages import RaceOptions, SceneReport, Skip
+from demi.engine.races import read_race_options
+from demi.webapp.scenes.handover import RunnerReport, hand_over
+from demi.webapp.scenes.messages import SceneReport, Skip
 from demi.webapp.scenes.session import RaceSession
 
 PLUGIN_NAME = "demi-races"
@@ -29,7 +31,7 @@ class RacePlugin:
     def __init__(self, config: pytest.Config, arguments: Any) -> None:
         self._config = config
         try:
-            options = RaceOptions.from_arguments(str(config.invocation_params.dir), vars(arguments))
+            options = read_race_options(str(config.invocation_params.dir), vars(arguments))
             self._session = RaceSession(options)
         except DemiError as error:
             raise pytest.UsageError(f"demi: {error}") from None
@@ -81,7 +83,7 @@ class RacePlugin:
         self._report.add(part)
         terminal = self._config.pluginmanager.get_plugin("terminalreporter")
         for race in part.races:
-            if self._session.baseline.covers(race.as_known()):
+            if self._session.baseline.covers(race.identity):
                 continue
             if race.severity == Severity.FAILURE and race.fingerprint not in self._announced:
                 self._announced.add(race.fingerprint)
@@ -109,17 +111,20 @@ class RacePlugin:
         if hasattr(self._config, "workeroutput"):
             self._config.workeroutput[PLUGIN_NAME] = msgspec.msgpack.encode(self._report)
         elif not self._session.is_replay and not self._config.option.collectonly:
-            from demi.console.races import report_races
-
             options = self._config.option
-            given = {"out": options.demi_save, "strict": options.demi_strict}
-            self._lines, exit_code = report_races(
+            report = RunnerReport(
                 self._report,
-                given,
-                options.demi_profile,
                 options.verbose > 0,
                 options.demi_races_baseline,
+                options.demi_save,
+                options.demi_strict,
+                options.demi_profile,
             )
+            if hand_over(report):
+                return
+            from demi.console.races import report_in_runner
+
+            self._lines, exit_code = report_in_runner(report)
             if session.exitstatus == pytest.ExitCode.OK:
                 session.exitstatus = exit_code
 

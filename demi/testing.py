@@ -21,6 +21,7 @@ from demi.console.messages import command, command_lines
 from demi.console.writer import HumanWriter, Line, format_lines
 from demi.core.errors import DemiError, InconclusiveError, NothingTested, TargetError, UsageError
 from demi.core.exercise import Gap
+from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import Invariant, same_bug
 from demi.core.secrets import Masker
 from demi.core.target import Target, configure, configure_recorded
@@ -28,6 +29,7 @@ from demi.core.world import World
 from demi.engine.api import is_vacuous_replay
 from demi.engine.api import replay as replay_with_api
 from demi.engine.applications import loading_recorded
+from demi.engine.drivers import driver_for
 from demi.engine.events import FindingReported, HuntEvent, Notice, OldFailuresRetried
 from demi.engine.loader import load_recorded
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
@@ -39,6 +41,7 @@ from demi.engine.project import (
     parse_sets,
     target_options,
 )
+from demi.engine.recheck import MAX_ORDERS, recheck
 from demi.engine.settings import RANDOM
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
@@ -373,11 +376,12 @@ def _drive_here(
     return HandDriven(Driver(subject, seed), subject.world)
 
 
-@confinable
 def replay_as_test(
     path: Path, options: PytestOptions, target: str, expect: str
 ) -> FailedTest | None:
-    """Replay a trace as a regression test. Raise DemiError if it cannot be replayed at all.
+    """Check a trace as a regression test. Raise DemiError if it cannot be replayed at all.
+
+    If its replay passes but proves nothing, its inputs are searched anew, as by `demi again`.
 
     Args:
         path: The trace.
@@ -387,6 +391,24 @@ def replay_as_test(
     """
     if expect not in EXPECTED_RESULTS:
         raise UsageError(f"expect may not be {expect!r}", remedy="use 'passed' or 'violated'")
+    failure: FailedTest | None
+    failure, needs_search = _replay_as_test(path, options, target, expect)
+    if not needs_search:
+        return failure
+    result = recheck(path, target, folder=options.root)
+    if result.is_gone:
+        return None
+    shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
+    arguments = [shown, *(["--target", target] if target else [])]
+    commands = [command("replay", *arguments, "--lenient", "--orders", MAX_ORDERS)]
+    return failed_test(f"{shown}: {result.verdict}: {result.reason}", load(path), commands)
+
+
+@confinable
+def _replay_as_test(
+    path: Path, options: PytestOptions, target: str, expect: str
+) -> tuple[FailedTest | None, bool]:
+    """Return how the replay of a trace fails its test, and whether only a new search can tell."""
     with contextlib.chdir(options.root):
         trace = load(path)
         require(trace.header.hash_seed)
@@ -396,28 +418,30 @@ def replay_as_test(
             loaded = load_recorded(trace.header.target, target, project.configuration)
         if expect == "violated":
             loaded = project.load_recorded(trace.header, loaded.spec)
-            return _check_reproduces(loaded.target, trace, path if options.update else None)
+            return _check_reproduces(loaded.target, trace, path if options.update else None), False
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", NothingTested)  # it is reported below
             replayed = replay_with_api(trace, loaded.target, lenient=True)
         is_strict = project.settings(loaded.spec, options.given).strict
     shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
     arguments = [shown, *target_options(loaded, trace)]
+    seen = replayed.violation
+    if seen is None and trace.violation is not None:
+        # An edit moves the lines of a test's holds, and changes the statements of a race.
+        names_source = trace.header.target.startswith(TESTS_PREFIX)
+        names_source = names_source or driver_for(loaded.target).recheck_replaces_replay
+        return None, names_source or is_vacuous_replay(trace, replayed)
     if is_vacuous_replay(trace, replayed):
         message = (
-            f"{shown} tests nothing any more: only {len(trace) - len(replayed.absent)} of its"
-            f" {len(trace)} events can still happen, and {replayed.absent[0]} cannot."
-            " Find the bug again, or delete the trace"
+            f"{shown} tests nothing any more: {replayed.absent[0]} and most other events are absent"
         )
-        commands = [command("fuzz", loaded.spec), command("replay", *arguments, "--lenient")]
-        return failed_test(message, trace, commands)
-    seen = replayed.violation
+        return failed_test(message, trace, [command("replay", *arguments, "--lenient")]), False
     # A trace of a note or a possible violation that is kept as a test is meant to fail.
     was_kept_for = (
         seen is not None and trace.violation and trace.violation.severity is seen.severity
     )
     if seen is None or not seen.severity.fails(strict=bool(is_strict or was_kept_for)):
-        return None
+        return None, False
     config = configure_recorded(loaded.target, trace.header.config)
     changed, today = changed_settings(loaded.target, config)
     message = (
@@ -430,7 +454,7 @@ def replay_as_test(
         message += "\n" + format_lines([used, advice])
     replay_options = ["--lenient", *today] if changed else []
     commands = [command("view", *arguments), command("replay", *arguments, *replay_options)]
-    return failed_test(message, trace, commands)
+    return failed_test(message, trace, commands), False
 
 
 def _check_reproduces(target: Target, trace: Trace, update: Path | None) -> FailedTest | None:

@@ -281,7 +281,12 @@ def test_unused_it_costs_next_to_nothing() -> None:
     done = subprocess.run(
         [sys.executable, "-c", probe], cwd=ROOT, capture_output=True, text=True, check=True
     )
-    assert done.stdout.split() == ["demi", "demi.pytest_plugin"]
+    assert done.stdout.split() == [
+        "demi",
+        "demi.core",
+        "demi.core.race_arguments",
+        "demi.pytest_plugin",
+    ]
 
 
 def test_it_is_installed_with_demi() -> None:
@@ -353,7 +358,7 @@ def test_a_trace_of_which_little_can_still_happen_fails(project: Project) -> Non
     project.write("lock.py", source.replace('"acquire"', '"lock it"'))
     code, said = project.pytest("test_replays.py", "test_function.py")
     assert (code, "2 failed" in said) == (1, True), said
-    assert "tests nothing any more: only 2 of its 7 events can still happen" in said, said
+    assert f"{small}: cannot be said: only 2 of its 7 events" in said, said
     assert "NothingTested: only 2 of 7 events could happen" in said
 
 

@@ -32,6 +32,20 @@ Strict = Annotated[
     ),
 ]
 
+BaselineOption = Annotated[
+    bool, typer.Option("--baseline", help="Accept today's findings, so that only new ones fail.")
+]
+
+ShardOption = Annotated[
+    str,
+    typer.Option(
+        "--shard",
+        metavar="I/N",
+        help="Search only the share of machine I of N, as in 2/8.",
+        show_default=False,
+    ),
+]
+
 TargetOption = Annotated[
     str,
     typer.Option("--target", help="The target, if demi cannot tell it from the trace."),

@@ -15,7 +15,6 @@ import os
 import posix
 import re
 import signal
-import sys
 from codecs import unicode_escape_decode
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -127,11 +126,6 @@ def collect_blocked() -> Iterator[list[BlockedConnection]]:
         yield found
     finally:
         _listeners.remove(listener)
-
-
-def report_blocked(connection: BlockedConnection, frame: FrameType | None = None) -> None:
-    """Pass a blocked connection to the listeners. `frame` is where it was asked for: by default, here."""
-    _notify(connection.asked_from(frame or sys._getframe(1)))
 
 
 def _notify(connection: BlockedConnection) -> None:

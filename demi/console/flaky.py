@@ -6,13 +6,16 @@ from collections import Counter
 from collections.abc import Sequence
 from statistics import median
 
-from demi.console.messages import command, summary
+from demi.console.messages import KNOWN, command, summary
+from demi.console.violation import baseline_lines
 from demi.console.writer import Line, Message
-from demi.core.errors import ExitCode
+from demi.core.exercise import Gap
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.core.locations import CodePoint
-from demi.engine.test_command import Group, SuiteSearch
+from demi.engine.budget import Limit
+from demi.engine.flaky import Group, SuiteSearch
+from demi.engine.verdict import Decision, HuntVerdict
 from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status
 from demi.interpose.processes.holds.breakpoints import Stack
@@ -25,6 +28,13 @@ _COUNTED = {
     Status.UNTESTED: "not tested",
     Status.SKIPPED: "skipped",
     Status.PASSED: "passed",
+}
+_VERDICTS = {HuntVerdict.NOTHING_RAN: "nothing tested", HuntVerdict.NOTHING_TESTED: "incomplete"}
+_LIMITS = {
+    Limit.COST.value: "used the default processor time, which -n or --max-time replaces",
+    Limit.RUNS.value: "reached the number of runs, which -n unlimited lifts",
+    Limit.TIME.value: "reached a share of --max-time",
+    Limit.COMPLETE.value: "had no further schedule",
 }
 
 
@@ -45,6 +55,7 @@ def result_message(result: Result) -> Message:
         "runs": result.runs,
         "unfinished": result.unfinished,
         "tactics": dict(result.tactics),
+        "limit": result.limit,
         "cut_short": result.is_cut_short,
         "concurrent": result.is_concurrent,
         "cpu_seconds": round(result.cpu_seconds, 3),
@@ -104,10 +115,14 @@ def _schedule_lines(finding: Finding) -> list[Line]:
     return lines
 
 
-def _arguments(search: SuiteSearch, group: Group) -> list[str]:
-    if group.number is not None:
-        return [str(group.number)]
-    return [str(group.path), "--target", search.target.name]
+def _commands(search: SuiteSearch, group: Group) -> list[str]:
+    """Return the commands that view and replay a finding, if its trace could be kept."""
+    number, path = group.kept.number, group.kept.path
+    if number is not None:
+        return [command("view", number), command("replay", number)]
+    if path is None:
+        return []
+    return [command("view", path), command("replay", path, "--target", search.target.name)]
 
 
 def finding_message(search: SuiteSearch, group: Group) -> Message:
@@ -122,17 +137,21 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
     when = "on the default schedule" if is_default else f"in run {finding.found_in}"
     style = "bad" if finding.severity is Severity.FAILURE else "warn"
     lines = [Line(head, f"{group.test} fails {when}", style), Line("", outcome.summary)]
-    if finding.severity is Severity.NOTE:
+    commands = _commands(search, group)
+    view = commands[0] if commands else "not saved"
+    if group.is_known:
+        lines = [Line(KNOWN, f"{group.test} fails {when} ({view})", "warn")]
+    elif finding.severity is Severity.NOTE:
         held = [f" before {taken.visit.describe()}" for taken in run.taken if taken.seconds]
         text = f"{group.test} fails only if {finding.condition}{held[0] if len(held) == 1 else ''}"
-        lines = [Line(head, f"{text} ({command('view', *_arguments(search, group)[:1])})", style)]
+        lines = [Line(head, f"{text} ({view})", style)]
     else:
         if outcome.point is not None and not outcome.stacks:
             lines.append(Line("at", _place(outcome.point, project)))
             lines += _source_lines(*outcome.point[:2])
         lines += [*_stack_lines(outcome.stacks, project), *_schedule_lines(finding)]
-        number = "" if group.number is None else f"finding {group.number}, "
-        lines.append(Line("saved", f"{number}{group.path}", wrap=False))
+        number = "" if group.kept.number is None else f"finding {group.kept.number}, "
+        lines.append(Line("saved", f"{number}{group.kept.path or 'no file'}", wrap=False))
     data = {
         "test": group.test,
         "severity": finding.severity.value,
@@ -162,8 +181,13 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
             {"thread": name, "frames": [_place(point, project) for point in stack]}
             for name, stack in outcome.stacks
         ],
-        "saved": str(group.path),
-        "id": group.number,
+        "saved": str(group.kept.path) if group.kept.path else None,
+        "id": group.kept.number,
+        "known": group.is_known,
+        "invariant": run.violation.invariant,
+        "text": run.violation.detail.text,
+        "target": search.target.name,
+        "next": commands,
     }
     return Message("flaky", data, (Line("", ""), *lines))
 
@@ -173,33 +197,14 @@ def _listed(head: str, texts: Sequence[str]) -> list[Line]:
     return [Line(head, text, "warn") for text in [*texts[:MAX_TESTS], *more]]
 
 
-def summarize(
-    search: SuiteSearch, results: Sequence[Result], total: int
-) -> tuple[Message, ExitCode]:
-    """Return the last message and the exit code. If there are fewer results than tests, it was Ctrl-C."""
+def _describe_results(results: Sequence[Result]) -> str:
+    """Count the tests by their status, and say what limits their searches have met."""
     counts = Counter(result.status for result in results)
-    groups = [*search.groups.values()]
-    failing = [group for group in groups if group.finding.severity.fails(search.settings.strict)]
     searched = [one for one in results if one.status in (Status.PASSED, Status.FLAKY)]
-    verdict, code = "not found", ExitCode.OK
-    if len(results) < total:
-        verdict, code = "interrupted", ExitCode.INTERRUPTED
-    elif failing:
-        verdict, code = "violated", ExitCode.VIOLATION
-    elif counts[Status.UNTESTED] or not searched:
-        verdict, code = "nothing tested" if not searched else "incomplete", ExitCode.NOTHING
-    lines = [Line("", "")]
-    for group in groups:
-        if group.others:
-            cause = f"{group.test} ({plural(len(group.others), 'more test')})"
-            lines.append(Line("same", f"cause as {cause}: {', '.join(group.others[:MAX_TESTS])}"))
-    lines += _listed("fails", [one.test for one in results if one.status is Status.FAILS])
-    untested = (one for one in results if one.status is Status.UNTESTED)
-    lines += _listed("untested", [f"{one.test}: {one.reason}" for one in untested])
-    runs = sum(result.runs for result in results)
     text = ", ".join(
         f"{counts[status]} {word}" for status, word in _COUNTED.items() if counts[status]
     )
+    runs = sum(result.runs for result in results)
     text = f"{text or 'no test has finished'}, in {plural(runs, 'run')}."
     if timing := sum(bool(one.findings) for one in searched if one.status is Status.PASSED):
         text += f" Of those that passed, {timing} can fail under a condition."
@@ -209,23 +214,64 @@ def summarize(
         text += f" demi gave up {plural(unfinished, 'run')} that stayed busy."
     if late := sum(result.is_cut_short for result in results):
         text += f" The limit of CPU time has ended the search of {plural(late, 'test')} early."
-    text += " This is not a proof." * (code is ExitCode.OK)
-    lines.append(
-        Line("result", text, "good" if code is ExitCode.OK else "bad" if failing else "warn")
+    return text
+
+
+def _limit_lines(results: Sequence[Result]) -> list[Line]:
+    """Say what has ended the searches of the concurrent tests that have passed."""
+    limits = Counter(
+        one.limit for one in results if one.status is Status.PASSED and one.is_concurrent
     )
-    commands = []
-    for group in (failing or groups)[:1]:
-        arguments = _arguments(search, group)
-        commands = [command("view", arguments[0]), command("replay", *arguments)]
-    message = summary(
-        verdict,
-        code,
+    parts = [
+        f"{plural(limits[limit], 'test')} {words}"
+        for limit, words in _LIMITS.items()
+        if limits[limit]
+    ]
+    return [Line("limit", "; ".join(parts))] if parts else []
+
+
+def summarize(
+    search: SuiteSearch, results: Sequence[Result], total: int, decision: Decision
+) -> Message:
+    """Return the last message."""
+    verdict, gap = decision
+    groups = [*search.groups.values()]
+    lines = [Line("", "")]
+    for group in groups:
+        if group.others:
+            cause = f"{group.test} ({plural(len(group.others), 'more test')})"
+            lines.append(Line("same", f"cause as {cause}: {', '.join(group.others[:MAX_TESTS])}"))
+    lines += _listed("fails", [one.test for one in results if one.status is Status.FAILS])
+    untested = [one for one in results if one.status is Status.UNTESTED]
+    lines += _listed("untested", [f"{one.test}: {one.reason}" for one in untested])
+    if gap is not None and (
+        gap.gap is Gap.UNCONFIRMED or (gap.gap is Gap.UNCHECKED and not untested)
+    ):
+        lines.append(Line("unclear", gap.why, "warn"))
+    lines += baseline_lines(search.ledger, search.added)
+    lines += _limit_lines(results)
+    text = _describe_results(results) if total else "all tests belong to other shards."
+    style = "bad" if verdict is HuntVerdict.VIOLATED else "warn"
+    if verdict is HuntVerdict.NOT_FOUND:
+        text += " This is not a proof."
+        style = "good"
+    lines.append(Line("result", text, style))
+    new_first = sorted(
+        groups, key=lambda group: (group.is_known, list(Severity).index(group.finding.severity))
+    )
+    counts = Counter(result.status for result in results)
+    searched = [one for one in results if one.status in (Status.PASSED, Status.FLAKY)]
+    return summary(
+        _VERDICTS.get(verdict, verdict.value),
+        decision.exit_code,
         lines,
-        commands,
+        _commands(search, new_first[0]) if groups else (),
         tests=total,
-        runs=runs,
+        runs=sum(result.runs for result in results),
         tactics=dict(sum((result.tactics for result in results), Counter[str]())),
         median_cpu_seconds=round(median([one.cpu_seconds for one in searched] or [0]), 3),
+        limits=dict(Counter(result.limit for result in results)),
+        known=search.ledger.count_known(),
+        why=gap.why if gap else "",
         **{status.value: counts[status] for status in Status},
     )
-    return message, code

@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 
 from demi.console.activity import first_run_lines
 from demi.console.hunt_summary import describe_strategy
-from demi.console.messages import command, notice, refused_runs_message, search_started_message
+from demi.console.messages import (
+    advisory_without_trace,
+    command,
+    notice,
+    refused_runs_message,
+    search_started_message,
+)
 from demi.console.progress import FIRST_SECONDS, ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
@@ -39,6 +45,7 @@ from demi.engine.events import (
     ViolationSeen,
 )
 from demi.engine.prepare import PreparedHunt, worker_count
+from demi.engine.settings import UNLIMITED
 from demi.engine.status import ProgressStats
 from demi.fuzzer.results import FoundRun, HuntProgress
 
@@ -217,6 +224,8 @@ class HuntReporter:
         if is_reproducible:
             text = f"{found.violation.fingerprint} with seed {found.seed}, but cannot save it"
             session.writer.note(notice("found", text, "bad", seed=found.seed))
+            report = advisory_without_trace(found.violation, found.seed, session.writer.masker)
+            session.writer.emit(replace(report, type="unsaved"))
         if session.next_on_error:
             return
         same_run = ["fuzz", spec, *self._prepared.options, "--strategy", event.job.plan.strategy]
@@ -259,7 +268,7 @@ def search_title(
 def progress_stats(progress: HuntProgress, job: HuntJob, elapsed: float) -> ProgressStats:
     """Return the figures of a running search, with an estimate of the time that is left."""
     rate = progress.runs / elapsed if elapsed > 0 else 0.0
-    left = (job.runs - progress.runs) / rate if rate else -1.0
+    left = (job.runs - progress.runs) / rate if rate and job.runs < UNLIMITED else -1.0
     if job.seconds:
         budget_left = max(0.0, job.seconds - elapsed)
         left = min(left, budget_left) if left >= 0 else budget_left
@@ -271,7 +280,7 @@ def progress_stats(progress: HuntProgress, job: HuntJob, elapsed: float) -> Prog
             "classes": progress.classes,
             "states": progress.states,
         },
-        {"runs": job.runs},
+        {"runs": job.runs} if job.runs < UNLIMITED else {},
         ("states", "classes") if progress.classes < progress.runs else ("states",),
         (
             (

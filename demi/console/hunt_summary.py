@@ -19,21 +19,25 @@ from demi.console.activity import (
 from demi.console.messages import command, summary
 from demi.console.violation import MAY_DIFFER, next_commands
 from demi.console.writer import Line, Message
-from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Exercise, Gap, Inconclusive
+from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Exercise, Gap
 from demi.core.formatting import count, plural
+from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import CRASH, Severity
 from demi.core.world import CALLS, LOOP, Capabilities
+from demi.engine.budget import Limit
 from demi.engine.drivers import driver_for
 from demi.engine.events import FindingMatch
 from demi.engine.findings import FREE_TIMERS
 from demi.engine.hunt import (
     HuntVerdict,
-    classify_result,
+    decide_result,
     eligible_runs,
+    limit_of,
     verdict_of,
 )
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
+from demi.engine.settings import format_runs
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
@@ -69,17 +73,18 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     """Return the summary of a finished search."""
     result, plan, verdict = finished.result, finished.job.plan, verdict_of(finished)
     uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
-    inconclusive = finished.result.blind
+    inconclusive = decide_result(result).gap
     lines = [
         *_known_lines(finished.known, finished.too_many_known and not result.interrupted),
-        *verdict_lines(plan, result, inconclusive, uses_seed),
+        *verdict_lines(plan, result, uses_seed),
     ]
     can = prepared.subject.world.capabilities
     if not can.exact and not result.found:
         lines.append(Line("tier", f"{can.tier}, {can.how}: {MAY_DIFFER}"))
     if verdict is HuntVerdict.NOT_FOUND:
         lines += _coverage_lines(prepared, finished)
-    lines += advisory_lines(result.advisories)
+        lines += _time_left_lines(prepared, finished)
+    lines += advisory_lines(result.advisories, plan.known)
     notes = list(driver_for(prepared.loaded.target).closing_notes(prepared.config, result))
     lines += [Line("note", text) for text in notes]
     return summary(
@@ -97,6 +102,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
         refused=result.lost,
         able=eligible_runs(result),
         seconds=round(finished.seconds, 3),
+        limit=limit_of(finished).value,
         ends=result.ends,
         activity=result.activity.as_data(),
         inconclusive=inconclusive_data(inconclusive)
@@ -107,6 +113,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
                 "fingerprint": advisory.first.violation.fingerprint,
                 "severity": advisory.first.violation.severity.value,
                 "runs": advisory.count,
+                "known": is_covered(identify(advisory.first.violation), plan.known),
             }
             for advisory in result.advisories
         ],
@@ -114,17 +121,21 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     )
 
 
-def verdict_lines(
-    plan: FuzzPlan,
-    result: HuntResult,
-    inconclusive: Inconclusive | None = None,
-    uses_seed: bool = True,
-) -> list[Line]:
-    """Explain the verdict of a search. `inconclusive` says why its runs prove nothing, if so.
+def _time_left_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line]:
+    """Say so if the default number of runs has ended a search for which the user gave a time."""
+    settings = prepared.settings
+    if limit_of(finished) is not Limit.RUNS or not settings.max_time or "runs" in settings.given:
+        return []
+    text = (
+        f"the default of {plural(settings.runs, 'run')} ended the search before its time was up;"
+        " add -n unlimited to use all of it"
+    )
+    return [Line("limit", text, "warn")]
 
-    Without `uses_seed`, the runs do not depend on seeds, so none are named.
-    """
-    verdict = classify_result(result, inconclusive is not None)
+
+def verdict_lines(plan: FuzzPlan, result: HuntResult, uses_seed: bool = True) -> list[Line]:
+    """Explain the verdict of a search. Without `uses_seed`, the runs do not depend on seeds."""
+    verdict, inconclusive = decide_result(result)
     runs = _describe_runs(plan, result, uses_seed)
     if verdict is HuntVerdict.INTERRUPTED:
         text = f"interrupted after {runs}; {plural(len(result.found), 'violation')} saved"
@@ -161,15 +172,21 @@ def verdict_lines(
     ]
 
 
-def advisory_lines(advisories: Sequence[Advisory]) -> list[Line]:
+def advisory_lines(advisories: Sequence[Advisory], known: Sequence[Identity] = ()) -> list[Line]:
     """Count the violations that did not fail the search, and say how to make them fail it."""
     lines = []
+    would_fail = False
     for advisory in advisories:
         violation = advisory.first.violation
         text = f"{violation.fingerprint} in {plural(advisory.count, 'run')}"
-        style = "head" if violation.severity is Severity.ACCEPTED else "warn"
-        lines.append(Line(violation.severity.value, text, style))
-    if any(advisory.first.violation.severity.fails(strict=True) for advisory in advisories):
+        if is_covered(identify(violation), known):
+            lines.append(Line("known", f"{text}; it is in the baseline"))
+        elif violation.severity is Severity.ACCEPTED:
+            lines.append(Line(violation.severity.value, text, "head"))
+        else:
+            lines.append(Line(violation.severity.value, text, "warn"))
+            would_fail = True
+    if would_fail:
         text = "notes and possible violations change the exit code only with --strict"
         lines.append(Line("", text))
     return lines
@@ -277,9 +294,11 @@ def _next_commands(
         prepared, finished
     ):
         other = "random" if finished.job.plan.strategy == "pct" else "pct"
-        commands.append(command(*base, *cluster, "-n", settings.runs, "--strategy", other))
+        commands.append(
+            command(*base, *cluster, "-n", format_runs(settings.runs), "--strategy", other)
+        )
     if finished.is_resumable:
-        commands.insert(0, command(*base, *same, "-n", settings.runs, "--resume"))
+        commands.insert(0, command(*base, *same, "-n", format_runs(settings.runs), "--resume"))
     if finished.advisories:
         commands.insert(0, next_commands(loaded, subject, finished.advisories[0])[0])
     return commands
@@ -299,7 +318,7 @@ def _suggest_follow_ups(
     verdict: HuntVerdict,
     base: Sequence[str],
     same: Sequence[str],
-) -> Iterator[list[object]]:
+) -> Iterator[Sequence[object]]:
     """Yield the arguments of the commands to try after a search without a finding, the best first.
 
     Args:
@@ -314,24 +333,36 @@ def _suggest_follow_ups(
         seed = plan.seed + result.refused[0].number
         yield [*base, "--strategy", plan.strategy, "--seed", seed, "-n", 1]
     elif _ignore_options(result):
-        yield [*base, *same, *_ignore_options(result), "-n", runs]
+        yield [*base, *same, *_ignore_options(result), "-n", format_runs(runs)]
     elif finished.too_many_known and not result.interrupted:
-        yield [*base, *same, "-n", runs, "--max-time", "10m"]
+        yield [*base, *same, "-n", format_runs(runs), "--max-time", "10m"]
     elif verdict is HuntVerdict.NOTHING_TESTED:
         yield _close_gap(prepared, finished, base, same)
     elif verdict is HuntVerdict.NOTHING_RAN and result.timed_out:
-        yield [*base, *same, "-n", runs, "--max-time", f"{10 * prepared.settings.max_time:g}s"]
+        yield [
+            *base,
+            *same,
+            "-n",
+            format_runs(runs),
+            "--max-time",
+            f"{10 * prepared.settings.max_time:g}s",
+        ]
     elif verdict is HuntVerdict.NOTHING_RAN:
         yield [*base, *same, "-n", 1000]
     elif not driver_for(prepared.loaded.target).seeds_select_runs:
-        yield [*base, *same, "-n", 10 * runs]  # later runs try other values and a third request
+        yield [
+            *base,
+            *same,
+            "-n",
+            format_runs(10 * runs),
+        ]  # later runs try other values and a third request
     else:
         yield from _wider_searches(prepared, finished, base, same)
 
 
 def _wider_searches(
     prepared: PreparedHunt, finished: HuntFinished, base: Sequence[str], same: Sequence[str]
-) -> Iterator[list[object]]:
+) -> Iterator[Sequence[object]]:
     """Yield searches that lift a limit of this one: its timers, its steps or its number of runs.
 
     Where a setting is what is missing, more runs cannot help and are not suggested. More steps are
@@ -340,18 +371,18 @@ def _wider_searches(
     can, runs = prepared.subject.world.capabilities, prepared.settings.runs
     plan, result = finished.job.plan, finished.result
     missing = _missing_options(prepared, finished)
-    yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
+    yield from ([*base, *same, "--set", option, "-n", format_runs(runs)] for option in missing)
     can_be_free = can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK
     can_be_free &= not (can.turns == LOOP and races_timers(prepared.subject, plan))
     has_timeouts = any(
         kind == TIMER and not label.endswith(":resume") for kind, label in result.activity.possible
     )
     if not missing and can_be_free and has_timeouts and _is_setting_unset(prepared, "timers"):
-        yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
+        yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", format_runs(runs)]
     if was_cut_off(result):
-        yield [*_with_steps(base, STEPS_FACTOR * plan.steps), *same, "-n", runs]
+        yield [*_with_steps(base, STEPS_FACTOR * plan.steps), *same, "-n", format_runs(runs)]
     if not missing:
-        yield [*base, *same, "-n", 10 * runs, "--seed", plan.seed + result.runs]
+        yield [*base, *same, "-n", format_runs(10 * runs), "--seed", plan.seed + result.runs]
 
 
 def _missing_options(prepared: PreparedHunt, finished: HuntFinished) -> list[str]:
@@ -375,15 +406,15 @@ def _close_gap(
 ) -> list[object]:
     """Return the command after an inconclusive search: one that can reach more, or else a look at a run."""
     spec, options, plan = prepared.loaded.spec, prepared.options, finished.job.plan
-    inconclusive, runs = finished.result.blind, prepared.settings.runs
+    inconclusive, runs = decide_result(finished.result).gap, prepared.settings.runs
     assert inconclusive is not None
     if inconclusive.steps:
-        return [*_with_steps(base, inconclusive.steps), *same, "-n", runs]
+        return [*_with_steps(base, inconclusive.steps), *same, "-n", format_runs(runs)]
     if inconclusive.gap is Gap.NO_INVARIANT:
         return ["fuzz", spec, *options, "--expect", CRASH]
     may_be_chance = inconclusive.gap in (Gap.NO_INPUT, Gap.NO_FAULT, Gap.NO_PAIR, Gap.NO_WRITE)
     if may_be_chance and finished.result.runs < LOOK_RUNS:
-        return [*base, *same, "-n", max(runs, 10 * LOOK_RUNS)]
+        return [*base, *same, "-n", format_runs(max(runs, 10 * LOOK_RUNS))]
     settings = [
         word for pair in pairwise(options) if pair[0] in ("--bug", "--set") for word in pair
     ]

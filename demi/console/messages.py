@@ -17,6 +17,7 @@ from demi.core.errors import ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Severity, as_columns
 from demi.core.secrets import MASK, Masker, mask_arguments
+from demi.engine.settings import UNLIMITED
 from demi.history.report_rows import RACE, REMARKS, REQUEST, RESULT, Row
 
 if TYPE_CHECKING:
@@ -33,6 +34,10 @@ if TYPE_CHECKING:
 
 
 TEXT_MAX = 400  # characters of a violation's text on the screen: five rows
+
+
+KNOWN = "KNOWN"
+"""Introduces a finding that the baseline lists."""
 
 
 def command(*arguments: object) -> str:
@@ -108,7 +113,8 @@ def search_started_message(
     """Announce a search with the seed that repeats it. `on` is the address of a cluster, if any."""
     what = f"{target} {version}".strip() + (f", bug {bug}" if bug else "")
     order = f"from seed {seed}" if uses_seed else "in an order that is the same for every seed"
-    text = f"{what}: {plural(runs, 'run')} {order}, {plan}, "
+    amount = "unlimited runs" if runs >= UNLIMITED else plural(runs, "run")
+    text = f"{what}: {amount} {order}, {plan}, "
     text += f"on {on}" if on else plural(workers, "worker")
     data = {
         "target": target,
@@ -138,6 +144,7 @@ def violation_message(
     only_if: str = "",
     stack: Sequence[str] = (),
     fails: bool = True,
+    is_known: bool = False,
 ) -> Message:
     """Build the standard report of a violation, as text lines and JSON data, that all commands print.
 
@@ -168,7 +175,10 @@ def violation_message(
     cause = _cause_of(report.trace if report else trace, violation)
     told = _violation_with_story(report.trace) if report else None
     lines = _violation_lines(told or _for_heading(trace, violation), where, only_if, cause)
+    if is_known:
+        lines[0] = replace(lines[0], head=KNOWN, style="warn")
     data: dict[str, Any] = {
+        "known": is_known,
         "fingerprint": violation.fingerprint,
         "invariant": violation.invariant,
         "text": detail,
@@ -258,7 +268,13 @@ def _grade_data(violation: Violation) -> dict[str, object]:
     detail = violation.detail
     rows = [list(row) for row in detail.rows]
     severity = violation.severity.value
-    return {"severity": severity, "group": violation.group, "advice": detail.advice, "rows": rows}
+    return {
+        "severity": severity,
+        "group": violation.group,
+        "advice": detail.advice,
+        "rows": rows,
+        "behaviour": detail.behaviour and detail.behaviour._asdict(),
+    }
 
 
 def _for_heading(trace: Trace, violation: Violation) -> Violation:

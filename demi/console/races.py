@@ -1,91 +1,112 @@
-"""Format the summary that ends a test session with `--demi-races`."""
+"""Format the races of a test session, whichever runner or proxy has captured its requests."""
 
 from __future__ import annotations
 
-import os
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.console.messages import command, violation_message
-from demi.console.violation import finding_message
-from demi.console.writer import Line, format_lines, layout
+from demi.console.messages import command, summary, violation_message
+from demi.console.violation import baseline_lines, finding_message
+from demi.console.writer import Line, Message, layout
 from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
+from demi.engine.loader import COMMAND_RACES_TARGET
 from demi.engine.project import Project
-from demi.engine.races import KeptRace, keep_races
-from demi.racing.cost import cost_of, costliest_first
+from demi.engine.races import KeptRace, RaceResult, conclude_races
+from demi.engine.verdict import HuntVerdict
+from demi.racing.cost import cost_of
 from demi.racing.report import request_rows
-from demi.webapp.baseline import Baseline
 
 if TYPE_CHECKING:
+    from demi.webapp.scenes.handover import RunnerReport
     from demi.webapp.scenes.messages import SceneReport
 
 MAX_REPORTS, MAX_LISTED, MAX_NOTES, MAX_REASONS, MAX_OPERATIONS = 3, 10, 3, 4, 3
 """How much is shown without `-v`, so that the summary below the reports fits on one screen."""
 
 
-def report_races(
-    report: SceneReport,
-    given: Mapping[str, object],
-    profile: str,
-    verbose: bool,
-    writes_baseline: bool = False,
-) -> tuple[list[str], int]:
-    """Save the races that a test session has found, and return its summary lines and exit code. `given`
-    and `profile` select the project's settings.
-    """
+def report_in_runner(runner: RunnerReport) -> tuple[list[str], ExitCode]:
+    """Return the lines and the exit code of a test runner that no `demi races` has started."""
     try:
-        project, baseline = Project(profile), Baseline.load(Path.cwd())
-        settings = project.settings("", given)
-        result = keep_races(project, settings, report)
-        races = sorted(result.races, key=lambda kept: costliest_first(kept.violation))
-        unaccepted = [kept for kept in races if kept.violation.severity is not Severity.ACCEPTED]
-        new = [kept for kept in unaccepted if not baseline.covers(kept.race.as_known())]
-        if writes_baseline:
-            baseline = baseline.extend(kept.race.as_known() for kept in new)
+        project = Project(runner.profile)
+        settings = project.settings("", {"out": runner.out, "strict": runner.strict})
+        result = conclude_races(
+            project, settings, runner.report, writes_baseline=runner.writes_baseline
+        )
     except DemiError as error:
         return [f"demi: {error}"], ExitCode.USAGE
+    return report_lines(result, runner.is_verbose), result.decision.exit_code
+
+
+def report_lines(result: RaceResult, verbose: bool) -> list[str]:
+    """Return the reports of the new races, and the summary of the session."""
+    report = result.report
+    gap = result.decision.gap
+    counted = [kept for kept in result.races if not kept.is_known]
+    new = [kept for kept in counted if kept.violation.severity is not Severity.ACCEPTED]
     lines = [*_describe_findings(new, verbose), *_describe_skips(report, verbose)]
     for warning in result.warnings:
         lines += _labelled("warning", warning)
     faults = f"; {plural(report.faults, 'fault')} injected" if report.faults else ""
     lines += _labelled(
         "raced",
-        f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
+        f"{len(report.raced)} of {plural(len(result.exercise.writers), 'writing operation')}, in"
         f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}{faults}",
     )
     if unchanged := report.unchanged - report.writing - report.faulted:
         lines += _labelled(
-            "unchanged", f"{plural(len(unchanged), 'operation')} ran no changed file"
+            "unchanged", f"{plural(len(unchanged), 'operation')} ran no changed code"
         )
-    gap = result.exercise.inconclusive
-    if unchanged and not report.writing and not any(skip.is_failure for skip in report.skips):
-        gap = None  # There was nothing to race, as the user has asked.
-    grades = Counter(_grade(kept) for kept in races if kept in new or kept not in unaccepted)
+    if report.why_all_changed:
+        lines += _labelled("since", f"every request is raced, because {report.why_all_changed}")
+    if report.elsewhere:
+        lines += _labelled(
+            "shard", f"other shards race {plural(len(report.elsewhere), 'operation')}"
+        )
+    grades = Counter(map(_grade, counted))
     found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
-    known, file = len(unaccepted) - len(new), os.path.relpath(baseline.path)
     if found or gap is None:
-        nothing = "nothing new" if known else "no race in the schedules that were tried"
+        nothing = "nothing new" if result.races else "no race in the schedules that were tried"
         lines += _labelled("found", found or nothing)
-    if writes_baseline:
-        lines += _labelled(
-            "baseline", f"{plural(len(new), 'finding')} added to {file}; commit that file"
-        )
-    elif baseline.entries:
-        lines += _labelled(
-            "baseline",
-            f"{known} of {plural(len(baseline.entries), 'finding')} in {file} seen again",
-        )
+    for line in baseline_lines(result.ledger, result.added):
+        lines += layout(line)
     if gap is not None:
         lines += _labelled("result", f"inconclusive: {gap.why}.")
         lines += _labelled("remedy", gap.remedy)
-    if not writes_baseline and any(kept.violation.severity.fails(settings.strict) for kept in new):
-        return lines, ExitCode.VIOLATION
-    return lines, ExitCode.OK if gap is None else ExitCode.NOTHING
+    return lines
+
+
+def race_data(kept: KeptRace) -> Message:
+    """Return a race for `--json`. People have read `report_lines`."""
+    message = _race_message(kept, ("view", "replay"))
+    also = [[*other.operations] for other in kept.others]
+    return Message(message.type, {**message.data, "test": kept.race.test, "also": also})
+
+
+def summary_message(result: RaceResult, lines: Sequence[Line] = (), **data: object) -> Message:
+    """Return the last message of `demi races`, with what has been raced and what has not."""
+    report = result.report
+    verdict, gap = result.decision
+    is_inconclusive = verdict in (HuntVerdict.NOTHING_RAN, HuntVerdict.NOTHING_TESTED)
+    return summary(
+        "inconclusive" if is_inconclusive else verdict.value,
+        verdict.exit_code,
+        lines,
+        (),
+        requests=report.requests,
+        writing=sorted(report.writing),
+        raced=sorted(report.raced),
+        skipped=result.exercise.left_out,
+        runs=report.runs,
+        why=gap.why if gap else "",
+        remedy=gap.remedy if gap else "",
+        limit=result.limit.value,
+        known=result.ledger.count_known(),
+        **data,
+    )
 
 
 def _describe_findings(races: Sequence[KeptRace], verbose: bool) -> Iterator[str]:
@@ -98,7 +119,7 @@ def _describe_findings(races: Sequence[KeptRace], verbose: bool) -> Iterator[str
     listed = (serious if verbose else serious[:MAX_LISTED]) if is_long else []
     for kept in listed:
         violation = kept.violation
-        number = f"{kept.match.finding.id:>3}" if kept.match else "  -"
+        number = f"{kept.kept.match.finding.id:>3}" if kept.kept.match else "  -"
         text = (
             f"{number}  {cost_of(violation.detail).label:<14}  {violation.group.partition('/')[2]}"
         )
@@ -124,32 +145,56 @@ def _grade(kept: KeptRace) -> str:
     return kept.violation.detail.key.partition(":")[0]
 
 
-def _reference(kept: KeptRace) -> object:
-    """Return how commands refer to a race: by its finding number if it is new, or else by its trace file."""
-    return kept.match.finding.id if kept.match is not None and kept.match.is_new else kept.path
+def _reference(kept: KeptRace) -> object | None:
+    """Return the number or the file by which commands find a race's trace, or None if it has neither."""
+    return kept.kept.number or kept.kept.path
 
 
 def _view_command(kept: KeptRace) -> str:
     """Return the command that shows a race's trace, or `not saved`."""
-    return command("view", _reference(kept)) if kept.path else "not saved"
+    return command("view", _reference(kept)) if _reference(kept) else "not saved"
+
+
+def _race_message(kept: KeptRace, verbs: Sequence[str], requests: Sequence[str] = ()) -> Message:
+    """Return the report of a race as every command has it, with the commands that send its `requests`."""
+    detail = kept.violation.detail
+    detail = replace(detail, rows=(*detail.rows, *request_rows(requests)))
+    match = kept.kept.match
+    return violation_message(
+        kept.trace,
+        replace(kept.violation, detail=detail),
+        saved=kept.kept.path,
+        next_commands=[command(verb, _reference(kept)) for verb in verbs if _reference(kept)],
+        finding=finding_message(match) if match else None,
+        fails=not kept.is_known,
+        is_known=kept.is_known,
+    )
 
 
 def _describe_race(kept: KeptRace) -> list[str]:
-    """Return the report of one race, as every command prints it, with the test that has shown it."""
-    detail = kept.violation.detail
-    detail = replace(detail, rows=(*detail.rows, *request_rows(kept.race.commands)))
-    names = ("view", "replay", "debug") if kept.path else ()
-    message = violation_message(
-        kept.trace,
-        replace(kept.violation, detail=detail),
-        saved=kept.path,
-        next_commands=[command(name, _reference(kept)) for name in names],
-        finding=finding_message(kept.match) if kept.match else None,
-    )
+    """Return the report of one race, with the test that has shown it and the other races of its line."""
+    # No debugger can be opened in an application behind the proxies.
+    has_debugger = kept.trace.header.target != COMMAND_RACES_TARGET
+    verbs = ("view", "replay", "debug") if has_debugger else ("view", "replay")
+    message = _race_message(kept, verbs, kept.race.commands)
     # Lines without a label continue the headline.
     end = next(n for n, line in enumerate(message.lines) if n and line.head)
-    test = Line("test", kept.race.test, wrap=False)
-    return format_lines([*message.lines[:end], test, *message.lines[end:]]).splitlines()
+    added = [Line("test", kept.race.test, wrap=False)]
+    pairs = dict.fromkeys(
+        " + ".join(other.operations)
+        for other in kept.others
+        if other.operations != kept.race.operations
+    )
+    if pairs:
+        added.append(Line("also in", _some([*pairs], MAX_OPERATIONS)))
+    lines = [*message.lines[:end], *added, *message.lines[end:]]
+    return [row for line in lines for row in layout(line)]
+
+
+def _some(names: Sequence[str], most: int) -> str:
+    """List the first few of some names."""
+    more = f" and {len(names) - most} more" if len(names) > most else ""
+    return ", ".join(names[:most]) + more
 
 
 def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
@@ -161,9 +206,8 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
     reasons = sorted(by_reason, key=lambda reason: -len(by_reason[reason]))
     for reason in reasons if verbose else reasons[:MAX_REASONS]:
         operations = by_reason[reason]
-        shown = operations if verbose else operations[:MAX_OPERATIONS]
-        more = f" and {len(operations) - len(shown)} more" if len(shown) < len(operations) else ""
-        yield from _labelled("skipped", f"{', '.join(shown)}{more}: {reason}")
+        shown = _some(operations, len(operations) if verbose else MAX_OPERATIONS)
+        yield from _labelled("skipped", f"{shown}: {reason}")
     if not verbose and len(reasons) > MAX_REASONS:
         yield from _labelled(
             "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -25,6 +26,7 @@ from demi.engine.project import target_options
 from demi.fuzzer.run import ends_process
 
 if TYPE_CHECKING:
+    from demi.engine.ledger import Ledger
     from demi.engine.settings import Settings
     from demi.fuzzer.results import Advisory
     from demi.scheduler.execute import Subject
@@ -53,6 +55,17 @@ def finding_message(match: FindingMatch) -> Message:
     return Message("finding", data, (line,))
 
 
+def baseline_lines(ledger: Ledger, added: int | None) -> list[Line]:
+    """Say how many entries a command has added to the baseline, or else how many it has seen again."""
+    file = os.path.relpath(ledger.baseline.path)
+    if added is not None:
+        return [Line("baseline", f"{plural(added, 'finding')} added to {file}; commit that file")]
+    if not ledger.baseline.entries:
+        return []
+    total = plural(len(ledger.baseline.entries), "finding")
+    return [Line("baseline", f"{ledger.count_known()} of {total} in {file} seen again")]
+
+
 def next_commands(
     loaded: LoadedTarget, subject: Subject, finding: MinimizedViolation, *, by_number: bool = True
 ) -> list[str]:
@@ -65,7 +78,7 @@ def next_commands(
         by_number: Name the finding by its number if the store holds this very trace.
     """
     trace = [str(finding.path), *target_options(loaded, finding.original)]
-    if by_number and finding.match is not None and finding.match.is_new:
+    if by_number and finding.match is not None and finding.match.holds_trace:
         trace = [str(finding.match.finding.id)]
     commands = [command("view", *trace)]
     if ends_process(finding.original.violation):  # a command that runs it would not come back
@@ -140,6 +153,7 @@ def write_finding(
             only_if=finding.timer_assumption,
             stack=finding.stack,
             fails=fails,
+            is_known=finding.is_known,
         )
     )
 
@@ -234,7 +248,7 @@ def keep_and_show(
         finding = keep_violation(
             session.project, loaded, subject, settings, trace, found_by, reporter
         )
-    fails = finding.violation.severity.fails(settings.strict)
+    fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
     commands = next_commands(loaded, subject, finding)
     write_finding(session.writer, subject, finding, commands, fails=fails, show_commands=True)
     raise_minimizer_error(session, loaded, finding)

@@ -52,6 +52,25 @@ class Severity(StrEnum):
         return "VIOLATED" if self is Severity.FAILURE else self.name
 
 
+class Behaviour(NamedTuple):
+    """What a race does, without any name from the source. See `core/identity.py`.
+
+    Attributes:
+        grade: The kind of damage, such as `wrong state` or `error: IntegrityError`.
+        operations: The sorted operations that run concurrently, such as `POST /orders/{}`.
+        places: The sorted columns, responses and calls that differ from every sequential order.
+        client: Who sends the second request, if that is another `session` or `user`, or else `fault`
+            if a single request meets a fault.
+        tables: The racing tables among the places, which the baselines of release 0.4.0 list.
+    """
+
+    grade: str
+    operations: tuple[str, ...]
+    places: tuple[str, ...]
+    client: str = ""
+    tables: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True, slots=True)
 class Detail:
     """The explanation of why an invariant does not hold.
@@ -72,6 +91,9 @@ class Detail:
             paste.
         group: Identifies the cause where that is more exact than `key`, such as the racing lines. A
             search reports one violation for each group.
+        behaviour: For a race between requests, what identifies it.
+        sites: The places in the project's source that take part, the most telling first. Each is a
+            (file, line, function, sentence).
     """
 
     nodes: tuple[str, ...]
@@ -85,6 +107,8 @@ class Detail:
     condition: str = field(default="", compare=False)
     advice: str = field(default="", compare=False)
     group: str = field(default="", compare=False)
+    behaviour: Behaviour | None = field(default=None, compare=False)
+    sites: tuple[tuple[str, int, str, str], ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,6 +205,8 @@ def violation_to_json(violation: Violation) -> dict[str, object]:
         "condition": detail.condition,
         "advice": detail.advice,
         "group": detail.group,
+        "behaviour": detail.behaviour and detail.behaviour._asdict(),
+        "sites": [list(site) for site in detail.sites],
     }
     return {
         "invariant": violation.invariant,
@@ -209,8 +235,24 @@ def violation_from_json(data: Mapping[str, Any]) -> Violation:
         str(data.get("condition", "")),
         str(data.get("advice", "")),
         str(data.get("group", "")),
+        _behaviour_from_json(data["behaviour"]) if "behaviour" in data else None,
+        tuple(
+            (str(file), int(line), str(function), str(text))
+            for file, line, function, text in data.get("sites", ())
+        ),
     )
     return Violation(str(data["invariant"]), detail, int(data["step"]))
+
+
+def _behaviour_from_json(data: Mapping[str, Any]) -> Behaviour:
+    """Rebuild the behaviour of a race from its JSON form."""
+    return Behaviour(
+        str(data["grade"]),
+        tuple(map(str, data["operations"])),
+        tuple(map(str, data["places"])),
+        str(data["client"]),
+        tuple(map(str, data["tables"])),
+    )
 
 
 Duty = tuple[int, int, int, str]

@@ -93,7 +93,7 @@ def fuzz(
         UsageError, TargetError: The target cannot be run with these arguments.
         DivergenceError: A violating run did not repeat, and nothing else was found.
     """
-    from demi.engine.hunt import run_hunt, verdict_of
+    from demi.engine.hunt import decide_result, run_hunt, verdict_of
 
     project, loaded = _load(target)
     options = Settings(
@@ -108,6 +108,7 @@ def fuzz(
         minimize=minimize,
         store=NOWHERE,
         strict=strict,
+        given=frozenset(["runs"] if runs != RUNS else []),
     )
     prepared = prepare_hunt(
         project,
@@ -135,7 +136,7 @@ def fuzz(
     )
     if errors and not violations:
         raise errors[0]
-    result, gap = finished.result, None if violations else finished.result.blind
+    result, gap = finished.result, None if violations else decide_result(finished.result).gap
     return Hunt(
         result.runs,
         result.steps,

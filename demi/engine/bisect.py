@@ -298,8 +298,11 @@ def list_commits(between: str) -> list[str]:
 def check_out_commits(shas: Sequence[str], build: str, target: str) -> Iterator[Provider]:
     """Yield a provider that checks commits out into a temporary worktree and runs `build` there.
 
-    If a commit lacks the file of `target`, today's file is copied in.
+    If a commit lacks the file of `target`, today's file is copied in. So are the commands that
+    `demi races` has stored, which Git ignores.
     """
+    from demi.webapp.wire.options import STORED_COMMANDS
+
     top = Path(_git(Path(), "rev-parse", "--show-toplevel"))
     file = Path(target.partition(":")[0]).resolve()
     inside = Path(os.path.relpath(Path.cwd(), top))
@@ -316,6 +319,9 @@ def check_out_commits(shas: Sequence[str], build: str, target: str) -> Iterator[
                     copy.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy(file, copy)
             (tree / inside).mkdir(parents=True, exist_ok=True)
+            for parent in (inside, *inside.parents):
+                if (commands := top / parent / STORED_COMMANDS).is_dir():
+                    shutil.copytree(commands, tree / parent / STORED_COMMANDS, dirs_exist_ok=True)
             failure, _ = _run(build, tree) if build else ("", "")
             if failure:
                 return f"its build fails: {failure}"

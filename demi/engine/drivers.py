@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from demi.core.identity import TESTS_PREFIX
 from demi.core.target import Target
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET, TESTS_PREFIX
+from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
 
 

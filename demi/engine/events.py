@@ -40,6 +40,8 @@ class FindingMatch:
     finding: Finding
     before: Finding | None
     """The finding as it was before this sighting, or None if it has just been created."""
+    holds_trace: bool = False
+    """Whether the finding's number now leads to this violation's trace."""
 
     @property
     def has_returned(self) -> bool:
@@ -50,9 +52,7 @@ class FindingMatch:
 
     @property
     def is_new(self) -> bool:
-        """Whether the finding was unknown, or has recurred after being found gone. In both cases the
-        store now holds this violation's trace.
-        """
+        """Whether the finding was unknown, or has recurred after being found gone."""
         return self.before is None or self.has_returned
 
 
@@ -80,6 +80,8 @@ class MinimizedViolation:
     """The native stack of a crashed process, with the innermost function first."""
     confirmation: Notice | None = None
     """Whether the violation also occurs with real services in place of their models."""
+    is_known: bool = False
+    """Whether the baseline lists the violation."""
 
     @property
     def violation(self) -> Violation:

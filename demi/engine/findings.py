@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import DemiError
+from demi.core.identity import identify
 from demi.core.invariant import CRASH
 from demi.engine.drivers import driver_for
 from demi.engine.events import Listener, MinimizedViolation, Notice, ignore_event
@@ -33,11 +34,16 @@ def trace_path(settings: Settings, name: str) -> Path:
     return Path(settings.out) / (re.sub(r"[^\w.-]", "_", name) + ".jsonl")
 
 
-def save_violation(settings: Settings, trace: Trace) -> Path:
-    """Write a violating trace under the name of its target and invariant, and return the path."""
+def violation_path(settings: Settings, trace: Trace) -> Path:
+    """Return the path of a violating trace, which has the names of its target and its invariant."""
     assert trace.violation is not None
     name = f"{trace.header.target}-{trace.violation.invariant}-{digest(trace)[:8]}"
-    path = trace_path(settings, name)
+    return trace_path(settings, name)
+
+
+def save_violation(settings: Settings, trace: Trace) -> Path:
+    """Write a violating trace into the output directory, and return its path."""
+    path = violation_path(settings, trace)
     save(trace, path)
     return path
 
@@ -92,11 +98,12 @@ def process_violation(
         is_final = finding.report is not None and not finding.interrupted
     else:
         is_final = minimize or already_minimal
-    if is_final:
-        # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
-        retry = not already_minimal and finding.violation.severity.fails()
-        match = store.record(finding.trace, trace.header.seed if retry else None)
-        finding = replace(finding, match=match)
+    # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
+    retry = not already_minimal and finding.violation.severity.fails()
+    match = store.record(finding.trace, trace.header.seed if retry else None, is_final)
+    identity = identify(finding.violation)
+    store.ledger.enter(identity)
+    finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))
     if in_memory or is_deadly or finding.error is not None:
         return finding
     try:

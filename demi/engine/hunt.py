@@ -7,14 +7,14 @@ server start the command line as a process, and read the same events as JSON lin
 from __future__ import annotations
 
 from dataclasses import replace
-from enum import StrEnum
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
-from demi.core.errors import ExitCode
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
+from demi.engine.budget import Budget, Limit
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     HuntEvent,
@@ -30,6 +30,7 @@ from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
 from demi.engine.project import load_entry_point
 from demi.engine.search import HuntFinished, hunt
 from demi.engine.settings import RANDOM
+from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.fuzzer.completion import lacks_invariant
 from demi.fuzzer.plan import covering_seed
 from demi.fuzzer.run import drain_events
@@ -39,36 +40,14 @@ from demi.interpose.notices import take_notices
 if TYPE_CHECKING:
     from demi.fuzzer.results import HuntResult
 
+__all__ = ["HuntVerdict", "decide_result", "eligible_runs", "limit_of", "run_hunt", "verdict_of"]
+
 MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
 NO_INVARIANT = (
     "the target has no invariant, so only a crash can be detected: add an invariant with"
     " @target.invariant, or look only for crashes with --expect crash"
 )
-
-
-class HuntVerdict(StrEnum):
-    """How a search ended. The values are stored, and are the `verdict` of the JSON output."""
-
-    VIOLATED = "violated"
-    NOT_FOUND = "not found"
-    INTERRUPTED = "interrupted"
-    NOTHING_RAN = "nothing ran"
-    """No run finished, or each ended in a violation other than the one that was looked for."""
-    NOTHING_TESTED = "nothing tested"
-    """Runs were made, but none of them could have shown a violation."""
-    ERRORS = "errors"
-    """Some runs ended because the program did something that demi cannot intercept."""
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The exit code of `demi fuzz`."""
-        return {
-            HuntVerdict.VIOLATED: ExitCode.VIOLATION,
-            HuntVerdict.NOT_FOUND: ExitCode.OK,
-            HuntVerdict.INTERRUPTED: ExitCode.INTERRUPTED,
-            HuntVerdict.ERRORS: ExitCode.USAGE,
-        }.get(self, ExitCode.NOTHING)
 
 
 def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntFinished:
@@ -94,6 +73,9 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     """Make one attempt of `run_hunt`."""
     mode, settings = prepared.mode, prepared.settings
     store = HuntStore(prepared, "fuzz", listener)
+    prepared = replace(
+        prepared, plan=replace(prepared.plan, known=store.ledger.baseline.identities)
+    )
     before = None
     if mode.resume:
         seed, before = store.load_checkpoint(None if settings.seed == RANDOM else settings.seed)
@@ -127,6 +109,8 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
         listener=listener,
     )
     finished = drain_events(events, handle)
+    for text in store.ledger.baseline_advice():
+        listener(Notice(text, is_warning=True))
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
@@ -156,26 +140,40 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
         saves_checkpoints=mode.saves_checkpoints,
         stop_if_inconclusive=not (settings.max_time or mode.in_memory),
         cluster=cluster,
+        is_budget_open=Budget.of(settings).is_open,
         began=mode.began if driver_for(prepared.subject.target).start_counts_toward_time else None,
     )
 
 
 def verdict_of(finished: HuntFinished) -> HuntVerdict:
     """Return the verdict of a finished search."""
-    return classify_result(finished.result, finished.result.blind is not None)
+    return decide_result(finished.result).verdict
 
 
-def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
+def decide_result(result: HuntResult) -> Decision:
     """Return the verdict for the runs of a search."""
+    # The record counts a sample of all runs, also of those that could not have shown what was sought.
+    runs = eligible_runs(result)
+    return decide(
+        result.found,
+        result.activity if runs > 0 else Exercise(),
+        is_interrupted=result.interrupted,
+        has_errors=bool(result.runs and result.refused),
+    )
+
+
+def limit_of(finished: HuntFinished) -> Limit:
+    """Return what has ended a search."""
+    result = finished.result
     if result.interrupted:
-        return HuntVerdict.INTERRUPTED
-    if result.found:
-        return HuntVerdict.VIOLATED
-    if result.runs and result.refused:
-        return HuntVerdict.ERRORS
-    if not eligible_runs(result):
-        return HuntVerdict.NOTHING_RAN
-    return HuntVerdict.NOTHING_TESTED if is_inconclusive else HuntVerdict.NOT_FOUND
+        return Limit.INTERRUPT
+    if len(result.found) >= finished.job.keep or finished.too_many_known:
+        return Limit.FINDING
+    if result.timed_out:
+        return Limit.TIME
+    if result.runs >= finished.job.runs:
+        return Limit.RUNS
+    return Limit.ERROR if result.gave_up or finished.errors else Limit.COMPLETE
 
 
 def eligible_runs(result: HuntResult) -> int:

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import json
 import os
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.atomic_write import remove, write
 from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
+from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.references import rebase_target_path
 
 if TYPE_CHECKING:
@@ -27,33 +27,13 @@ if TYPE_CHECKING:
     from demi.store.database import Purpose, Store, Unfinished
     from demi.trace.model import Trace
 
-GIT_TIMEOUT_SECONDS = 5.0
+__all__ = ["HuntStore", "PendingTrace", "current_commit", "pending_traces", "timestamp"]
+
 PENDING_SUFFIX = ".pending.json"
 """Ends the name of the file that marks a trace as being minimized, in case the process is killed."""
 
 _RUN_SELECTORS = ("strategy", "depth", "steps")
 """The fields of a plan that, together with a seed, select a run."""
-
-Result = TypeVar("Result")
-
-
-def current_commit() -> str:
-    """Return the checked-out commit, with `-dirty` if files differ from it, or "" outside Git."""
-    import subprocess
-
-    command = ["git", "describe", "--always", "--dirty", "--exclude=*"]
-    try:
-        done = subprocess.run(
-            command, capture_output=True, text=True, timeout=GIT_TIMEOUT_SECONDS, check=False
-        )
-    except (OSError, subprocess.SubprocessError):
-        return ""
-    return done.stdout.strip() if done.returncode == 0 else ""
-
-
-def timestamp() -> int:
-    """Return the current time in whole seconds since 1970, as the store records it."""
-    return int(time.time())
 
 
 class PendingTrace(NamedTuple):
@@ -93,8 +73,13 @@ class HuntStore:
         """
         self._prepared = prepared
         self._command = command
-        self._listener = listener
-        self._folder = prepared.project.configuration.store_folder(prepared.settings)
+        self.ledger = Ledger(
+            prepared.project,
+            prepared.settings,
+            lambda text: listener(Notice(text, is_warning=True)),
+            reads_baseline=not prepared.mode.in_memory,
+        )
+        self._use = self.ledger.use_store
         self._hunt_id = 0
         self._is_resumed = False
 
@@ -112,24 +97,9 @@ class HuntStore:
         name = self._prepared.loaded.target.name
         return Purpose(self._command, name, self._prepared.config, fields)
 
-    def _use(self, action: Callable[[Store], Result]) -> Result | None:
-        """Run an action on the database. If it fails, warn and stop using the database."""
-        if self._folder is None:
-            return None
-        try:
-            from demi.store.database import open_store
-
-            with open_store(self._folder) as store:
-                return action(store)
-        except (DemiError, ImportError, ValueError, TypeError, KeyError) as error:
-            reason = str(error)
-            if not isinstance(error, DemiError | ImportError):
-                reason = (
-                    f"{self._folder}: the database holds invalid data ({error!r}); move it away"
-                )
-            self._folder = None
-            self._listener(Notice(f"findings are not stored: {reason}", is_warning=True))
-            return None
+    @property
+    def _folder(self) -> Path | None:
+        return self.ledger.folder
 
     @property
     def _exists(self) -> bool:
@@ -175,31 +145,29 @@ class HuntStore:
                 with suppress(OSError):
                     remove(marker)
 
-    def record(self, minimized: Trace, seed: int | None) -> FindingMatch | None:
-        """Add a minimized trace to the finding that it matches, or to a new one.
+    def record(
+        self, trace: Trace, seed: int | None, is_reduced: bool = True
+    ) -> FindingMatch | None:
+        """Add a trace to the finding that it matches, or to a new one.
 
         Args:
-            minimized: The trace.
+            trace: The smallest trace that is known.
             seed: The seed that later searches should try first, or None for none.
+            is_reduced: Whether the minimizer has finished with it.
         """
-        if self._folder is None:
-            return None
-        from demi.store.findings import find_recorded, record
-
-        programs = self._prepared.loaded.target.programs
+        programs = tuple(self._prepared.loaded.target.programs)
 
         def add(store: Store) -> FindingMatch:
             """Store the trace, unless the resumed search has already stored this seed's finding."""
+            from demi.store.findings import find_recorded
+
             hunt_id = self._ensure_hunt(store)
             # A resumed search may have stored this run just before it was killed.
-            stored = (
-                find_recorded(store, hunt_id, seed)
-                if self._is_resumed and seed is not None
-                else None
-            )
-            return FindingMatch(
-                *(stored or record(store, minimized, hunt_id, seed, timestamp(), programs))
-            )
+            if self._is_resumed and seed is not None:
+                stored = find_recorded(store, hunt_id, seed)
+                if stored is not None:
+                    return FindingMatch(*stored, holds_trace=stored[1] is None)
+            return store_finding(store, trace, hunt_id, seed, programs, is_reduced=is_reduced)
 
         return self._use(add)
 

@@ -24,6 +24,7 @@ from demi.core.errors import (
     UsageError,
     nearest,
 )
+from demi.core.identity import TESTS_PREFIX
 from demi.core.target import Target
 from demi.engine.applications import (
     COMPOSE_SUFFIXES,
@@ -41,7 +42,6 @@ RACES_TARGET = "pytest-races"
 """The target of the traces that `pytest --demi-races` records. It is never searched by name."""
 COMMAND_RACES_TARGET = "command-races"
 """The same for the commands that `demi races` runs behind its proxies."""
-TESTS_PREFIX = "tests: "
 """Begins the name of a target of `demi test`, of which the rest is the command."""
 
 

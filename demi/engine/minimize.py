@@ -22,11 +22,10 @@ from demi.core.atomic_write import remove
 from demi.core.branching import recall_runs
 from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
+from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
 from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
-from demi.engine.loader import LoadedTarget, is_installed
-from demi.engine.settings import Configuration
-from demi.engine.target_module import ATTRIBUTE
+from demi.engine.loader import LoadedTarget
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
@@ -287,22 +286,14 @@ def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
     return written
 
 
-def regression_test_source(
-    configuration: Configuration, loaded: LoadedTarget, trace: Trace, folder: Path
-) -> str:
-    """Return a pytest module for a minimized trace, which imports its target from `folder`."""
+def regression_test_source(loaded: LoadedTarget, trace: Trace, folder: Path) -> str:
+    """Return a pytest module in `folder` for a minimized trace."""
     from demi.export.regression import Import, regression_test
 
-    code = loaded.source
-    module, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
-    if is_installed(loaded.spec, configuration):
-        return regression_test(trace, Import(module, attribute))
-    base = Path(configuration.folder) if loaded.spec in configuration.paths else Path.cwd()
-    if module.endswith(".py"):
-        file = base / module
-        base, module = file.parent, file.stem
-    relative = os.path.relpath(base.resolve(), folder.resolve()) or "."
-    return regression_test(trace, Import(module, attribute, relative))
+    # The trace of a test command needs its name spelled out, since a trace alone may start no command.
+    is_implied = loaded.spec == trace.header.target and not loaded.spec.startswith(TESTS_PREFIX)
+    project = os.path.relpath(Path.cwd(), folder.resolve())
+    return regression_test(trace, Import("" if is_implied else loaded.spec, folder=project))
 
 
 def minimized_path(path: Path) -> Path:

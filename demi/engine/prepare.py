@@ -124,6 +124,8 @@ class HuntJob:
     """Makes the engine that runs the search on other machines."""
     began: float | None = None
     """The `time.monotonic()` from which `seconds` count; with None, they count from the first run."""
+    is_budget_open: bool = False
+    """The user has set no limit, so the search may end once it has tried everything."""
     may_change_seeds: bool = False
     """Nobody has chosen the seed, so the runs may end in CostlyStart to ask for cheaper ones."""
 

@@ -46,22 +46,19 @@ class _Environment(NamedTuple):
     has_pip: bool
 
 
-def with_races(
-    command: Sequence[str], options: Sequence[str], pytest_options: Sequence[str]
-) -> list[str] | None:
+def with_races(command: Sequence[str], options: Sequence[str]) -> list[str] | None:
     """Return a command of pytest or of Django's runner with racing switched on, or None for any other.
 
     Args:
         command: The user's command, perhaps behind a launcher such as `uv run`.
-        options: The options that both runners understand.
-        pytest_options: Those that only pytest understands.
+        options: demi's options for the runner.
     """
     index = _find_runner(command)
     if index is None:
         return None
     rest = command[index + 1 :]
     if _is_pytest(command[index]):
-        return [*command[: index + 1], "--demi-races", *options, *pytest_options, *rest]
+        return [*command[: index + 1], "--demi-races", *options, *rest]
     return [*command[: index + 2], "--testrunner", DJANGO_RUNNER, *options, *rest[1:]]
 
 

@@ -1,150 +1,158 @@
-"""Save the races that a test session has found, and enter them in the findings store."""
+"""Enter the races of a test session in the ledger, and give the session its verdict."""
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
-import msgspec
-
-from demi.confinement.scratch import ScratchFolder
-from demi.core.errors import DemiError, ExitCode
+from demi.core.errors import UsageError
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
-from demi.core.invariant import Severity, Violation, worst_first
+from demi.core.identity import identify
+from demi.core.invariant import Severity, Violation
 from demi.core.secrets import Masker
-from demi.engine.events import FindingMatch
-from demi.engine.findings import save_violation
-from demi.engine.hunt_store import current_commit, timestamp
+from demi.engine.budget import Limit, describe_unused
+from demi.engine.findings import violation_path
+from demi.engine.ledger import Kept, Ledger
 from demi.engine.project import Project
 from demi.engine.settings import Settings
+from demi.engine.verdict import Decision, decide
 from demi.racing.cause import defect_names
-from demi.store import findings
-from demi.store.database import Purpose, begin, open_store
+from demi.racing.cost import costliest_first
 from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-from demi.webapp.scenes.messages import Race, SceneReport
+from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport
 
 COMMAND = "pytest"
-_HANDOVER_VARIABLE = "DEMI_RACES_HANDOVER"
 CLIENTS = "Django's test client, Flask's, Falcon's, Starlette's TestClient, httpx's ASGITransport or WebTest"
 
 
 @dataclass(frozen=True, slots=True)
 class KeptRace:
-    """A race, with its trace file and its finding if it was saved and stored."""
+    """A race with its trace, and the others that its report lists because they have its source line."""
 
     race: Race
     trace: Trace
     violation: Violation
-    path: Path | None = None
-    match: FindingMatch | None = None
+    kept: Kept
+    is_known: bool
+    others: list[Race] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class RaceResult:
-    """What a test session has found, and the exit code that follows from it."""
+    """What a test session has found, and what follows from it."""
 
+    report: SceneReport
     races: list[KeptRace]
-    """The worst first."""
+    """The costliest first."""
+    ledger: Ledger
     warnings: list[str]
     exercise: Exercise
-    exit_code: ExitCode
+    decision: Decision
+    added: int | None = None
+    """How many entries were added to the baseline, if it was written."""
+
+    @property
+    def limit(self) -> Limit:
+        """What has ended the search."""
+        return Limit.TIME if self.report.is_out_of_time else Limit.COMPLETE
 
 
-class StoredRace(msgspec.Struct):
-    """A race with its trace file and the number of its finding, which are empty and 0 if it has none."""
-
-    race: Race
-    path: str
-    finding: int
-    is_new: bool
-
-
-class Handover(msgspec.Struct):
-    """What a test runner tells the `demi races` command that has started it."""
-
-    races: list[StoredRace]
-    report: SceneReport
+def read_race_options(root: str, arguments: Mapping[str, Any]) -> RaceOptions:
+    """Return the options of a session from its `--demi-*` arguments and settings. Raises UsageError."""
+    options = RaceOptions.from_arguments(root, arguments)
+    project = Project(arguments.get("demi_profile") or "")
+    given = {"max_time": arguments.get("demi_races_max_time")}
+    options.max_time = project.settings("", given).max_time
+    return options
 
 
-def keep_races(project: Project, settings: Settings, report: SceneReport) -> RaceResult:
-    """Save and store every race that the user has not accepted. A failure to do so is only a warning."""
-    kept, warnings = [], []
-    shown: dict[object, frozenset[str]] = {}
-    for race in report.races:
-        trace = loads(race.trace)
-        assert trace.violation is not None
-        names = {(race.severity, name) for name in defect_names(trace.violation.detail)}
-        if any(race.tables <= shown[name] for name in names & shown.keys()):
-            continue
-        shown |= dict.fromkeys(names, race.tables)
-        entry = KeptRace(race, trace, mask_violation(Masker(), trace.violation))
-        if trace.violation.severity is not Severity.ACCEPTED:
-            # The search has minimized it, which the store recognizes by a parent.
-            trace = replace(trace, header=replace(trace.header, parent=digest(trace)))
-            try:
-                entry = replace(entry, path=save_violation(settings, trace))
-                if (folder := project.configuration.store_folder(settings)) is not None:
-                    entry = replace(entry, match=_record(folder, trace))
-            except DemiError as error:
-                warnings.append(f"a finding was not stored: {error}")
-        kept.append(entry)
-    kept.sort(key=lambda entry: (worst_first(entry.violation), entry.race.fingerprint))
-    accepted = load_accepted(Path.cwd())
-    warnings += accepted.describe_unused(entry.violation.detail for entry in kept)
+def conclude_races(
+    project: Project,
+    settings: Settings,
+    report: SceneReport,
+    *,
+    writes_baseline: bool = False,
+    is_interrupted: bool = False,
+    has_errors: bool = False,
+    tests_fail: bool = False,
+) -> RaceResult:
+    """Save and store the races of a session, and judge it. `decide` explains the last arguments.
+
+    Raises UsageError for a malformed file of the project.
+    """
+    ledger = Ledger(project, settings)
+    races = _keep_races(ledger, settings, report.races)
+    warnings = load_accepted(Path.cwd()).describe_unused(entry.violation.detail for entry in races)
     if report.skip_pattern and not report.skip_matches:
         warnings.append(
             f"--skip {shlex.quote(report.skip_pattern)} matched none of"
             f" {plural(report.requests, 'request')}, so it left nothing out; it is compared with the"
             " method and the path, as in POST /orders/17/pay"
         )
-    exercise = exercise_of(report)
-    exit_code = ExitCode.NOTHING if exercise.inconclusive else ExitCode.OK
-    if any(entry.violation.severity.fails(settings.strict) for entry in kept):
-        exit_code = ExitCode.VIOLATION
-    if path := os.environ.get(_HANDOVER_VARIABLE):
-        stored = [
-            StoredRace(
-                entry.race,
-                str(entry.path or ""),
-                entry.match.finding.id if entry.match else 0,
-                bool(entry.match and entry.match.is_new),
-            )
-            for entry in kept
-        ]
-        # The report of a command has further fields, and a tag of its own.
-        counts = SceneReport(
-            **{name: getattr(report, name) for name in SceneReport.__struct_fields__}
-        )
-        with suppress(OSError):  # The tests may run in a container, which lacks that folder.
-            Path(path).write_bytes(msgspec.msgpack.encode(Handover(stored, counts)))
-    return RaceResult(kept, list(dict.fromkeys(warnings)), exercise, exit_code)
-
-
-@contextmanager
-def receiving_races() -> Iterator[Callable[[], Handover | None]]:
-    """Yield a function that returns what `keep_races` has last kept, here or in a child process."""
-    with ScratchFolder("demi-kept-") as folder:
-        path = folder / "races"
-        os.environ[_HANDOVER_VARIABLE] = str(path)
+    if unused := describe_unused(settings, "races"):
+        warnings.append(unused)
+    added = None
+    if writes_baseline:
         try:
-            yield (
-                lambda: (
-                    msgspec.msgpack.decode(path.read_bytes(), type=Handover)
-                    if path.exists()
-                    else None
-                )
-            )
-        finally:
-            del os.environ[_HANDOVER_VARIABLE]
+            added = ledger.write_baseline()
+        except UsageError as error:
+            warnings.append(str(error))
+            has_errors = True
+    else:
+        warnings += ledger.baseline_advice()
+    exercise = exercise_of(report)
+    is_left_out = bool(report.unchanged or report.elsewhere)
+    decision = decide(
+        ledger.failures,
+        exercise,
+        is_interrupted=is_interrupted,
+        has_errors=has_errors,
+        tests_fail=tests_fail,
+        is_nothing_selected=is_left_out and not exercise.writers,
+    )
+    warnings = [*ledger.warnings, *warnings]
+    return RaceResult(report, races, ledger, warnings, exercise, decision, added)
+
+
+def _keep_races(ledger: Ledger, settings: Settings, races: list[Race]) -> list[KeptRace]:
+    """Enter all races in the ledger, and return one for each report. Only those are saved."""
+    groups: list[tuple[KeptRace, set[object]]] = []
+    for race in sorted(races, key=lambda race: not race.trace):
+        trace = loads(race.trace) if race.trace else None
+        violation = trace.violation if trace else None
+        names = {race.fingerprint, *(defect_names(violation.detail) if violation else ())}
+        identity = identify(violation) if violation else race.identity
+        is_known = ledger.is_known(identity)
+        alike = [
+            first
+            for first, lines in groups
+            if names & lines and first.is_known == is_known and first.race.has_damage_of(race)
+        ]
+        if alike:
+            alike[0].others.append(race)
+        if alike or trace is None or violation is None:
+            ledger.enter(identity, race.test)
+            continue
+        kept = Kept()
+        if violation.severity is not Severity.ACCEPTED:
+            # The search has minimized it, which other commands recognize by a parent.
+            saved = replace(trace, header=replace(trace.header, parent=digest(trace)))
+            path = violation_path(settings, saved)
+            kept = ledger.keep(saved, path, COMMAND, trace.header.seed, race.test)
+        shown = mask_violation(Masker(), violation)
+        groups.append((KeptRace(race, trace, shown, kept, is_known), names))
+    return sorted(
+        (first for first, _ in groups),
+        key=lambda first: (costliest_first(first.violation), first.race.fingerprint),
+    )
 
 
 def exercise_of(report: SceneReport) -> Exercise:
@@ -155,10 +163,11 @@ def exercise_of(report: SceneReport) -> Exercise:
         if skip.is_partial or skip.operation not in report.raced
     ]
     confirmed = {race.fingerprint for race in report.races}
+    writers = (report.writing | report.raced) - report.elsewhere
     return Exercise(
         races_requests=True,
-        writers=report.writing | report.raced,
-        wrote=report.writing | report.raced,
+        writers=writers,
+        wrote=writers,
         pairs=report.pair_names,
         no_pair=_why_nothing_was_raced(report),
         left_out={skip.operation: skip.reason for skip in skips},
@@ -191,20 +200,3 @@ def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
     reason, _ = Counter(skip.reason for skip in sorted(report.skips)).most_common(1)[0]
     operation = min(skip.operation for skip in report.skips if skip.reason == reason)
     return f"{operation} was skipped because {reason}", "remove that cause, or select other tests"
-
-
-def _record(folder: Path, trace: Trace) -> FindingMatch:
-    """Store a race's trace as a finding, merging it with an earlier one of the same fingerprint."""
-    header = trace.header
-    purpose = Purpose(
-        COMMAND, header.target, header.config, {}, header.target, place=current_commit()
-    )
-    with open_store(folder) as store:
-        session = begin(store, purpose, header.seed, timestamp())
-        finding, before = findings.record(store, trace, session, None, timestamp())
-        # A fingerprint names the racing lines, so it is one finding whichever test has shown it.
-        for earlier in findings.findings(store, header.target) if before is None else ():
-            is_same = earlier.fingerprint == finding.fingerprint and earlier.id != finding.id
-            if is_same and earlier.state != "gone":
-                return FindingMatch(findings.merge(store, earlier.id, [finding.id]), earlier)
-        return FindingMatch(finding, before)

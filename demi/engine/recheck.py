@@ -2,8 +2,11 @@
 
 Each check is `demi replay --lenient` in a process of its own, so a target that crashes its process
 or needs another hash seed costs no other result. The minimized trace is replayed first, and other
-orders of its inputs are then tried within a time budget. A replay without a violation counts only if
-the trace can still happen: if an input is rejected, or most events are absent, the result is unclear.
+orders of its inputs are then tried within a time budget.
+
+A replay without a violation counts only if the trace can still happen. If most of its events are absent,
+or if it holds threads at lines that an edit may have renamed, only the new search counts, and that must be
+several times as long as the one that found the violation. If an input is rejected, the result is unclear.
 """
 
 from __future__ import annotations
@@ -19,11 +22,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import ExitCode, TraceError
 from demi.core.formatting import plural
+from demi.core.identity import TESTS_PREFIX, Identity, identify
 from demi.core.invariant import Severity, same_bug
+from demi.core.target import RUNS
 from demi.store.findings import GONE, STILL, UNCLEAR, Finding
 from demi.trace.codec import load
 
@@ -43,6 +49,12 @@ MAX_ORDERS = 200
 DEFAULT_SECONDS = 30.0
 """Other orders are tried until either of these limits is reached."""
 
+DISCOVERY_FACTOR = 3
+"""A new search must be so many times as long as the discovery. It is a guess: the search of a test repeats
+the seed of the discovery, and that of a target has only the inputs that matter, so both need less."""
+UNKNOWN_DISCOVERY_RUNS = 30
+"""Stands for the length of a discovery that was not recorded. It is a guess."""
+
 HANG_SECONDS = 600.0
 """A check that takes this much longer than its budget is given up."""
 
@@ -52,7 +64,7 @@ _STOP_SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Reproduction:
-    """The result of checking one finding."""
+    """The result of checking one finding: whether it is still there, and why demi thinks so."""
 
     verdict: str
     """`GONE`, `STILL` or `UNCLEAR`, as the store records them."""
@@ -68,6 +80,47 @@ class Reproduction:
     other: str = ""
     """The fingerprint of another failure that appeared in a complete search of a race's requests."""
 
+    @property
+    def is_gone(self) -> bool:
+        """Whether the check was conclusive, and did not show the violation."""
+        return self.verdict == GONE
+
+    def identity_of(self, finding: Finding) -> Identity:
+        """Return the identity of a stored finding, with the severity that it has now."""
+        identity = Identity(finding.fingerprint, self.severity)
+        with suppress(TraceError):
+            violation = load(finding.trace).violation
+            identity = identify(violation) if violation else identity
+        return identity._replace(severity=self.severity) if self.verdict == STILL else identity
+
+
+class _Demand(NamedTuple):
+    """How long a new search must be before it may call a finding gone without the help of a replay.
+
+    Attributes:
+        runs: That length.
+        orders: The runs that it gets if the time allows.
+        has_holds: Whether a replay never helps, because the trace names lines of the source.
+    """
+
+    runs: int = DISCOVERY_FACTOR * UNKNOWN_DISCOVERY_RUNS
+    orders: int = MAX_ORDERS
+    has_holds: bool = False
+
+    @classmethod
+    def of(cls, path: Path, discovery: int) -> _Demand:
+        """Return the demand for a trace file. `discovery` is 0 if only the trace may know that."""
+        try:
+            header = load(path).header
+        except TraceError:  # The replay will say what is wrong with it.
+            return cls()
+        has_holds = header.target.startswith(TESTS_PREFIX)
+        discovery = header.discovery[1] if header.discovery else discovery
+        runs = min(DISCOVERY_FACTOR * (discovery or UNKNOWN_DISCOVERY_RUNS), 1_000_000)
+        # A test that an earlier release has searched had up to the default number of runs.
+        usual = RUNS if has_holds and not discovery else MAX_ORDERS
+        return cls(runs, max(runs, usual), has_holds)
+
 
 def recheck_finding(
     trace: Path,
@@ -77,6 +130,7 @@ def recheck_finding(
     environment: Mapping[str, str],
     *,
     seconds: float = DEFAULT_SECONDS,
+    discovery: int = 0,
     on_replay: Callable[[Reproduction], None] = lambda result: None,
     on_tick: Callable[[], None] = lambda: None,
 ) -> Reproduction:
@@ -89,12 +143,14 @@ def recheck_finding(
         folder: The working directory of the process.
         environment: Its environment.
         seconds: The time for other orders, or 0 for no limit.
+        discovery: The runs that it took to find the violation, if the trace itself does not say.
         on_replay: Called as soon as the first replay has passed, before other orders are tried.
         on_tick: Called several times a second, to show progress.
     """
+    demand = _Demand.of(trace, discovery)
     # -P keeps `folder` off the module path, where an old checkout could hide demi itself.
     command = [sys.executable, "-P", "-m", "demi", "--json", "replay", str(trace), "--lenient"]
-    command += [f"--inexact-times={INEXACT_REPLAYS}", f"--orders={MAX_ORDERS}"]
+    command += [f"--inexact-times={INEXACT_REPLAYS}", f"--orders={demand.orders}"]
     command += [f"--max-time={seconds:f}", *options]
     messages: dict[str, dict[str, Any]] = {}
     process = subprocess.Popen(
@@ -109,7 +165,7 @@ def recheck_finding(
         for message in _read_messages(process, seconds + HANG_SECONDS, on_tick):
             messages[message.get("about", message["type"])] = message
             if message["type"] == "replay" and not message.get("fingerprint"):
-                on_replay(_interpret_passing_replay(message, None))
+                on_replay(_interpret_passing_replay(message, None, demand))
         code = process.wait(_STOP_SECONDS)
     except (TimeoutError, subprocess.TimeoutExpired):
         return Reproduction(
@@ -117,7 +173,8 @@ def recheck_finding(
         )
     finally:
         _stop(process)
-    result, settings = interpret_replay(messages, fingerprint, code), messages.get("settings")
+    result = interpret_replay(messages, fingerprint, code, demand)
+    settings = messages.get("settings")
     if settings is None or result.verdict != STILL:
         return result
     return replace(result, recorded=settings["recorded"], today=tuple(settings["today"]))
@@ -160,7 +217,10 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 
 def interpret_replay(
-    messages: Mapping[str, Mapping[str, Any]], fingerprint: str, code: int
+    messages: Mapping[str, Mapping[str, Any]],
+    fingerprint: str,
+    code: int,
+    demand: _Demand | None = None,
 ) -> Reproduction:
     """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
     if "summary" not in messages and fingerprint == ENDS_PROCESS:
@@ -182,7 +242,7 @@ def interpret_replay(
         tried = orders["tried"] if orders else 0
         where = f"any of {tried} orders" if tried > 1 else "the orders that were tried"
         return Reproduction(GONE, f"the finding's requests do not fail in {where}")
-    return _interpret_passing_replay(replay, orders)
+    return _interpret_passing_replay(replay, orders, demand or _Demand())
 
 
 def without_known_races(result: Reproduction, stored: Sequence[Finding]) -> Reproduction:
@@ -210,20 +270,32 @@ def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
 
 
 def _interpret_passing_replay(
-    replay: Mapping[str, Any], orders: Mapping[str, Any] | None
+    replay: Mapping[str, Any], orders: Mapping[str, Any] | None, demand: _Demand
 ) -> Reproduction:
-    """Classify a lenient replay that showed no violation: the finding is gone, or the result is unclear
-    because an input or too many events could not be replayed.
-    """
+    """Classify a lenient replay that showed no violation, and the search after it if there was one."""
     absent = replay["absent"]
     total = replay["used"] + len(absent)
     if inputs := [name for name in absent if name.startswith("ext:")]:
         return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
-    if replay["used"] < MIN_EVENT_SHARE * total:
-        return Reproduction(
-            UNCLEAR, f"only {replay['used']} of its {total} recorded events can still happen"
-        )
+    is_stale = replay["used"] < MIN_EVENT_SHARE * total
     reason = "its minimized run does not fail"
+    if is_stale:
+        reason = f"only {replay['used']} of its {total} recorded events can still happen"
+    if orders and (is_stale or demand.has_holds):
+        tried = orders["tried"]
+        if tried < demand.runs and (orders.get("timed_out") or orders.get("hit_step_limit")):
+            needed = f"{demand.runs} are needed"
+            remedy = (
+                "raise --max-time" if orders.get("timed_out") else "search again with demi fuzz"
+            )
+            text = f"{reason}, and a new search made only {plural(tried, 'run')}, but {needed}; {remedy}"
+            return Reproduction(UNCLEAR, text, remedy)
+    if is_stale and not orders:
+        return Reproduction(UNCLEAR, reason)
+    if is_stale and orders:
+        return Reproduction(
+            GONE, f"{reason}, and its inputs do not fail in {plural(orders['tried'], 'new run')}"
+        )
     if replay.get("only_faults"):
         reason = "a run with its inputs and faults, but today's messages, does not fail"
     if orders:
@@ -231,3 +303,40 @@ def _interpret_passing_replay(
         reason += f" {plural(orders['tried'], 'other order')} of its inputs"
         reason += " (all that the time allowed; see --max-time)" if orders.get("timed_out") else ""
     return Reproduction(GONE, reason)
+
+
+def recheck(
+    run: str | Path | Sequence[str],
+    target: str = "",
+    *,
+    folder: str | Path = ".",
+    max_time: float = DEFAULT_SECONDS,
+) -> Reproduction:
+    """Check whether the violation of a trace still occurs with today's code, as `demi again` does.
+
+    Args:
+        run: The path of a trace file, or its lines.
+        target: The name of its target, as for `--target`, unless the trace identifies that.
+        folder: The project's folder, in which the check runs as a process of its own.
+        max_time: The seconds for a new search after the replay has passed, or 0 for no limit.
+
+    Raises:
+        TraceError: `run` is not a trace that ends in a violation.
+    """
+    with ScratchFolder("demi-recheck-") as scratch:
+        if isinstance(run, str | Path):
+            path = Path(run).resolve()
+        else:
+            path = scratch / "trace.jsonl"
+            path.write_text("".join(f"{line}\n" for line in run), "utf-8")
+        violation = load(path).violation
+        if violation is None:
+            raise TraceError("the trace has no violation to check", where=str(path))
+        options = ["--target", target] if target else []
+        # Options of the pytest that runs this check must not reach the one that the trace names.
+        environment = {
+            key: value for key, value in os.environ.items() if not key.startswith("PYTEST_XDIST")
+        }
+        return recheck_finding(
+            path, violation.fingerprint, options, Path(folder), environment, seconds=max_time
+        )

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity, worst_first
-from demi.core.target import RUNS
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -206,7 +205,7 @@ class _FindingCollector:
         advisories = list(result.advisories)
         saved = []
         for found in sorted(new, key=lambda found: worst_first(found.violation)):
-            if not self._fails(found.violation.severity):
+            if not self._job.plan.fails(found.violation):
                 is_repeat = found.violation.fingerprint in self.reported
                 self.reported.add(found.violation.fingerprint)
                 if is_repeat:
@@ -216,7 +215,7 @@ class _FindingCollector:
             try:
                 saved.append((found, *self._record(found)))
             except DemiError as error:
-                if self._fails(found.violation.severity):
+                if self._job.plan.fails(found.violation):
                     self.errors.append(error)
                     yield from self._emit(FindingNotSaved(self._job, found, error))
                 else:  # what is merely possible must not turn a passing search into an error
@@ -240,7 +239,7 @@ class _FindingCollector:
             self.known.append(finding.match)
             self.skipped += 1
             return KnownFindingSkipped(finding, finding.match)
-        if not self._fails(finding.violation.severity):
+        if not self._job.plan.fails(finding.violation):
             self.advisories.append(finding)
             self.skipped += 1
             return AdvisoryReported(self._job, Advisory(found), finding)
@@ -255,7 +254,7 @@ class _FindingCollector:
             for advisory in result.advisories
             if advisory.first.violation.severity is Severity.NOTE
             or (
-                advisory.first.violation.severity is Severity.POSSIBLE
+                advisory.first.violation.severity is not Severity.ACCEPTED
                 and advisory.first.violation.fingerprint not in self.reported
             )
         ]
@@ -273,10 +272,6 @@ class _FindingCollector:
                     finding = self._process(path, trace, minimize=worth_it)
                     self.advisories.append(finding)
             yield from self._emit(AdvisoryReported(self._job, advisory, finding))
-
-    def _fails(self, severity: Severity) -> bool:
-        """Return whether a violation of this severity fails the search."""
-        return severity.fails(self._job.plan.strict)
 
     def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
@@ -345,9 +340,8 @@ def _make_runs(
     if job.cluster is not None:
         workers: TaskEngine[RunSpan, Block] | None = job.cluster(job.plan)
     else:
-        single_pass = not job.seconds and job.runs == RUNS
         workers = driver_for(subject.target).make_workers(
-            subject, job.plan, job.workers, keep=job.keep, single_pass=single_pass
+            subject, job.plan, job.workers, keep=job.keep, single_pass=job.is_budget_open
         )
     result: HuntResult = yield from search(
         lambda: Subject(subject.target, dict(subject.config)),
@@ -379,7 +373,6 @@ def _retry_old_failures(
         return None  # such a search does not end at its first violation
     if not driver_for(job.subject.target).replays_old_seeds:
         return None
-    strict = job.plan.strict
     seeds = memory.failing_seeds()
     for seed, fields in seeds:
         plan = replace(job.plan, seed=seed, **fields)
@@ -388,7 +381,7 @@ def _retry_old_failures(
             result = yield from _make_runs(single_run, None, None)
         except DemiError:  # today's run is a different one, and says nothing about the old failure
             continue
-        fails = any(found.violation.severity.fails(strict) for found in result.found)
+        fails = any(job.plan.fails(found.violation) for found in result.found)
         if fails:
             yield OldFailuresRetried(len(seeds), 0, seed)
         if fails or result.interrupted:
@@ -396,7 +389,7 @@ def _retry_old_failures(
     traces = [
         trace
         for trace in memory.failing_traces()
-        if trace.violation is not None and trace.violation.severity.fails(strict)
+        if trace.violation is not None and job.plan.fails(trace.violation)
     ]
     for trace in traces:
         found = _replay_old_failure(job, trace)
@@ -420,7 +413,7 @@ def _replay_old_failure(job: HuntJob, trace: Trace) -> FoundRun | None:
     except DemiError:  # the trace no longer fits the code, so it proves nothing
         return None
     seen, plan = replayed.violation, job.plan
-    if seen is None or not counts(plan, seen) or not seen.severity.fails(plan.strict):
+    if seen is None or not counts(plan, seen) or not plan.fails(seen):
         return None
     if len(replayed) < plan.events_min:
         return None

@@ -12,7 +12,7 @@ import os
 import re
 import tomllib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -30,6 +30,7 @@ REPLACED = {
 
 RANDOM = -1  # as the seed: choose one at random
 AUTO = 0  # as many workers as physical cores
+UNLIMITED = 2**31  # as the number of runs: more than any search makes
 SEED_MAX = 2**62  # run i uses seed + i, and a trace holds 64 bits
 WORKERS_MAX = 256  # more than any one machine helps; a typing error should not fork a thousand
 
@@ -46,6 +47,7 @@ class Settings:
     on: the address of a cluster's scheduler, or "" for this machine.
     store: the directory of the findings database, or "none" to store nothing.
     strict: whether possible violations and notes count as failures.
+    given: the names of the settings that some source has set. It is no setting itself.
     """
 
     runs: int = 1000
@@ -63,6 +65,7 @@ class Settings:
     on: str = ""
     store: str = ".demi"
     strict: bool = False
+    given: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 DEFAULTS = Settings()
@@ -99,6 +102,19 @@ def _parse_seed(value: object) -> int:
         raise ValueError('a whole number from 0, or "random"') from None
 
 
+def _parse_runs(value: object) -> int:
+    """Parse a number of runs, which may be "unlimited". Raise ValueError otherwise."""
+    try:
+        return UNLIMITED if value == "unlimited" else _integer_parser(0, UNLIMITED)(value)
+    except ValueError:
+        raise ValueError(f'a whole number from 0 to {UNLIMITED}, or "unlimited"') from None
+
+
+def format_runs(runs: int) -> str:
+    """Spell a number of runs as `--runs` takes it."""
+    return "unlimited" if runs >= UNLIMITED else str(runs)
+
+
 def _parse_workers(value: object) -> int:
     """Parse a number of workers, which may be "auto". Raise ValueError if it is out of range."""
     try:
@@ -123,7 +139,7 @@ def _parse_string(value: object) -> str:
 
 
 _PARSERS: dict[str, Callable[[Any], object]] = {
-    "runs": _integer_parser(0),
+    "runs": _parse_runs,
     "max_time": seconds,
     "strategy": _parse_string,
     "depth": _integer_parser(1, 1000),
@@ -163,7 +179,7 @@ def _describe_type(key: str) -> str:
 
 ENV = "DEMI_"
 _EMPTY: Mapping[str, Any] = MappingProxyType({})
-KEYS = tuple(setting.name for setting in fields(Settings))
+KEYS = tuple(_PARSERS)
 TARGET_KEYS = (*KEYS, "path", "set")
 WEBAPP_KEYS = ("accept", "stubs")
 """Keys of `[tool.demi]` that the `webapp` package reads and checks itself."""
@@ -192,7 +208,7 @@ class Configuration:
         chosen: dict[str, Any] = {}
         for _, values in self.layers(target, given, profile):
             chosen.update(values)
-        return replace(DEFAULTS, **chosen)
+        return replace(DEFAULTS, **chosen, given=frozenset(chosen))
 
     def store_folder(self, settings: Settings) -> Path | None:
         """Return the directory of the findings store, by default beside pyproject.toml, or None."""

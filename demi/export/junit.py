@@ -5,17 +5,26 @@ from __future__ import annotations
 import shlex
 
 from demi.core.quoting import markup
-from demi.export.steps import Source, picture, violation_line
+from demi.export.steps import KNOWN_TEXT, Source, picture, violation_line
 from demi.render.cause import project_lines
 from demi.render.cells import safe
 
 
-def write_junit(source: Source) -> str:
-    """Return a JUnit report with one test case: failed, passed, or skipped if the run has no verdict."""
+def write_junit(*sources: Source) -> str:
+    """Return a JUnit report with a test suite for each trace."""
+    suites = "".join(map(_suite, sources))
+    return f'<?xml version="1.0" encoding="utf-8"?>\n<testsuites>\n{suites}</testsuites>\n'
+
+
+def _suite(source: Source) -> str:
+    """Return a suite of one test case, which is skipped if the run has no verdict or its finding is known."""
     trace = source.trace
     body = ""
     failed = skipped = 0
-    if trace.violation is not None:
+    if source.is_known:
+        skipped = 1
+        body = f"    <skipped message={_xml(f'{violation_line(trace)}. {KNOWN_TEXT}')}/>\n"
+    elif trace.violation is not None:
         failed = 1
         again = f"demi replay {shlex.quote(safe(source.name))}"
         body = (
@@ -32,11 +41,10 @@ def write_junit(source: Source) -> str:
     )
     suite = _xml(f"demi {trace.header.target}")
     return (
-        '<?xml version="1.0" encoding="utf-8"?>\n'
-        f'<testsuites>\n<testsuite name={suite} tests="1" failures="{failed}" errors="0" '
+        f'<testsuite name={suite} tests="1" failures="{failed}" errors="0" '
         f'skipped="{skipped}">\n'
         f"  <testcase classname={suite} name={_xml(source.name)}{place}>\n"
-        f"{body}  </testcase>\n</testsuite>\n</testsuites>\n"
+        f"{body}  </testcase>\n</testsuite>\n"
     )
 
 

@@ -54,6 +54,8 @@ FORMATS: dict[str, Format] = {
     "junit": Format(".xml", "a test result for CI services", write_junit),
     "sarif": Format(".sarif", "a finding for code scanning services", write_sarif),
 }
+JOINING: dict[str, Callable[..., str]] = {"junit": write_junit, "sarif": write_sarif}
+"""The writers of the formats that hold any number of traces."""
 
 
 def find_format(name: str) -> Format:

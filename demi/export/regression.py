@@ -1,53 +1,42 @@
-"""Write a pytest file that replays a trace as a regression test."""
+"""Write a pytest file that checks a trace as `demi again` does."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
 from dataclasses import dataclass, replace
-
-import msgspec
 
 from demi.trace.codec import encode
 from demi.trace.model import JUDGED, Entry, Trace
 
-# ---- a run as a test
-
 
 @dataclass(frozen=True, slots=True)
 class Import:
-    """How a generated regression test imports its target.
+    """Where a generated regression test finds its target.
 
     Attributes:
-        module: The target's module.
-        attribute: The target's name in that module.
-        folder: A folder to add to `sys.path`, relative to the test file, or "".
+        module: The value of `--target`, or its part before the colon, or "" if the trace identifies it.
+        attribute: The part after the colon, if that is given apart.
+        folder: The project's folder, relative to the test file.
     """
 
     module: str
-    attribute: str
-    folder: str = ""
+    attribute: str = ""
+    folder: str = "."
 
 
 def regression_test(trace: Trace, where: Import) -> str:
-    """Return the source of a pytest file that fails as long as a trace still shows its violation."""
+    """Return the source of a pytest file that fails until the violation of a trace is gone."""
     violation = trace.violation
     assert violation is not None  # the minimizer verified it
     header = trace.header
-    name = "".join(c if c.isalnum() else "_" for c in f"{header.target}_{violation.invariant}")
-    top, _, rest = where.attribute.partition(".")
-    reach = _REACH.format(folder=where.folder) if where.folder else ""
+    words = re.findall(r"[A-Za-z0-9]+", f"{header.target} {violation.invariant}")
     return _FILE.format(
         title=_sanitize(f"{violation.fingerprint} in {header.target}: {violation.detail.text}"),
         count=len(trace),
-        imports="import sys\nfrom pathlib import Path\n\n" if where.folder else "",
-        reach=reach,
-        module=where.module,
-        top=top,
-        bind=f"TARGET = {top}{'.' + rest if rest else ''}\n" if where.attribute != "TARGET" else "",
-        noqa="  # noqa: E402" if where.folder else "",
-        config=_dict(header.config),
-        lines="".join(f"    {line!r},\n" for line in minimal_trace_lines(trace)),
-        name=name.lower(),
+        folder=where.folder or ".",
+        target=f"{where.module}:{where.attribute}" if where.attribute else where.module,
+        lines="".join(f"    {line!r},\n" for line in encode(trace).decode().split("\n") if line),
+        name="_".join(words).lower()[:80],
     )
 
 
@@ -60,13 +49,6 @@ def minimal_trace_lines(trace: Trace) -> list[str]:
     return encode(Trace(header, entries)).decode().splitlines()
 
 
-def _dict(config: Mapping[str, object]) -> str:
-    """Format a configuration as a Python dict literal."""
-    plain = msgspec.json.decode(msgspec.json.encode(dict(config)))
-    rows = "".join(f"    {key!r}: {value!r},\n" for key, value in plain.items())
-    return "{\n" + rows + "}" if rows else "{}"
-
-
 def _sanitize(text: str) -> str:
     """Make untrusted text safe and short enough to stand in a docstring."""
     kept = "".join(c if c.isprintable() and c not in '\\"' else "'" for c in text)
@@ -75,25 +57,22 @@ def _sanitize(text: str) -> str:
 
 _FILE = '''"""{title}
 
-The {count} events below are a minimal causal sequence.  This test fails while they still break the target,
-and passes when it is corrected.  Made by `demi minimize --emit-test`; needs demi and the target.
+The {count} events below are a minimal causal sequence. This test replays them, and then searches their inputs
+anew. It passes once neither fails. It was made by `demi minimize --emit-test`, and needs demi.
 """
 
 # fmt: off
-{imports}import demi
+from pathlib import Path
 
-{reach}from {module} import {top}{noqa}
+import demi
 
-{bind}CONFIG = {config}
-EVENTS = [
+PROJECT = Path(__file__).parent / {folder!r}
+TARGET = {target!r}
+TRACE = [
 {lines}]
 
 
 def test_{name}_is_gone():
-    again = demi.replay(EVENTS, TARGET, settings=CONFIG, lenient=True)
-    assert not again.violation, f"these events still show {{again.violation.fingerprint}}"
+    result = demi.recheck(TRACE, TARGET, folder=PROJECT)
+    assert result.is_gone, f"{{result.verdict}}: {{result.reason}}"
 '''
-
-_REACH = """sys.path.insert(0, str((Path(__file__).parent / {folder!r}).resolve()))
-
-"""

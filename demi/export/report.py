@@ -11,8 +11,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Sequence
 
+from demi.core.identity import TESTS_PREFIX
 from demi.core.quoting import longest_fence, markdown, markup, visible_lines
-from demi.export.steps import ExportedStep, Source, reversals, steps
+from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, reversals, steps
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
 from demi.render.cause import explanation_lines
@@ -46,9 +47,15 @@ def report(sources: Sequence[Source], target: str = "") -> str:
 
 def summary(sources: Sequence[Source], target: str = "") -> str:
     """Return a Markdown summary for a CI job: one line per violation, with its picture folded below."""
-    bad = [source for source in sources if source.trace.violation is not None]
+    known = [
+        f"known: {markdown(safe(source.trace.violation.group))}"
+        for source in sources
+        if source.trace.violation is not None and source.is_known
+    ]
+    bad = [one for one in sources if one.trace.violation is not None and not one.is_known]
     if not bad:
-        return "demi: no violation was recorded. This is not a proof.\n"
+        text = f"demi: no {'new ' if known else ''}violation was recorded. This is not a proof.\n"
+        return visible_lines(f"{text}\n{_items(known)}\n") if known else text
     told = [f"### demi: {len(bad)} violation{'' if len(bad) == 1 else 's'}"]
     for source in bad:
         trace, found = source.trace, source.trace.violation
@@ -60,6 +67,7 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
             _code_fence(_commands(source, target), "console"),
             "</details>",
         ]
+    told += [_items(known)] if known else []
     return visible_lines("\n\n".join(told) + "\n")
 
 
@@ -90,6 +98,7 @@ def _row(source: Source) -> Sequence[str]:
     """Return a trace's row in the overview table."""
     trace = source.trace
     system, result = markdown(trace.header.target), markdown(_result(trace))
+    result += " (known)" if source.is_known else ""
     return markdown(source.name), system, result, str(len(trace))
 
 
@@ -107,6 +116,7 @@ def _part(source: Source, target: str) -> list[str]:
     shown = steps(trace, order)
     return [
         f"# {markdown(trace.header.target)}: {markdown(_result(trace))}",
+        *([KNOWN_TEXT] if source.is_known else []),
         *_violation_paragraphs(trace),
         *_cause(trace),
         _facts(trace),
@@ -279,9 +289,12 @@ def _certificate(trace: Trace, shown: list[ExportedStep]) -> list[str]:
 def _commands(source: Source, target: str) -> str:
     """Return the commands that view, replay, minimize and export a trace."""
     name = shlex.quote(safe(source.name))
+    recorded = source.trace.header.target
+    target = target or (recorded if recorded.startswith(TESTS_PREFIX) else "")
     words = f" --target {shlex.quote(safe(target))}" if target else ""
     lines = [f"demi view {name}", f"demi replay {name}{words}"]
-    if not source.trace.header.parent and source.trace.violation is not None:
+    is_reduced = source.trace.header.parent or recorded.startswith(TESTS_PREFIX)
+    if not is_reduced and source.trace.violation is not None:
         lines.append(f"demi minimize {name}{words}")
     lines.append(f"demi export {name} --to html -o trace.html")
     return "\n".join(f"$ {line}" for line in lines)

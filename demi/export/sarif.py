@@ -7,7 +7,7 @@ from urllib.parse import quote
 import msgspec
 
 from demi.core.invariant import Severity
-from demi.export.steps import ExportedStep, Source, steps, violation_line
+from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, steps, violation_line
 from demi.render.cause import describe_pattern, find_cause, project_lines
 from demi.render.cells import safe
 
@@ -22,19 +22,28 @@ _LEVELS = {
 }
 
 
-def write_sarif(source: Source) -> str:
-    """Return a SARIF 2.1.0 log, with one result if the trace ends in a violation.
+def write_sarif(*sources: Source) -> str:
+    """Return a SARIF 2.1.0 log, with a result for each trace that ends in a violation.
 
     The events form a code flow, so that code scanning tools show the whole counterexample.
     """
-    found = source.trace.violation
-    rules: list[dict[str, object]] = []
+    names: list[str] = []
     results: list[dict[str, object]] = []
-    if found is not None:
+    for source in sources:
+        if (found := source.trace.violation) is None:
+            continue
         rule = safe(found.fingerprint)
-        rules.append({"id": rule, "shortDescription": {"text": f"The invariant {rule} holds."}})
-        results.append(_result(source, rule, found.severity))
-    version = safe(source.trace.header.tool) or "unknown"
+        names += [] if rule in names else [rule]
+        result = _result(source, rule, found.severity)
+        result["ruleIndex"] = names.index(rule)
+        if source.is_known:
+            result["baselineState"] = "unchanged"
+            result["suppressions"] = [{"kind": "external", "justification": KNOWN_TEXT}]
+        results.append(result)
+    rules = [
+        {"id": rule, "shortDescription": {"text": f"The invariant {rule} holds."}} for rule in names
+    ]
+    version = safe(sources[0].trace.header.tool if sources else "") or "unknown"
     driver = {"name": "demi", "version": version, "rules": rules}
     run = {"tool": {"driver": driver}, "columnKind": "unicodeCodePoints", "results": results}
     log = {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}

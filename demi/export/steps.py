@@ -28,6 +28,7 @@ from demi.trace.model import Entry, Trace
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
 OUTSIDE = "outside"  # where an event that names no node is drawn
+KNOWN_TEXT = "The baseline lists this finding."
 
 CELLS = 110  # columns of the plain picture: what a mail or a ticket shows without folding
 
@@ -40,12 +41,14 @@ class Source:
         name: Its file name, for titles.
         original: The trace that it was minimized from, if known.
         path: Its file, relative to the current directory, for formats that refer to it.
+        is_known: Whether the project's baseline lists its violation.
     """
 
     trace: Trace
     name: str = "trace.jsonl"
     original: Trace | None = None
     path: str = ""
+    is_known: bool = False
 
     def __post_init__(self) -> None:
         """Mask the secrets in both traces."""

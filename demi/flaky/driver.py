@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from demi.flaky.runs import Runner
-from demi.flaky.search import Budget, Leaks, Search, Status
+from demi.flaky.search import Budget, HoldSearch, Leaks, Status
 from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
@@ -30,7 +30,10 @@ class SuiteDriver(DefaultDriver):
         is_fault = len(arguments) < len(inputs)
         delay = max(float(one.get("seconds", 0)) for one in [{}, *arguments] if one is not run)
         leaks = Leaks.NONE if "leaks" not in run else Leaks.NEW if run["leaks"] else Leaks.ALL
-        budget = Budget(attempts, 1, 0.0, 0.0, max(delay, 0.1) if delay else 0.0, leaks, is_fault)
+        seed = trace.header.discovery[0] if trace.header.discovery else 1
+        budget = Budget(
+            attempts, seed, 0.0, 0.0, max(delay, 0.1) if delay else 0.0, leaks, is_fault
+        )
         runs = 0
 
         def on_run(count: int) -> None:
@@ -41,10 +44,13 @@ class SuiteDriver(DefaultDriver):
 
         with Runner(subject) as runner:
             try:
-                result = Search(runner, str(run["test"]), budget, on_run).run()
+                result = HoldSearch(runner, str(run["test"]), budget, on_run).run()
             except _Enough:
                 return RecheckResult(None, runs - 1)
         if result.status in (Status.SKIPPED, Status.UNTESTED):
             return RecheckResult(None, result.runs, f"the test does not run: {result.reason}")
+        if result.unconfirmed:
+            reason = f"the test failed once, but not again ({result.unconfirmed[0]})"
+            return RecheckResult(None, result.runs, reason)
         found = [one.run.violation for one in result.findings if one.severity.fails() or delay]
         return RecheckResult(next(iter(found), None), result.runs)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from demi.flaky.runs import Run, Schedule
+from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import Hold, Visit, is_in_project
 
 DELAY_STEPS = 0, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.03, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5
@@ -25,15 +25,15 @@ class Reduction:
     def __init__(
         self,
         failure: Run,
-        run: Callable[[Schedule], Run],
+        run: Callable[[HoldSchedule], Run],
         may_go_on: Callable[[], bool],
         project: str,
     ) -> None:
         self.best, self.is_complete = failure, True
         self._run, self._may_go_on, self._project = run, may_go_on, project
-        self._tried: set[Schedule] = set()
+        self._tried: set[HoldSchedule] = set()
 
-    def _fails(self, schedule: Schedule) -> bool:
+    def _fails(self, schedule: HoldSchedule) -> bool:
         """Run a schedule, and keep it if it fails like the best one."""
         if schedule == self.best.schedule or schedule in self._tried:
             return schedule == self.best.schedule

@@ -34,7 +34,7 @@ CUT, RESTART = "cut", "restart"
 _WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1, 0.5
 
 
-class Fault(NamedTuple):
+class ServerFault(NamedTuple):
     """A server loses its connections, or restarts, after so many messages have arrived."""
 
     kind: str
@@ -53,7 +53,7 @@ class Fault(NamedTuple):
         return f"{self.server} {what} after message {self.after}"
 
 
-class Schedule(NamedTuple):
+class HoldSchedule(NamedTuple):
     """How a run departs from the default one.
 
     Attributes:
@@ -62,13 +62,13 @@ class Schedule(NamedTuple):
 
     holds: tuple[Hold, ...] = ()
     seed: int = 0
-    fault: Fault | None = None
+    fault: ServerFault | None = None
 
 
-def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[Schedule]:
+def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[HoldSchedule]:
     """Return a schedule for each fault after each message of the default run, in a random order."""
     schedules = [
-        Schedule(fault=Fault(kind, server, after))
+        HoldSchedule(fault=ServerFault(kind, server, after))
         for kind in (CUT, RESTART)
         for server in servers
         for after in range(1, messages + 1)
@@ -81,7 +81,7 @@ def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[Sc
 class Run:
     """A finished run. `seconds` is its virtual time, and `messages` counts those between nodes."""
 
-    schedule: Schedule
+    schedule: HoldSchedule
     outcome: Outcome
     taken: tuple[TakenHold, ...]
     seconds: float
@@ -102,7 +102,7 @@ class _FollowSchedule:
     name = STRATEGY
     offers = True
 
-    def __init__(self, schedule: Schedule, run: RunInput, survey: Survey | None) -> None:
+    def __init__(self, schedule: HoldSchedule, run: RunInput, survey: Survey | None) -> None:
         holds = number(hold.external(NODE) for hold in schedule.holds)
         self._pending = [*holds, run.external()]
         self._fault, self._survey = schedule.fault, survey
@@ -210,7 +210,7 @@ class Runner:
     def run(
         self,
         limits: RunInput,
-        schedule: Schedule,
+        schedule: HoldSchedule,
         cpu_seconds: float,
         *,
         survey: Survey | None = None,
@@ -271,3 +271,8 @@ class Runner:
         point = innermost_own([one for _, stack in stacks for one in stack], self.world.project)
         message = problem or (violation.detail.text if violation else "it has no event left")
         return Outcome(Ending.UNFINISHED, message=message, point=point, stacks=(*stacks,))
+
+
+Fault = ServerFault
+Schedule = HoldSchedule
+"""These are the names of release 0.4.0."""

@@ -14,10 +14,12 @@ from zlib import crc32
 
 import msgspec
 
+from demi.core.formatting import plural
+from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reduction import Reduction
-from demi.flaky.runs import Run, Runner, Schedule, fault_schedules
+from demi.flaky.runs import HoldSchedule, Run, Runner, fault_schedules
 from demi.flaky.sleeps import Sleep, find_sleeps
 from demi.flaky.target import grade
 from demi.flaky.world import AFTER_THE_END, RunInput
@@ -28,6 +30,7 @@ from demi.fuzzer.tactics import TACTICS
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Visit
 from demi.interpose.processes.holds.node import Survey
+from demi.trace.model import DISCOVERY
 
 FIRST_RUN_CPU_SECONDS = 10.0
 _ORDER_SHARE = 0.75
@@ -77,6 +80,8 @@ class Budget:
     Attributes:
         cost: The estimated seconds of processor time after which the search ends, or 0 for no limit.
         seconds: The same in real time.
+        known: The findings of the baseline, past which the search goes on.
+        finds_all: Whether it goes on past every finding, because all of them will become known.
     """
 
     runs: int
@@ -86,6 +91,8 @@ class Budget:
     longest_delay: float = max(DELAYS)
     leaks: Leaks = Leaks.NEW
     has_faults: bool = False
+    known: tuple[Identity, ...] = ()
+    finds_all: bool = False
 
     @property
     def cpu_limit(self) -> float:
@@ -120,6 +127,9 @@ class Result:
         is_concurrent: Whether anything in it can happen in another order.
         tactics: The number of runs of each tactic.
         is_cut_short: Whether it has reached the limit of real processor time before its budget was spent.
+        limit: What has ended its search: a `finding`, `runs`, `max_time`, `cpu`, or `complete` if it has
+            no further schedule.
+        unconfirmed: The summary of each failure that did not happen again under the same schedule.
     """
 
     test: str
@@ -133,17 +143,19 @@ class Result:
     notes: list[str] = field(default_factory=list)
     tactics: Counter[str] = field(default_factory=Counter)
     is_cut_short: bool = False
+    limit: str = "complete"
+    unconfirmed: list[str] = field(default_factory=list)
 
 
-def _schedules_of(plans: Iterator[HoldPlan]) -> Iterator[tuple[str, Schedule]]:
+def _schedules_of(plans: Iterator[HoldPlan]) -> Iterator[tuple[str, HoldSchedule]]:
     """Yield the plans whose tactics are not switched off, each as the name of that and a schedule."""
     words = chosen_tactics()
     for plan in plans:
         if is_selected(words, TACTICS[plan.tactic]):
-            yield plan.tactic, Schedule(plan.holds, plan.seed)
+            yield plan.tactic, HoldSchedule(plan.holds, plan.seed)
 
 
-class Search:
+class HoldSearch:
     """The search of one test. `on_run` is called before each run with the number of finished ones."""
 
     def __init__(
@@ -173,6 +185,7 @@ class Search:
             result.status, result.reason = Status.UNTESTED, reason
         else:
             result.status = Status.FAILS
+            result.limit = "finding"
             result.findings.append(Finding(first, *grade(outcome, ()), 1))
         if self._world.shared.obstacle:
             result.notes.append(
@@ -184,7 +197,9 @@ class Search:
     def _cpu_used(self) -> float:
         return self._runner.cpu_seconds() - self._cpu_before
 
-    def _run(self, schedule: Schedule, survey: Survey | None = None, records: bool = False) -> Run:
+    def _run(
+        self, schedule: HoldSchedule, survey: Survey | None = None, records: bool = False
+    ) -> Run:
         """Make a run. If a thread spins, repeat it with time slices for that loop."""
         self._on_run(self._result.runs)
         while True:
@@ -210,7 +225,7 @@ class Search:
     def _run_default(self, survey: Survey) -> Run:
         """Run the test without holds, and learn which goroutines it always leaves behind."""
         self._result.runs = 1
-        run = self._run(Schedule(), survey)
+        run = self._run(HoldSchedule(), survey)
         if run.outcome.doubt == AFTER_THE_END:
             self._limits = msgspec.structs.replace(self._limits, leaks=None)
             self._result.notes.append(
@@ -221,11 +236,17 @@ class Search:
             self._budget.leaks is Leaks.NEW or run.outcome.doubt
         ):
             if self._budget.leaks is Leaks.ALL:
-                self._keep(self._run(Schedule(), records=True), 1)
+                self._keep(self._run(HoldSchedule(), records=True), 1)
             self._limits = msgspec.structs.replace(self._limits, leaks=run.outcome.leaks)
             return replace(run, outcome=Outcome(Ending.PASSED))
         # The survey changes what a Python program allocates, so a failure must repeat without it.
-        return self._run(Schedule(), records=True) if run.outcome.is_failure else run
+        if not run.outcome.is_failure:
+            return run
+        recorded = self._run(HoldSchedule(), records=True)
+        has_vanished = recorded.outcome.ending is Ending.PASSED
+        if has_vanished and not self._run(HoldSchedule(), Survey()).outcome.is_failure:
+            self._result.unconfirmed.append(run.outcome.summary)
+        return recorded
 
     def _find_obstacle(self, outcome: Outcome) -> str:
         """Return why a test that has not passed is not to blame, or ""."""
@@ -271,7 +292,14 @@ class Search:
         )
         self._try(by_order, 1.0)
         if self._has(Severity.FAILURE):
+            result.limit = "finding"
+        if any(finding.severity is Severity.FAILURE for finding in result.findings):
             result.status = Status.FLAKY
+        elif (
+            result.is_concurrent and result.limit in ("max_time", "cpu") and result.runs < _MIN_RUNS
+        ):
+            result.status = Status.UNTESTED
+            result.reason = f"it got only {plural(result.runs, 'run')}; raise --max-time"
         # Of the findings that need a delay, the one with the shortest says the most.
         result.findings.sort(
             key=lambda one: (
@@ -279,26 +307,39 @@ class Search:
                 sum(taken.seconds for taken in one.run.taken),
             )
         )
-        del result.findings[1:]
+        new = [finding for finding in result.findings if self._is_new(finding)]
+        result.findings = new[:1] + [one for one in result.findings if not self._is_new(one)]
+
+    def _is_new(self, finding: Finding) -> bool:
+        """Return whether a finding is one that the search was to look for."""
+        assert finding.run.violation is not None
+        is_known = is_covered(identify(finding.run.violation), self._budget.known)
+        return not (is_known or self._budget.finds_all)
 
     def _has(self, severity: Severity) -> bool:
-        return any(finding.severity is severity for finding in self._result.findings)
+        findings = self._result.findings
+        return any(finding.severity is severity and self._is_new(finding) for finding in findings)
 
     def _is_spent(self, share: float) -> bool:
-        """Return whether a share of the budget is used up."""
-        budget, runs = self._budget, self._result.runs
-        is_spent = (
-            runs >= share * budget.runs
-            or (0 < share * budget.cost < self._cost and runs >= share * _MIN_RUNS)
-            or 0 < share * budget.seconds < time.monotonic() - self._began
-        )
-        is_late = not is_spent and self._cpu_used() > share * _SEARCH_SHARE * budget.cpu_limit
-        self._result.is_cut_short |= is_late
-        return is_spent or is_late
+        """Return whether a share of the budget is used up, and note which limit that is."""
+        budget = self._budget
+        result = self._result
+        if result.runs >= share * budget.runs:
+            result.limit = "runs"
+        elif 0 < share * budget.cost < self._cost and result.runs >= share * _MIN_RUNS:
+            result.limit = "cpu"
+        elif 0 < share * budget.seconds < time.monotonic() - self._began:
+            result.limit = "max_time"
+        elif self._cpu_used() > share * _SEARCH_SHARE * budget.cpu_limit:
+            result.limit = "cpu"
+            result.is_cut_short = True
+        else:
+            result.limit = "complete"
+        return result.limit != "complete"
 
     def _try(
         self,
-        schedules: Iterator[tuple[str, Schedule]],
+        schedules: Iterator[tuple[str, HoldSchedule]],
         share: float,
         until: Severity = Severity.FAILURE,
     ) -> None:
@@ -358,14 +399,20 @@ class Search:
         if recorded.outcome.is_failure:
             self._keep(recorded, self._result.runs, reduction.is_complete)
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
-            self._result.notes.append(
-                f"{self._result.test} failed under a schedule that did not fail again, so it depends on"
-                f" something that demi does not control: {best.outcome.summary}"
-            )
+            self._result.unconfirmed.append(best.outcome.summary)
 
     def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
         severity, condition = grade(run.outcome, run.taken)
+        assert run.trace is not None
+        # A later check of this finding takes its length from the search that has found it.
+        discovery = {"seed": self._budget.seed, "runs": found_in}
+        header = replace(run.trace.header, extra={**run.trace.header.extra, DISCOVERY: discovery})
+        run = replace(run, trace=replace(run.trace, header=header))
         sleeps = [] if severity is Severity.NOTE else find_sleeps(run, self._run)
         self._result.findings.append(
             Finding(run, severity, condition, found_in, sleeps, is_minimal)
         )
+
+
+Search = HoldSearch
+"""This is the name of release 0.4.0."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from demi.flaky.runs import Run, Schedule
+from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import EVERY_VISIT, MAX_REPEATS, Hold, TakenHold
 from demi.interpose.processes.holds.statements import statements_of
 
@@ -21,7 +21,7 @@ class Sleep(NamedTuple):
     code: str
 
 
-def find_sleeps(failure: Run, run: Callable[[Schedule], Run]) -> list[Sleep]:
+def find_sleeps(failure: Run, run: Callable[[HoldSchedule], Run]) -> list[Sleep]:
     """Return sleeps that make the test fail in the same way in the simulation, or nothing if none do."""
     if not failure.taken or not all(taken.visit.place.is_line for taken in failure.taken):
         return []

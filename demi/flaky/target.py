@@ -130,4 +130,19 @@ def _check(view: View) -> Detail | None:
         severity=severity,
         condition=condition,
         group=", ".join(lines[:_MAX_ROWS]),
+        sites=_source_sites(world, outcome),
     )
+
+
+def _source_sites(world: SuiteWorld, outcome: Outcome) -> tuple[tuple[str, int, str, str], ...]:
+    """Return the held lines, and then the line at which the test has failed."""
+    sites = []
+    for taken in world.holds.taken[:_MAX_ROWS]:
+        place = taken.visit.place
+        if place.is_line:
+            file = portable_name(taken.visit.path, world.project)
+            sites.append((file, taken.hold.line, place.function, f"{taken.visit.who} is held"))
+    if (point := outcome.point) is not None:
+        file = portable_name(point.path, world.project)
+        sites.append((file, point.line, point.function, "the test fails"))
+    return tuple(sites)

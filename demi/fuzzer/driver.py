@@ -15,6 +15,7 @@ from demi.core.events import Program, Wait
 from demi.core.invariant import Violation, same_bug
 from demi.core.target import Config
 from demi.scheduler.execute import Subject, execute
+from demi.scheduler.replay import follow
 from demi.scheduler.strategies.base import make_strategy
 
 if TYPE_CHECKING:
@@ -147,7 +148,11 @@ class DefaultDriver:
         recorded = trace.violation
         seen: Violation | None = None
         rejected: str | None = None
-        attempt, steps_left = 0, RECHECK_MAX_STEPS
+        attempt = 0
+        steps_left = RECHECK_MAX_STEPS
+        if profile.again is None and 2 * len(follow(subject, trace)[1]) > len(trace):
+            # The protocol has changed, so the trace no longer says how long a run of its inputs is.
+            steps = max(steps, profile.steps)
         while not is_same_violation(recorded, seen) and attempt < attempts and steps_left > 0:
             if profile.again is not None:
                 program = profile.again(inputs, attempt)

@@ -16,6 +16,7 @@ from typing import Any
 from demi.core.errors import UsageError
 from demi.core.events import External, Item, Program, Wait, number
 from demi.core.exercise import FINAL_READS
+from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Violation
 from demi.core.phase import in_phase
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, variable_settings
@@ -125,6 +126,7 @@ class FuzzPlan:
         reported: The fingerprints of possible violations already shown, which no longer pause the
             search.
         full_length: Do not end a run before `steps` because it only repeats itself.
+        known: The findings of the baseline, past which the search goes on.
     """
 
     profile: Profile
@@ -149,6 +151,13 @@ class FuzzPlan:
     tactics: tuple[str, ...] = ()
     """The words of `TACTICS_VARIABLE`."""
     full_length: bool = False
+    known: tuple[Identity, ...] = ()
+
+    def fails(self, violation: Violation) -> bool:
+        """Return whether a violation ends the search and makes it fail."""
+        if not violation.severity.fails(self.strict):
+            return False
+        return not is_covered(identify(violation), self.known)
 
 
 def chosen_tactics() -> tuple[str, ...]:

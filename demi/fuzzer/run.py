@@ -556,13 +556,14 @@ def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool
 
 
 def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
-    """Return whether a violation interrupts the search to be reported: it is a failure, or a not yet
-    reported one of severity `POSSIBLE`.
+    """Return whether a violation interrupts the search to be reported: it is a failure, or a possible
+    or known one that has not been reported yet.
     """
-    if violation.severity.fails(plan.strict):
+    if plan.fails(violation):
         return True
     is_new = violation.fingerprint not in plan.reported
-    return violation.severity is Severity.POSSIBLE and is_new and not plan.each
+    is_serious = violation.severity in (Severity.FAILURE, Severity.POSSIBLE)
+    return is_serious and is_new and not plan.each
 
 
 def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:

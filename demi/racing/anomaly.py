@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Any
 
+from demi.core.invariant import Behaviour
 from demi.databases.statements import redis_table
 from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, ServiceRun, Statement
 
@@ -34,6 +35,7 @@ class Grade(IntEnum):
 
 _REDIS_KEYS = "redis keys"
 """The one table of a Redis server that runs as a process. The patterns of its keys are its columns."""
+_PATH_PARAMETER = re.compile(r"\(\?P<\w+>[^)]*\)|\{[^{}]*\}|<[^<>]*>")
 _TITLES = {
     Grade.NOTE: "note",
     Grade.ERROR: "error",
@@ -73,6 +75,15 @@ class Difference:
         `[[tool.demi.accept]]` use these names.
         """
         return f"{self.part}.{self.field}" if self.field else self.part
+
+    @property
+    def common_place(self) -> str:
+        """The place under the name that it has for every way of running the application."""
+        if not self.table:
+            return _without_parameter_names(self.place)
+        if self.field and self.part != TABLE + _REDIS_KEYS:
+            return f"{TABLE}{self.table}.{self.field}"
+        return TABLE + self.table
 
     @property
     def table(self) -> str:
@@ -151,6 +162,18 @@ class Anomaly:
         """A sentence that describes the worst difference."""
         return self.differences[0].text
 
+    def behaviour(self, grade: str, client: str = "", tables: Iterable[str] = ()) -> Behaviour:
+        """Return what identifies the anomaly. Differences of a lower grade only follow from the others."""
+        operations = {request["operation"] for request in self.scenario.at_once}
+        places = {entry.common_place for entry in self.differences if entry.grade == self.grade}
+        return Behaviour(
+            grade,
+            tuple(sorted({*map(_without_parameter_names, operations)})),
+            tuple(sorted(places)),
+            client,
+            tuple(sorted(tables)),
+        )
+
     def with_statements(self, statements: tuple[Statement, ...]) -> Anomaly:
         """Return the anomaly with the statements of its run, which have played no part in its grade."""
         written = sorted({table for entry in statements for table in entry.access.writes})
@@ -176,6 +199,11 @@ class Anomaly:
             differences=tuple(map(matched, self.differences)),
             accepted=tuple(map(matched, self.accepted)),
         )
+
+
+def _without_parameter_names(text: str) -> str:
+    """Replace the parameters of a route by `{}`, since each framework and document spells them its way."""
+    return _PATH_PARAMETER.sub("{}", text)
 
 
 def describe_response(result: HttpResult) -> str:

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from demi.core.invariant import Detail, Severity
+from demi.core.invariant import Behaviour, Detail, Severity
 from demi.history.report_rows import ALSO, Row
-from demi.history.serial import OTHERS, Order, Scenario, SerialRun, ServiceRun
+from demi.history.serial import OTHERS, TABLE, Order, Scenario, SerialRun, ServiceRun
 from demi.history.serial_checker import SerialChecker
 from demi.racing.accepted import AcceptedList, places_in
 from demi.racing.anomaly import Anomaly, Grade
@@ -37,6 +37,17 @@ class Finding:
         """The grade and the place."""
         return self.detail.group or self.detail.key
 
+    @property
+    def columns(self) -> frozenset[str]:
+        """The tables and columns that differ."""
+        return columns_of(self.detail.behaviour)
+
+
+def columns_of(behaviour: Behaviour | None) -> frozenset[str]:
+    """Return the places of a race that are stored data. Unlike responses, all operations share them."""
+    places = behaviour.places if behaviour else ()
+    return frozenset(place for place in places if place.startswith(TABLE))
+
 
 @dataclass(frozen=True, slots=True)
 class CapturedRequests:
@@ -49,6 +60,8 @@ class CapturedRequests:
     """The nodes of the requests."""
     remarks: Callable[[Cause], Iterable[Row]]
     """Returns the last rows of a report."""
+    client: str = ""
+    """The kind of client that sends the second request, if it is not the first one's."""
 
 
 class RaceChecker:
@@ -154,6 +167,11 @@ class RaceChecker:
         by_operations = captured is None and anomaly.grade > Grade.NOTE
         key = whole.operations_key if by_operations else cause.write or cause.headline
         wrong = {entry.table for entry in anomaly.differences if entry.grade > Grade.NOTE}
+        wrong_tables = frozenset(wrong & {*cause.tables} if cause.tables else wrong - {""})
+        grade = anomaly.title
+        if anomaly.grade is Grade.ERROR and anomaly.seen.errors:
+            exception = next(iter(anomaly.seen.errors.values())).text.partition(":")[0]
+            grade = f"{grade}: {exception.rpartition('.')[2]}"
         text = anomaly.text
         if (
             anomaly.grade is Grade.STATE
@@ -170,13 +188,11 @@ class RaceChecker:
             rank=int(anomaly.grade),
             advice=advice,
             group=cause.headline if cause.headline != key else "",
+            behaviour=cause.anomaly.behaviour(
+                grade, captured.client if captured else "", wrong_tables
+            ),
         )
-        return Finding(
-            whole.scenario,
-            detail,
-            cause.tables,
-            frozenset(wrong & {*cause.tables} if cause.tables else wrong - {""}),
-        )
+        return Finding(whole.scenario, detail, cause.tables, wrong_tables)
 
     def _for_all_operations(self, anomaly: Anomaly) -> Anomaly:
         """Return SQLite's "database is locked" as a place of its own, so that one entry can accept it."""

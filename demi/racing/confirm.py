@@ -25,14 +25,15 @@ def confirm(backend: RaceBackend, suspect: Suspect) -> Trace | None:
 
 def minimize(backend: RaceBackend, suspect: Suspect) -> Suspect:
     """Remove the stops, the final reads and the setup requests that a suspect does not need."""
+    original = suspect
     sought = suspect.finding
 
     def attempt(scenario: Scenario, schedule: Schedule) -> Suspect | None:
         """Return the suspect of a smaller run if that still shows the same finding."""
         for finding in backend.check(scenario, backend.run_concurrently(scenario, schedule)):
-            is_same = (finding.detail.key, finding.headline) == (sought.detail.key, sought.headline)
-            if is_same and finding.wrong_tables >= sought.wrong_tables:
-                return Suspect(finding, schedule)
+            smaller = Suspect(finding, schedule)
+            if finding.detail.key == sought.detail.key and smaller.shows_all_of(original):
+                return smaller
         return None
 
     fewer = islice(_with_fewer_stops(suspect.schedule), MAX_SMALLER_SCHEDULES)

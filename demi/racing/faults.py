@@ -402,6 +402,9 @@ class FaultChecker:
             rank=int(Grade.STATE),
             condition=finding.condition,
             advice="\n".join([*advice, self._accepted.advice_on(anomaly)]),
+            behaviour=replace(anomaly, differences=tuple(finding.differences)).behaviour(
+                title, "fault"
+            ),
         )
 
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Protocol
 
-from demi.core.invariant import Severity
 from demi.databases.statements import Statement
 from demi.history.serial import Scenario, ServiceRun
 from demi.racing.checker import Finding, RaceChecker
@@ -15,12 +14,23 @@ from demi.racing.schedules import Schedule, Step, rank_stops
 from demi.trace.model import Trace
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Suspect:
     """A finding that has not been confirmed, and the schedule that showed it."""
 
     finding: Finding
     schedule: Schedule
+
+    def shows_all_of(self, other: Suspect) -> bool:
+        """Return whether another suspect has this one's cause, and nothing else is wrong in it.
+
+        One line may lose a counter under one schedule, and a balance under another.
+        """
+        mine = self.finding
+        theirs = other.finding
+        if (mine.headline, mine.detail.severity) != (theirs.headline, theirs.detail.severity):
+            return False
+        return mine.wrong_tables >= theirs.wrong_tables and mine.columns >= theirs.columns
 
 
 class RaceBackend(Protocol):
@@ -59,7 +69,7 @@ class RaceSearch:
 
     def __init__(self, backend: RaceBackend, scenario: Scenario) -> None:
         self._backend, self._scenario = backend, scenario
-        self._suspects: dict[tuple[str, Severity], Suspect] = {}
+        self._suspects: list[Suspect] = []
 
     def schedules(self) -> Iterator[Schedule]:
         """Yield the schedules with one stop, the most promising first. There is always at least one."""
@@ -84,14 +94,14 @@ class RaceSearch:
         run = self._backend.run_concurrently(self._scenario, schedule)
         found = [Suspect(finding, schedule) for finding in self._backend.check(self._scenario, run)]
         for suspect in found:
-            finding = suspect.finding
-            known = self._suspects.setdefault((finding.headline, finding.detail.severity), suspect)
-            # One function may lose a counter under one schedule, and a balance too under another.
-            if finding.wrong_tables > known.finding.wrong_tables:
-                self._suspects[finding.headline, finding.detail.severity] = suspect
+            if not any(known.shows_all_of(suspect) for known in self._suspects):
+                lesser = [known for known in self._suspects if suspect.shows_all_of(known)]
+                position = self._suspects.index(lesser[0]) if lesser else len(self._suspects)
+                self._suspects = [known for known in self._suspects if known not in lesser]
+                self._suspects.insert(position, suspect)
         return run, found
 
     @property
     def suspects(self) -> list[Suspect]:
-        """One suspect for each headline, the worst grade first."""
-        return sorted(self._suspects.values(), key=lambda suspect: -suspect.finding.detail.rank)
+        """One suspect for each headline and set of wrong columns, the worst grade first."""
+        return sorted(self._suspects, key=lambda suspect: -suspect.finding.detail.rank)

@@ -398,7 +398,12 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
     Each comes with an escaped sentence. Of racing statements, the last write is the most telling.
     """
     sites = find_cause(trace).sites
-    if any(site.statement for site in sites):
+    if trace.violation is not None and trace.violation.detail.sites:
+        sites = [
+            Site(text, [SourceLine(file, line, function)])
+            for file, line, function, text in trace.violation.detail.sites
+        ]
+    elif any(site.statement for site in sites):
         sites = sorted(sites, key=lambda site: site.is_write)[::-1]
     found = []
     for site in sites:

@@ -1,6 +1,9 @@
 """Group violations into findings, and store how often and when each was seen.
 
-Two violations are one finding if their minimized traces break the same invariant of the same
+Races and flaky tests have an identity of their own (`core/identity.py`), under every command and every
+spelling of it. Their finding keeps its newest trace, which fits today's source, unless that is milder.
+
+Two other violations are one finding if their minimized traces break the same invariant of the same
 program with the same types of inputs and faults, and the message types of one are a subset of the
 other's. (Minimization ends in a local minimum, so one bug may leave an extra message in some
 traces.) Which nodes took part, and how long they waited, does not matter.
@@ -15,6 +18,7 @@ import hashlib
 import re
 import sqlite3
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -24,13 +28,16 @@ import msgspec
 from demi.core.atomic_write import remove
 from demi.core.errors import StoreError, TraceError, UsageError
 from demi.core.events import DELAY, INTERRUPT, REST, TIME_PASSES, Kind
-from demi.core.invariant import Severity
+from demi.core.identity import TESTS_PREFIX, Identity, identify
+from demi.core.invariant import Severity, worst_first
 from demi.store.database import SEEDS_MAX, Purpose, Store
 from demi.trace.codec import digest, load, save
 from demi.trace.masking import masker_for
 from demi.trace.model import Trace
 
 _NUMBER = re.compile(r"\d+")
+_UNREDUCED = "unreduced"  # in place of the classes of a trace that was not minimized
+_NO_PROGRAM = '[""]'  # what `_program` returns for a target without a file or a choice of programs
 TRACES = "traces"  # in the folder of the database
 GONE, STILL, UNCLEAR = "gone", "still there", "cannot be said"
 STATES = ("open", "known", "gone")
@@ -142,33 +149,83 @@ def _program(campaign: sqlite3.Row, choosing: Sequence[str]) -> str:
     return msgspec.json.encode(chosen).decode()
 
 
+def _stored_trace(store: Store, row: sqlite3.Row) -> Trace | None:
+    """Return the trace of a finding's row, or None if it is lost or damaged."""
+    with suppress(TraceError):
+        return load(_trace_file(store, row["trace"]))
+    return None
+
+
 def _matching_row(
     store: Store,
     change: sqlite3.Connection,
-    minimized: Trace,
+    trace: Trace,
     key: tuple[str, str, str],
     program: str,
     choosing: Sequence[str],
 ) -> sqlite3.Row | None:
-    """Return the row of the finding that a minimized trace belongs to, or None if it is new.
+    """Return the row of the finding that the violation of a target belongs to, or None if it is new.
 
     Earlier releases computed `classes` differently, so they are recomputed from the stored trace.
     The first release stored no program, which is then taken from the finding's first search.
     """
-    query = "SELECT id, same_as, classes, trace FROM findings WHERE target = ? AND fingerprint = ?"
+    query = "SELECT * FROM findings WHERE target = ? AND fingerprint = ?"
     alike: sqlite3.Row | None = None
     for row in change.execute(query, key[:2]).fetchall():
         classes, _, ran = str(row["classes"]).partition(" ")
-        file = _trace_file(store, row["trace"])
         if ran != program and (ran or _first_program(change, row["id"], choosing) != program):
             continue
-        known = None if classes == key[2] or not file.is_file() else load(file)
+        known = None if classes == key[2] else _stored_trace(store, row)
         if classes == key[2] or (known is not None and event_classes(known) == key[2]):
             found: sqlite3.Row = row
             return found
-        if alike is None and known is not None and _is_same_bug(known, minimized):
+        # The events of a run that was not minimized say nothing about its bug.
+        is_vague = _UNREDUCED in (classes, key[2])
+        if alike is None and (is_vague or (known is not None and _is_same_bug(known, trace))):
             alike = row
     return alike
+
+
+def _identity_class(identity: Identity) -> str:
+    """Return a digest of the identity of a race or a flaky test, whatever its severity."""
+    behaviour = identity.behaviour
+    data = behaviour._replace(tables=()) if behaviour else identity.fingerprint
+    return hashlib.blake2b(ascii(data).encode(), digest_size=8).hexdigest()
+
+
+def _identical_row(
+    store: Store, change: sqlite3.Connection, trace: Trace, program: str, is_reduced: bool
+) -> sqlite3.Row | None:
+    """Return the row of the finding that a race or a flaky test is, or None if it is new."""
+    assert trace.violation is not None
+    identity = identify(trace.violation)
+    classes = _identity_class(identity)
+    target = trace.header.target
+    rows: list[sqlite3.Row] = change.execute(
+        "SELECT * FROM findings WHERE fingerprint = ? OR instr(classes, ?) = 1 ORDER BY id",
+        (identity.fingerprint, classes),
+    ).fetchall()
+    own_rows = [row for row in rows if row["target"] == target]
+    for row in own_rows:
+        if row["classes"] == f"{classes} {program}":
+            return row
+    for row in rows:
+        ran = str(row["classes"]).partition(" ")[2]
+        known = _stored_trace(store, row)
+        if known is None or known.violation is None:
+            continue
+        if row in own_rows and ran not in ("", program) and not target.startswith(TESTS_PREFIX):
+            continue
+        stored = identify(known.violation)
+        # The row will get the other target with this trace, so the trace must be as good as its own.
+        is_as_good = (
+            is_reduced and worst_first(trace.violation)[0] <= worst_first(known.violation)[0]
+        )
+        if row not in own_rows and not (is_as_good and identity.has_line_of(stored)):
+            continue
+        if stored.behaviour is None or stored.covers(identity) or identity.covers(stored):
+            return row
+    return None
 
 
 def _first_program(change: sqlite3.Connection, number: int, choosing: Sequence[str]) -> str | None:
@@ -188,42 +245,66 @@ def record(
     seed: int | None,
     timestamp: int,
     choosing: Sequence[str] = (),
+    *,
+    is_reduced: bool = True,
 ) -> tuple[Finding, Finding | None]:
     """Add a sighting, and return its finding together with its earlier state, or None if it is new.
 
     seed: the seed that repeats the run, or None if none does.
     timestamp: the time, in seconds since 1970.
     choosing: the names of the settings that select which program runs.
+    is_reduced: False if the minimizer has not finished with the trace.
     """
     violation = minimized.violation
-    assert violation is not None  # it is the result of a minimization
-    key = minimized.header.target, violation.fingerprint, event_classes(minimized)
+    assert violation is not None  # only violations are stored
+    target = minimized.header.target
+    has_identity = violation.detail.behaviour is not None or target.startswith(TESTS_PREFIX)
+    if has_identity:
+        classes = _identity_class(identify(violation))
+    else:
+        classes = event_classes(minimized) if is_reduced else _UNREDUCED
+    key = target, violation.fingerprint, classes
     name = digest(minimized)
     (search_row,) = store.rows("SELECT spec, config FROM campaigns WHERE id = ?", campaign)
-    program = _program(search_row, choosing)
+    # The name of a test command may well end in `.py`, but it is not the file of a target.
+    program = _NO_PROGRAM if target.startswith(TESTS_PREFIX) else _program(search_row, choosing)
     with store.change() as change:
-        row = _matching_row(store, change, minimized, key, program, choosing)
+        if has_identity:
+            row = _identical_row(store, change, minimized, program, is_reduced)
+        else:
+            row = _matching_row(store, change, minimized, key, program, choosing)
         text = masker_for(minimized.header, minimized.entries).text(violation.detail.text)
         text = text.encode("utf-8", "replace").decode()
+        values = (*key[:2], f"{classes} {program}", name, text, len(minimized))
         if row is None:
             save(minimized, _trace_file(store, name))
             row_id = change.execute(
                 "INSERT INTO findings (target, fingerprint, classes, trace, text, events)"
                 " VALUES (?, ?, ?, ?, ?, ?)",
-                (*key[:2], f"{key[2]} {program}", name, text, len(minimized)),
+                values,
             ).lastrowid
             before = None
         else:
             row_id = row["id"]
             before = finding(store, row["same_as"] or row_id)
-            # The stored trace is replaced if it is outdated or understates the finding.
+            order = list(Severity).index(violation.severity) - list(Severity).index(before.severity)
+            was_unreduced = str(row["classes"]).startswith(_UNREDUCED)
+            is_better = is_reduced and order <= 0 and (has_identity or was_unreduced)
             is_worse = violation.severity.fails() and not before.severity.fails()
-            if before.verdict == GONE or is_worse or not before.trace.is_file():
+            is_outdated = before.verdict == GONE or not before.trace.is_file()
+            if is_better or is_worse or is_outdated:
                 save(minimized, _trace_file(store, name))
                 change.execute(
                     "UPDATE findings SET trace = ?, text = ?, events = ? WHERE id = ?",
-                    (name, text, len(minimized), before.id),
+                    (*values[3:], before.id),
                 )
+                if is_better:
+                    # A merged finding may have this key already, and then keeps its old one.
+                    change.execute(
+                        "UPDATE OR IGNORE findings SET target = ?, fingerprint = ?, classes = ?"
+                        " WHERE id = ?",
+                        (*values[:3], before.id),
+                    )
                 _delete_unused(change, before.trace)
         change.execute(
             "INSERT INTO sightings (finding, campaign, seed, at) VALUES (?, ?, ?, ?)",
@@ -405,6 +486,7 @@ def failing_runs(store: Store, purpose: Purpose) -> list[Path]:
         " JOIN campaigns ON campaigns.id = campaign JOIN findings AS own ON own.id = finding"
         " JOIN findings AS whole ON whole.id = COALESCE(own.same_as, own.id)"
         " WHERE campaigns.target = ? AND config = ? AND NOT whole.known"
+        " AND whole.target = campaigns.target"
         " GROUP BY whole.id ORDER BY latest DESC LIMIT ?",
         *purpose.key[1:3],
         SEEDS_MAX,
@@ -431,6 +513,17 @@ def sightings(store: Store, found: Finding, most: int) -> list[SightingEntry]:
         most,
     )
     return [SightingEntry(*row) for row in rows]
+
+
+def discovery_runs(store: Store, found: Finding) -> int:
+    """Return the most runs that a search has needed to see a finding, or 0 if its seeds do not tell."""
+    ids = ", ".join(map(str, (found.id, *found.members)))
+    ((runs,),) = store.rows(
+        "SELECT MAX(sightings.seed - campaigns.seed + 1) FROM sightings"
+        f" JOIN campaigns ON campaigns.id = campaign WHERE finding IN ({ids})"
+        " AND sightings.seed - campaigns.seed BETWEEN 0 AND campaigns.runs"
+    )
+    return int(runs or 0)
 
 
 class FindingNote(NamedTuple):

@@ -83,6 +83,14 @@ class RunHeader:
         return tuple(map(str, found)) if isinstance(found, list) else None
 
     @property
+    def discovery(self) -> tuple[int, int] | None:
+        """The seed of the search that has found this run of a test, and the runs that it took."""
+        match self.extra.get(DISCOVERY):
+            case {"seed": int(seed), "runs": int(runs)} if seed >= 0 and runs > 0:
+                return seed, runs
+        return None
+
+    @property
     def weights(self) -> dict[str, float]:
         """The relative probability that each kind of event had in this run."""
         found = self.extra.get(WEIGHTS)
@@ -108,6 +116,8 @@ class RunHeader:
         return SharedStart._make(numbers) if is_valid else None
 
 
+DISCOVERY = "discovery"
+"""The header key of `RunHeader.discovery`."""
 JUDGED = "invariants"
 """The header key that lists the invariants that were checked, unless all were."""
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from demi.core.toml_files import find_pyproject
 from demi.racing.accepted import KEY, AcceptedList, read_entry
-from demi.webapp.project_file import find_pyproject
 
 
 def load_accepted(folder: Path) -> AcceptedList:

@@ -24,7 +24,7 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import pace
 from demi.core.target import LATE, Profile
 from demi.core.world import Reply
-from demi.engine.hunt import classify_result
+from demi.engine.hunt import decide_result
 from demi.engine.status import ProgressStats
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.plan import FuzzPlan
@@ -52,7 +52,7 @@ def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
         texts = [
             search_title("toy", plan, 2, "", uses_seed),
             describe_search("toy", 7 if uses_seed else None, stats),
-            verdict_lines(plan, result, None, uses_seed)[0].text,
+            verdict_lines(plan, result, uses_seed)[0].text,
         ]
         assert ["seed" in text for text in texts] == [uses_seed] * 3
 
@@ -104,7 +104,7 @@ def test_nothing_ran(demi: Demi, words: tuple[str, ...]) -> None:
 def test_a_time_that_is_up_within_the_first_run_is_no_budget_for_none() -> None:
     plan = FuzzPlan(Profile(), "random")
     result = replace(NOTHING, timed_out=True)
-    verdict = classify_result(result, is_inconclusive=False)
+    verdict = decide_result(result).verdict
     assert (verdict, verdict.exit_code) == ("nothing ran", ExitCode.NOTHING)
     assert verdict_lines(plan, result) != verdict_lines(plan, NOTHING)
 
@@ -133,9 +133,9 @@ def test_an_operation_that_was_always_refused(
     seen = Exercise(1, replies=replies | ({Reply("close", True): well} if well else {}))
     result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
     assert result.activity == seen
-    lines = verdict_lines(FuzzPlan(Profile(), "random"), result, seen.inconclusive)
+    lines = verdict_lines(FuzzPlan(Profile(), "random"), result)
     asked = [line.text for line in lines if line.head == "untested"]
-    assert classify_result(result, seen.inconclusive is not None).exit_code == code
+    assert decide_result(result).exit_code == code
     assert asked == ([] if well else [f"close never succeeded: {refused} x refused: no"])
 
 

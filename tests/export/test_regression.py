@@ -54,8 +54,8 @@ def test_the_emitted_file_fails_before_the_fix_and_passes_after(tmp_path: Path) 
     file.write_text(source, "utf-8")
     before = pytest_of(file)
     assert before.returncode == 1, before.stdout
-    assert "these events still show ElectionSafety" in before.stdout
-    fixed = source.replace("'variant': 'raft-45'", "'variant': 'fixed'", 1)
+    assert "still there: its minimized run fails" in before.stdout
+    fixed = source.replace('"variant":"raft-45"', '"variant":"fixed"', 1)
     assert fixed != source
     file.write_text(fixed, "utf-8")
     after = pytest_of(file)

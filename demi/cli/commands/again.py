@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import CancelledError, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -19,13 +19,14 @@ from demi.console.messages import command, notice, summary
 from demi.console.progress import LIVE_SECONDS
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
-from demi.core.errors import ExitCode, StoreError
+from demi.core.errors import StoreError
 from demi.core.invariant import Severity
-from demi.engine.hunt_store import current_commit, timestamp
+from demi.engine.ledger import Ledger, current_commit, timestamp
 from demi.engine.prepare import worker_count
 from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding, without_known_races
 from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
 from demi.engine.settings import parse
+from demi.engine.verdict import completed_runs, decide
 from demi.store import findings as table
 from demi.store.findings import GONE, STILL, UNCLEAR, Finding
 
@@ -46,7 +47,7 @@ def again(
 
     Each finding's minimized trace is replayed first. If it no longer fails, that is reported at once,
     and other orders of the same inputs are tried. The exit code is 1 if a finding still occurs that is
-    not marked as known, and otherwise 5 if any finding could not be checked.
+    neither marked as known nor in the baseline, and otherwise 5 if any finding could not be checked.
 
     \b
     Examples:
@@ -56,7 +57,7 @@ def again(
     session: CommandSession = context.obj
     seconds = parse("max_time", max_time, "--max-time")
     settings = session.settings("", {"strict": strict, "workers": workers})
-    is_strict = settings.strict
+    ledger = Ledger(session.project, settings)
     commit = current_commit()
     results: list[tuple[Finding, Reproduction]] = []
     store_error: StoreError | None = None
@@ -64,7 +65,8 @@ def again(
         root = store.folder.parent.resolve()
         chosen = [table.finding(store, number) for number in numbers or ()]
         chosen = chosen or [*table.findings(store)]
-        for finding, checked in _check_all(session, chosen, root, seconds, worker_count(settings)):
+        checks = [_Check(one, root, seconds, table.discovery_runs(store, one)) for one in chosen]
+        for finding, checked in _check_all(session, checks, worker_count(settings)):
             others = (
                 [other for other in table.findings(store, finding.target) if other.id != finding.id]
                 if checked.other
@@ -78,16 +80,24 @@ def again(
             except StoreError as error:
                 store_error = error
             results.append((finding, result))
-            session.writer.emit(_result_message(finding, result))
+            is_known = ledger.is_known(result.identity_of(finding))
+            session.writer.emit(_result_message(finding, result, is_known))
     if store_error is not None:
         session.writer.emit(notice("note", f"these results are not stored: {store_error}", "warn"))
     counts = Counter(result.verdict for _, result in results)
     failing = [
         finding
         for finding, result in results
-        if result.verdict == STILL and result.severity.fails(is_strict) and not finding.known
+        if result.verdict == STILL
+        and not finding.known
+        and ledger.fails(result.identity_of(finding))
     ]
-    code = ExitCode.VIOLATION if failing else ExitCode.NOTHING if counts[UNCLEAR] else ExitCode.OK
+    unclear = {
+        f"finding {finding.id}": result.reason
+        for finding, result in results
+        if result.verdict == UNCLEAR
+    }
+    code = decide(failing, completed_runs(len(results), unclear)).exit_code
     commands = (
         [f"demi findings show {failing[0].id}"] if failing else ["demi findings"] * bool(results)
     )
@@ -107,12 +117,21 @@ def again(
     return int(code)
 
 
+class _Check(NamedTuple):
+    """A finding with the arguments of `recheck_finding`."""
+
+    finding: Finding
+    root: Path
+    seconds: float
+    discovery: int
+
+
 def _check_all(
-    session: CommandSession, findings: Sequence[Finding], root: Path, seconds: float, workers: int
+    session: CommandSession, checks: Sequence[_Check], workers: int
 ) -> Iterator[tuple[Finding, Reproduction]]:
-    """Check up to `workers` findings at a time, and yield the results in the order of `findings`."""
-    if min(workers, len(findings)) <= 1:
-        yield from ((finding, _check(session, finding, root, seconds)) for finding in findings)
+    """Check up to `workers` findings at a time, and yield the results in the order of `checks`."""
+    if min(workers, len(checks)) <= 1:
+        yield from ((check.finding, _check(session, check)) for check in checks)
         return
     stopped = threading.Event()
 
@@ -124,10 +143,9 @@ def _check_all(
     pool = ThreadPoolExecutor(workers)
     try:
         futures = [
-            pool.submit(_recheck, finding, root, seconds, lambda result: None, stop_if_asked)
-            for finding in findings
+            pool.submit(_recheck, check, lambda result: None, stop_if_asked) for check in checks
         ]
-        for finding, future in zip(findings, futures, strict=True):
+        for (finding, *_), future in zip(checks, futures, strict=True):
             with session.progress() as progress:
                 while not wait([future], LIVE_SECONDS).done:
                     progress.update(f"again  finding {finding.id}  {progress.elapsed:.0f} s")
@@ -138,13 +156,12 @@ def _check_all(
 
 
 def _recheck(
-    finding: Finding,
-    root: Path,
-    seconds: float,
+    check: _Check,
     on_replay: Callable[[Reproduction], None],
     on_tick: Callable[[], None],
 ) -> Reproduction:
     """Check one finding in a new process; see `recheck_finding` for the arguments."""
+    finding, root, seconds, discovery = check
     if not finding.trace.is_file():
         return Reproduction(UNCLEAR, TRACE_LOST)
     return recheck_finding(
@@ -154,13 +171,16 @@ def _recheck(
         root,
         os.environ,
         seconds=seconds,
+        discovery=discovery,
         on_replay=on_replay,
         on_tick=on_tick,
     )
 
 
-def _check(session: CommandSession, finding: Finding, root: Path, seconds: float) -> Reproduction:
+def _check(session: CommandSession, check: _Check) -> Reproduction:
     """Check one finding with a progress line, and report its first replay as soon as that passes."""
+    finding = check.finding
+    seconds = check.seconds
     with ExitStack() as display:
         progress = display.enter_context(session.progress())
         activity, limit = "replaying", ""
@@ -175,9 +195,7 @@ def _check(session: CommandSession, finding: Finding, root: Path, seconds: float
             activity, limit = "trying other orders", f" of {seconds:g}" if seconds else ""
 
         return _recheck(
-            finding,
-            root,
-            seconds,
+            check,
             on_replay,
             lambda: progress.update(
                 f"again  finding {finding.id}  {activity}  {progress.elapsed:.0f}{limit} s"
@@ -185,19 +203,22 @@ def _check(session: CommandSession, finding: Finding, root: Path, seconds: float
         )
 
 
-def _result_message(finding: Finding, result: Reproduction) -> Message:
+def _result_message(finding: Finding, result: Reproduction, is_in_baseline: bool) -> Message:
     """Build the message that reports whether a finding still occurs."""
     word = outcome_word(result.verdict)
     style = {"gone": "good", "still": "bad", "unclear": "warn"}[word]
     text = f"finding {finding.id}, {finding.fingerprint} in {finding.target}: {result.reason}"
     if result.severity is not Severity.FAILURE:
         text, style = f"{text} (severity: {result.severity.value})", "warn"
+    if is_in_baseline:
+        text += "; it is in the baseline"
+        style = "warn" if result.verdict == STILL else style
     data = {
         "id": finding.id,
         "verdict": word,
         "outcome": word,
         "reason": result.reason,
-        "known": finding.known,
+        "known": finding.known or is_in_baseline,
         "settings": result.recorded,
         "severity": result.severity.value,
     }

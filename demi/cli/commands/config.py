@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from typing import Annotated, Any
 
 import typer
@@ -12,9 +11,10 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
 from demi.core.errors import ExitCode
 from demi.engine.loader import target_names
-from demi.engine.settings import AUTO, DEFAULTS, ENV, RANDOM
+from demi.engine.settings import AUTO, ENV, KEYS, RANDOM, UNLIMITED
 
 _SPECIAL_VALUES = {
+    ("runs", UNLIMITED): "unlimited",
     ("seed", RANDOM): "random",
     ("workers", AUTO): "auto",
     ("strategy", ""): "the target's",
@@ -47,11 +47,12 @@ def config(
     """
     session: CommandSession = context.obj
     configuration = session.configuration
-    origin = dict.fromkeys(asdict(DEFAULTS), "default")
+    origin = dict.fromkeys(KEYS, "default")
     for where, values in configuration.layers(target, {}, session.profile):
         named = {key: f"{ENV}{key.upper()}" if where == "environment" else where for key in values}
         origin.update(named)
-    settings = asdict(session.settings(target, {}))
+    chosen = session.settings(target, {})
+    settings = {key: getattr(chosen, key) for key in KEYS}
     cells = [(key, _format_value(key, value), origin[key]) for key, value in settings.items()]
     for (key, _, where), text in zip(cells, columns(cells), strict=True):
         data = {"key": key, "value": settings[key], "origin": where}

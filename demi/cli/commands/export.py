@@ -16,8 +16,12 @@ from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.core.identity import TESTS_PREFIX, Identity, identify, is_covered
+from demi.core.quoting import visible_lines
+from demi.store.baseline import Baseline
 
 if TYPE_CHECKING:
+    from demi.export.steps import Source
     from demi.render.differences import Pair
     from demi.trace.model import Trace
 
@@ -55,6 +59,8 @@ def export(
 ) -> int:
     """Write a trace in the format of another tool. The target is not run.
 
+    junit and sarif also take a directory of traces.
+
     \b
     shiviz   a log for ShiViz; its first two lines are the expressions to enter
     mermaid  a sequence diagram for Markdown and wikis (at most 150 events)
@@ -72,19 +78,29 @@ def export(
       demi export traces/raft/raft-45.min.jsonl --to html -o bug.html
       demi export traces/raft/raft-45.min.jsonl --to dot | dot -Tsvg -o bug.svg
     """
-    from demi.export.registry import find_format
+    from demi.export.registry import JOINING, find_format
     from demi.export.steps import Source, original_of
     from demi.trace.codec import load
 
     session: CommandSession = context.obj
     form = find_format(to)
     trace = session.resolve(trace)
-    run = session.read(trace)
-    beside = original or original_of(trace, run.header.parent)
-    first = load(beside) if beside else None
-    if original and first is not None:
-        check_parent(run, first, original)
-    text = form.write(Source(run, trace.name, first, os.path.relpath(trace)))
+    if trace.is_dir():
+        if to not in JOINING:
+            raise UsageError(
+                f"the format {to} holds one trace, but this is a directory",
+                where=str(trace),
+                remedy=f"name one of its files, or export it as {' or '.join(JOINING)}",
+            )
+        text = visible_lines(JOINING[to](*_read_findings(session, _traces_in(trace, True))))
+    else:
+        run = session.read(trace)
+        beside = original or original_of(trace, run.header.parent)
+        first = load(beside) if beside else None
+        if original and first is not None:
+            check_parent(run, first, original)
+        is_known = _is_known(Baseline.load(Path.cwd()), run)
+        text = form.write(Source(run, trace.name, first, os.path.relpath(trace), is_known))
     if out == "-":
         print_document(session, "export", to, text)
     else:
@@ -141,7 +157,8 @@ def report(
     """Write a Markdown report for a ticket: the violation, its steps, and how to reproduce it.
 
     It lists the last 200 steps and draws 40. The target is not run; --target is only written
-    into the commands of the report.
+    into the commands of the report. A race or flaky test that several directories hold, as those of
+    the shards of a search may, is reported once.
 
     \b
     Examples:
@@ -151,13 +168,12 @@ def report(
     """
     from demi.export.report import report as written
     from demi.export.report import summary
-    from demi.export.steps import Source
 
     session: CommandSession = context.obj
     paths = [session.resolve(path) for path in traces or ()] or [session.resolve(None)]
     files = [file for path in paths for file in _traces_in(path, brief)]
     target = session.stored_target(target) if len(files) == 1 else target
-    sources = [Source(session.read(path), str(path)) for path in files]
+    sources = _read_findings(session, files)
     text = summary(sources, target) if brief else written(sources, target)
     if out == "-":
         print_document(session, "report", "md", text)
@@ -166,6 +182,33 @@ def report(
         line = Line("saved", out, wrap=False)
         session.writer.emit(Message("report", {"format": "md", "saved": out}, (line,)))
     return int(ExitCode.OK)
+
+
+def _is_known(baseline: Baseline, trace: Trace) -> bool:
+    """Return whether a baseline lists the violation of a trace."""
+    return trace.violation is not None and baseline.covers(identify(trace.violation))
+
+
+def _read_findings(session: CommandSession, files: Sequence[Path]) -> list[Source]:
+    """Read traces, and keep one of each race and flaky test."""
+    from demi.export.steps import Source
+
+    baseline = Baseline.load(Path.cwd())
+    seen: list[Identity] = []
+    sources = []
+    for path in files:
+        trace = session.read(path)
+        violation = trace.violation
+        # The fingerprint of a target's invariant may stand for several bugs.
+        if violation and (
+            violation.detail.behaviour or trace.header.target.startswith(TESTS_PREFIX)
+        ):
+            if is_covered(identify(violation), seen):
+                continue
+            seen.append(identify(violation))
+        is_known = _is_known(baseline, trace)
+        sources.append(Source(trace, str(path), path=os.path.relpath(path), is_known=is_known))
+    return sources
 
 
 def _traces_in(path: Path, may_lack: bool) -> list[Path]:

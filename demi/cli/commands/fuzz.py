@@ -32,8 +32,13 @@ def fuzz(
     context: typer.Context,
     target: TargetName,
     runs: Annotated[
-        int | None,
-        typer.Option("--runs", "-n", help=f"Stop after this many runs [{DEFAULTS.runs}]."),
+        str | None,
+        typer.Option(
+            "--runs",
+            "-n",
+            metavar="N",
+            help=f"Stop after this many runs, or unlimited [{DEFAULTS.runs}].",
+        ),
     ] = None,
     max_time: Annotated[
         str | None,
@@ -101,7 +106,7 @@ def fuzz(
       demi fuzz app.main:app
       demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
       demi fuzz 'node server.js' --with postgres --api openapi.json
-      demi fuzz my_target.py -n 100000 --max-time 10m --strategy pct
+      demi fuzz my_target.py -n unlimited --max-time 10m --strategy pct
       demi fuzz raft --bug 45 --seed 1
 
     A target's settings, which `demi targets TARGET` lists, can follow it as options.

@@ -13,15 +13,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli.options import Strict
+from demi.cli.options import BaselineOption, ShardOption, Strict
 from demi.console.messages import notice, summary
 from demi.console.session import CommandSession
-from demi.console.writer import JsonWriter, Line
+from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
+from demi.core.shards import Shard
 from demi.engine.python_runners import make_runnable, with_races
+from demi.engine.verdict import decide
 from demi.interpose.python.sandbox import allowed
+from demi.store.baseline import Baseline
 
 if TYPE_CHECKING:
+    from demi.engine.races import RaceResult
     from demi.webapp.wire.options import CommandOptions
 
 PYTEST_USAGE_ERROR = 4
@@ -54,13 +58,15 @@ def races(
             show_default=False,
         ),
     ] = None,
+    max_time: Annotated[
+        str | None,
+        _option(metavar="TIME", help="Race no further request after 30s, 2m or 1h [no limit]."),
+    ] = None,
+    shard: ShardOption = "",
     exhaustive: Annotated[
         bool, typer.Option("--exhaustive", help="Try every order of conflicting statements.")
     ] = False,
-    baseline: Annotated[
-        bool,
-        typer.Option("--baseline", help="Accept today's findings, so that only new ones fail."),
-    ] = False,
+    baseline: BaselineOption = False,
     since: Annotated[
         str,
         _option(
@@ -148,7 +154,13 @@ def races(
         "since": since,
         "without": without,
         "skip": skip,
+        "max-time": max_time,
+        "shard": shard,
     }
+    chosen_settings = {"out": out, "strict": strict, "max_time": max_time}
+    session.settings("", chosen_settings)  # A mistake in them is reported before any test runs.
+    Shard.parse(shard)
+    Baseline.load(Path.cwd())
     # Only behind the proxies can a repeated request reach a real service, so these two ask for them.
     guards_real_calls = skip and "socket" in allowed()
     if not (proxies or with_ or env or copy or server or start or port or guards_real_calls):
@@ -157,21 +169,14 @@ def races(
             for name, value in [*given.items(), *(("host", name) for name in host or ())]
             if value
         ]
-        only_pytest = [
-            f"--demi-{name}={value}"
-            for name, value in (("save", out), ("profile", session.profile))
-            if value
-        ]
-        if words := with_races(
-            command or (), options + ["--demi-strict"] * bool(strict), only_pytest
-        ):
-            if only_pytest and "--demi-races" not in words:
-                remedy = "set `out` under [tool.demi] in pyproject.toml"
-                raise UsageError("Django's runner takes neither --out nor --profile", remedy=remedy)
+        for name, value in (("save", out), ("profile", session.profile)):
+            options += [f"--demi-{name}={value}"] if value else []
+        options += ["--demi-strict"] if strict else []
+        if words := with_races(command or (), options):
             words, text = make_runnable(words)
             if text:
                 session.writer.emit(notice("note", text, "warn"))
-            return _run_python(session, words)
+            return _run_python(session, words, chosen_settings)
     if since:
         raise UsageError(
             "--since works only for pytest and Django's runner",
@@ -192,7 +197,7 @@ def races(
         "socket" in allowed(),
         os.getcwd(),
     )
-    return _run_behind_proxies(session, chosen, given, {"out": out, "strict": strict})
+    return _run_behind_proxies(session, chosen, given, chosen_settings)
 
 
 def _output_of(session: CommandSession) -> int | None:
@@ -200,28 +205,63 @@ def _output_of(session: CommandSession) -> int | None:
     return sys.stderr.fileno() if isinstance(session.writer, JsonWriter) else None
 
 
-def _run_python(session: CommandSession, words: Sequence[str]) -> int:
-    """Run a test runner that races by itself, and return its exit code."""
-    if not isinstance(session.writer, JsonWriter):
-        return _wait_for_runner(session, words)
-    from demi.console.command_races import emit_races, summary_data
-    from demi.engine.races import receiving_races
+def _run_python(session: CommandSession, words: Sequence[str], given: Mapping[str, object]) -> int:
+    """Run a test runner that races by itself, and report what it hands over."""
+    from demi.confinement.scratch import ScratchFolder
+    from demi.engine.project import Project
+    from demi.engine.races import conclude_races
+    from demi.webapp.scenes import handover
 
-    with receiving_races() as received:
-        code, handover = ExitCode(_wait_for_runner(session, words)), received()
-    emit_races(session, handover)
-    verdict = _VERDICTS.get(code, "error")
-    if code == ExitCode.VIOLATION and not (handover and handover.races):
-        verdict = "failed"
-    data = summary_data(handover.report) if handover else {}
-    session.writer.emit(summary(verdict, code, (), (), **data))
-    return int(code)
+    with ScratchFolder("demi-reports-") as folder:
+        code = _wait_for_runner(session, words, {**os.environ, handover.VARIABLE: str(folder)})
+        runner = handover.receive(folder)
+    if (
+        runner is None
+    ):  # It has ended early, or it runs in a container and has printed its own report.
+        session.writer.emit(summary(_VERDICTS.get(code, "error"), code))
+        return int(code)
+    project = Project(runner.profile)
+    of_runner = {"out": runner.out, "strict": runner.strict}
+    given = {**given, **{key: value for key, value in of_runner.items() if value is not None}}
+    result = conclude_races(
+        project,
+        project.settings("", given),
+        runner.report,
+        writes_baseline=runner.writes_baseline,
+        is_interrupted=code is ExitCode.INTERRUPTED,
+        has_errors=code is ExitCode.USAGE,
+        tests_fail=code is ExitCode.VIOLATION,
+    )
+    return _report(session, result, session.verbose or runner.is_verbose)
 
 
-def _wait_for_runner(session: CommandSession, words: Sequence[str]) -> int:
+def _report(
+    session: CommandSession,
+    result: RaceResult,
+    is_verbose: bool,
+    closing: Sequence[Line] = (),
+    **data: object,
+) -> int:
+    """Print the races and the summary, and return the exit code. `closing` and `data` go into the latter."""
+    from demi.console.races import race_data, report_lines, summary_message
+
+    for kept in result.races:
+        session.writer.emit(race_data(kept))
+    texts = ["", "demi: races", *report_lines(result, is_verbose)]
+    lines = tuple(Line("", text, room=0, wrap=False) for text in texts)
+    session.writer.emit(Message("report", {}, lines))
+    for text in result.warnings:
+        session.writer.emit(replace(notice("warning", text), lines=()))
+    session.writer.emit(summary_message(result, closing, **data))
+    return int(result.decision.exit_code)
+
+
+def _wait_for_runner(
+    session: CommandSession, words: Sequence[str], environment: Mapping[str, str]
+) -> ExitCode:
     """Run a test runner to its end, and return demi's exit code for that."""
     try:
-        process = subprocess.Popen(words, stdout=_output_of(session))
+        process = subprocess.Popen(words, stdout=_output_of(session), env=environment)
     except OSError as error:
         remedy = "activate the environment of your tests, or name the program by its path"
         raise UsageError(f"cannot run {words[0]}: {error.strerror}", remedy=remedy) from None
@@ -235,13 +275,13 @@ def _wait_for_runner(session: CommandSession, words: Sequence[str]) -> int:
             if not (sys.stdin and sys.stdin.isatty()):
                 process.send_signal(signal.SIGINT)
             process.wait()
-        return int(ExitCode.INTERRUPTED)
+        return ExitCode.INTERRUPTED
     if code == PYTEST_USAGE_ERROR and "--demi-races" in words:
         raise UsageError(
             "pytest has refused its arguments",
             remedy="if it does not know --demi-races, install demi into the environment of your tests",
         )
-    return code if code in _VERDICTS else int(ExitCode.USAGE)
+    return ExitCode(code) if code in _VERDICTS else ExitCode.USAGE
 
 
 def _run_behind_proxies(
@@ -251,16 +291,18 @@ def _run_behind_proxies(
     settings: Mapping[str, object],
 ) -> int:
     """Race the requests of any command, and report them."""
-    from demi.console.command_races import report_command
     from demi.console.progress import ProgressLine
+    from demi.engine.races import conclude_races, exercise_of
     from demi.webapp.scenes.messages import RaceOptions
     from demi.webapp.wire.search import CommandSearch
 
-    session.settings("", settings)  # A mistake in them is reported before any test runs.
-    arguments = {f"demi_races_{name}": given[name] for name in ("runs", "exhaustive")}
+    chosen = session.settings("", settings)
+    arguments = {f"demi_races_{name}": given[name] for name in ("runs", "exhaustive", "shard")}
     race_options = RaceOptions.from_arguments(
         options.folder, arguments | {"demi_races_host": [*options.hosts]}
     )
+    race_options.max_time = chosen.max_time
+    race_options.prefix = "--"
     # The command prints too, so the line is not redrawn in place.
     progress = ProgressLine(session.quiet, session.color)
 
@@ -276,7 +318,8 @@ def _run_behind_proxies(
                 f"demi: racing {operation}; {len(search.report.raced)} operations are done"
             )
 
-    search, is_interrupted = CommandSearch(options, race_options, notify, on_tick), False
+    search = CommandSearch(options, race_options, notify, on_tick)
+    is_interrupted = False
     try:
         search.run(_output_of(session))
     except KeyboardInterrupt:
@@ -288,4 +331,28 @@ def _run_behind_proxies(
             search.report.notes.append(
                 f"the command was not stored, so its races cannot be replayed: {error}"
             )
-    return report_command(session, search.report, settings, given["baseline"], is_interrupted)
+    report = search.report
+    # A command that fails before anything is raced has usually not found demi's database.
+    tests_fail = bool(report.exit_code) and exercise_of(report).inconclusive is None
+    result = conclude_races(
+        session.project,
+        chosen,
+        report,
+        writes_baseline=given["baseline"],
+        is_interrupted=is_interrupted,
+        tests_fail=tests_fail,
+    )
+    if (
+        is_interrupted and result.ledger.failures
+    ):  # Ctrl-C is the usual way to stop after a race here.
+        result = replace(result, decision=decide(result.ledger.failures, result.exercise))
+    for text in report.notes:
+        session.writer.emit(notice("note", text, "warn"))
+    closing = []
+    if report.exit_code:
+        text = f"the command has failed with exit code {report.exit_code}"
+        closing.append(Line("tests", text, "bad"))
+    elif report.exit_code == 0 and report.passes > 1:
+        text = "they pass; the failures above came from repeating their requests"
+        closing.append(Line("tests", text))
+    return _report(session, result, session.verbose, closing, command_exit=report.exit_code)

@@ -25,6 +25,7 @@ from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import matches_expected
 from demi.engine.project import changed_settings, setting_options
 from demi.engine.settings import parse
+from demi.engine.verdict import completed_runs, decide
 from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
 
 if TYPE_CHECKING:
@@ -406,6 +407,7 @@ def _recheck(
         text += f"; the limit is {count(RECHECK_MAX_STEPS)} events" * result.hit_step_limit
         text += "; the time ran out" * timed_out
     data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
+    data["hit_step_limit"] = result.hit_step_limit
     job.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
@@ -425,8 +427,8 @@ def _conclude(
     commands = [command("view", *job.session.trace_arguments(job.loaded, job.trace))]
     diverged = code is ExitCode.DIVERGED
     fails = seen is not None and seen.severity.fails(strict)
-    if code is ExitCode.VIOLATION and not fails:
-        code = ExitCode.OK
+    if not diverged:
+        code = decide([seen] if fails else [], completed_runs(1)).exit_code
     lines = []
     if expect:
         met = seen is not None and not diverged and matches_expected(expect, seen.fingerprint)

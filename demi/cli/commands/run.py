@@ -25,9 +25,9 @@ from demi.cli.options import (
 )
 from demi.console.session import CommandSession
 from demi.console.writer import WIDTH, Line
-from demi.core.errors import ExitCode
 from demi.engine.prepare import ViolationFilter
 from demi.engine.project import target_options
+from demi.engine.verdict import completed_runs, decide
 
 
 def run(
@@ -101,7 +101,7 @@ def run(
     options = target_options(job.loaded, trace)
     commands = [command(verb, path, *options) for verb in ("view", "replay")]
     fails = trace.violation is not None and trace.violation.severity.fails(job.settings.strict)
-    code = ExitCode.VIOLATION if fails else ExitCode.OK
+    code = decide([trace] if fails else [], completed_runs(1)).exit_code
     found = trace.violation.fingerprint if trace.violation else None
     lines = [] if found else [Line("result", "no violation in this run", "good")]
     if unanswered is not None and not found:

@@ -7,11 +7,13 @@ from typing import Annotated
 
 import typer
 
-from demi.cli.options import Out, Strict
+from demi.cli.options import BaselineOption, Out, ShardOption, Strict
 from demi.console.messages import notice
 from demi.console.progress import report_slow_start
 from demi.console.session import CommandSession
 from demi.core.errors import UsageError, nearest
+from demi.core.shards import Shard
+from demi.engine.budget import describe_unused
 
 
 def test(
@@ -21,9 +23,12 @@ def test(
         typer.Argument(help="The command that runs the tests.", metavar="-- COMMAND"),
     ] = None,
     runs: Annotated[
-        int | None,
+        str | None,
         typer.Option(
-            "--runs", "-n", help="Stop each test after this many runs [about two seconds' worth]."
+            "--runs",
+            "-n",
+            metavar="N",
+            help="Stop each test after this many runs, or unlimited [about two seconds' worth].",
         ),
     ] = None,
     max_time: Annotated[
@@ -65,6 +70,8 @@ def test(
             " does not leave), all or none."
         ),
     ] = "new",
+    baseline: BaselineOption = False,
+    shard: ShardOption = "",
     out: Out = None,
     strict: Strict = None,
 ) -> int:
@@ -85,7 +92,7 @@ def test(
 
     require_support()  # The modules below need Linux.
     from demi.console import flaky as report
-    from demi.engine.test_command import Options, SuiteSearch
+    from demi.engine.flaky import Options, SuiteSearch
     from demi.flaky.search import Leaks, Result
 
     session: CommandSession = context.obj
@@ -96,12 +103,16 @@ def test(
         raise UsageError("--faults needs a server", remedy="add one, as in --with redis")
     given = {"runs": runs, "max_time": max_time, "seed": seed, "workers": workers}
     settings = session.settings("", {**given, "out": out, "strict": strict})
-    options = Options(with_ or (), faults, float(delays), Leaks(leaks), runs is not None)
+    options = Options(
+        with_ or (), faults, float(delays), Leaks(leaks), Shard.parse(shard), baseline
+    )
     results: list[Result] = []
     with SuiteSearch(session.project, words or (), settings, options) as search:
         with report_slow_start(" ".join(search.suite.words), session.quiet):
             tests = search.list_tests()
         session.writer.note(report.started_message(search, tests))
+        if unused := describe_unused(settings, "test"):
+            session.show_notices([unused])
         programs = search.suite.programs
         session.show_notices([one.limit for one in programs if one.limit and not one.remedy])
         with suppress(KeyboardInterrupt), session.progress() as progress:
@@ -120,10 +131,8 @@ def test(
                 for finding in result.findings:
                     if not (group := search.keep(result.test, finding)).others:
                         session.writer.emit(report.finding_message(search, group))
-    if search.store_error:
-        session.writer.emit(
-            notice("note", f"findings are not stored: {search.store_error}", "warn")
-        )
-    message, code = report.summarize(search, results, len(tests))
-    session.writer.emit(message)
-    return int(code)
+        decision = search.conclude(results, len(tests))
+    for warning in search.ledger.warnings:
+        session.writer.emit(notice("note", warning, "warn"))
+    session.writer.emit(report.summarize(search, results, len(tests), decision))
+    return int(decision.exit_code)

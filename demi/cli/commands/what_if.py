@@ -14,6 +14,7 @@ from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.engine.verdict import completed_runs, decide
 
 
 def what_if(
@@ -86,7 +87,7 @@ def what_if(
     )
     missing = f"; {plural(found.absent, 'event')} could not happen" if found.absent else ""
     text = f"{event} in place of step {step}: {ended}{missing}"
-    code = ExitCode.VIOLATION if seen else ExitCode.OK
+    code = decide([seen] if seen else [], completed_runs(1)).exit_code
     session.writer.emit(
         summary(
             "violated" if seen else "not found",

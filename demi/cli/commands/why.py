@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
@@ -12,6 +13,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
+from demi.core.identity import TESTS_PREFIX
 
 if TYPE_CHECKING:
     from demi.debugger.futures import Futures
@@ -32,7 +34,8 @@ def why(
     """Show which step decided the failure, and mark it in the trace.
 
     From each step, demi runs many random continuations without new faults, and measures how often
-    they fail. The step at which that rate jumps is the likely cause.
+    they fail. The step at which that rate jumps is the likely cause. For a race or a flaky test, it names
+    the statements or the held lines to which the search has reduced it.
 
     \b
     Example:
@@ -46,6 +49,8 @@ def why(
     run = session.read(trace)
     if run.violation is None or not len(run):
         raise UsageError("the trace has no violation to explain", where=str(trace))
+    if run.violation.detail.behaviour or run.header.target.startswith(TESTS_PREFIX):
+        return _name_recorded_cause(session, run, trace)
     limit = session.settings("", {"max_time": max_time}).max_time or SECONDS
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject, session.progress() as progress:
@@ -78,6 +83,22 @@ def why(
     session.writer.emit(
         summary("done", ExitCode.OK, (), [command("view", *session.trace_arguments(loaded, run))])
     )
+    return ExitCode.OK
+
+
+def _name_recorded_cause(session: CommandSession, run: Trace, path: Path) -> int:
+    """Name what decides a race or a flaky test. Its search has already reduced it to that."""
+    from demi.render.cause import describe_frame, project_lines
+    from demi.trace.masking import mask_trace
+
+    lines = project_lines(mask_trace(run))
+    for frame, sentence in lines:
+        text = f"{describe_frame(frame)}: {sentence}"
+        session.writer.emit(notice("decided", text, inconclusive=False))
+    if not lines:
+        text = "at no source line that demi knows; the report of the finding has all that it needs"
+        session.writer.emit(notice("decided", text, inconclusive=True))
+    session.writer.emit(summary("done", ExitCode.OK, (), [command("view", session.trace or path)]))
     return ExitCode.OK
 
 

@@ -152,7 +152,7 @@ function paint(only) {
   for (const [node, x] of lanes) if (up.get(node) < count) span(lines, "lane", x, up.get(node), count, top, end);
   for (const [node, from, to] of data.paused) span(lines, "lane paused", lanes.get(node), from, to, top, end);
   for (const [one, other, from, to] of data.cuts)
-    span(lines, "cut", (lanes.get(one) + lanes.get(other)) / 2, from, to, top, end);
+    for (const x of cutPlaces(lanes.get(one), lanes.get(other))) span(lines, "cut", x, from, to, top, end);
   if (chosen >= 0 && steps[chosen].from >= 0)
     span(lines, "flight", lanes.get(steps[chosen].from), steps[chosen].sent, chosen, top, end);
   for (let row = first; row < last; row++) {
@@ -163,6 +163,14 @@ function paint(only) {
   }
   const active = chosen >= 0 && rowOf(shown[lower(chosen)] ?? -1).includes(chosen);
   svg.setAttribute("aria-activedescendant", active ? `step-${chosen + 1}` : "");
+}
+
+/** Where the cut between two lanes is drawn: midway for neighbours, else beside each, and never on a third. */
+function cutPlaces(one, other) {
+  const left = Math.min(one, other), right = Math.max(one, other);
+  const between = [...lanes.values()].filter(x => x > left && x < right);
+  if (!between.length) return [(left + right) / 2];
+  return [left + (Math.min(...between) - left) / 4, right - (right - Math.max(...between)) / 4];
 }
 
 /** A vertical line between two events, as far as it is in view. */

@@ -60,11 +60,6 @@ def _known_loops() -> _KnownLoops:
     return found
 
 
-def loops_known() -> int:
-    """Return the number of known spin loops; a process started earlier lacks the newer breakpoints."""
-    return sum(map(len, _known_loops().values()))
-
-
 def _read_signature(path: str, place: int) -> str:
     """Return the first bytes at an offset of a file, in hexadecimal."""
     with open(path, "rb") as file:

@@ -102,7 +102,7 @@ class ServiceHunt:
         self._accepted = load_accepted(Path.cwd())
         self._racer = ProcessRacer(target, self._config, self._system, self._accepted)
         self._checker = self._racer.checker
-        self._settled: dict[str, Violation | None] = {}
+        self._settled: dict[tuple[str, frozenset[str]], Violation | None] = {}
         """For each fingerprint, what a fresh start showed."""
         self._ordering: Ordering | None = None
         checked = [
@@ -149,7 +149,7 @@ class ServiceHunt:
 
     def _gaps(self) -> Exercise:
         """Return the record of the services that get no requests, and of unconfirmed failures."""
-        keys = [key for key, violation in self._settled.items() if violation is None]
+        keys = [key for (key, _), violation in self._settled.items() if violation is None]
         names = [*(f"{RecordedSerialCheck.name}/{key}" for key in keys), *self._own.unconfirmed]
         return Exercise(
             unchecked={
@@ -378,7 +378,8 @@ class ServiceHunt:
                 violation, trace = self._confirm_once(suspect)
                 if violation is None:
                     continue
-                is_violated = has_failed = True
+                is_violated = True
+                has_failed = has_failed or plan.fails(violation)  # A known race hides no other.
                 explained |= suspect.finding.wrong_tables
                 if trace is not None:
                     wanted = counts(plan, violation) and len(trace) >= plan.events_min
@@ -394,7 +395,7 @@ class ServiceHunt:
 
     def _confirm_once(self, suspect: Suspect) -> tuple[Violation | None, Trace | None]:
         """Return the violation that a fresh start shows, and its trace unless it is known already."""
-        key = suspect.finding.headline
+        key = suspect.finding.headline, suspect.finding.columns
         if key in self._settled:
             return self._settled[key], None
         trace = confirm(self._racer, suspect)

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 
 from demi.core.errors import UsageError
 from demi.core.text_files import read_text
+from demi.core.toml_files import TomlFile, find_pyproject
 from demi.importers.har import is_archive
 from demi.importers.openapi import read_document, read_openapi
 from demi.importers.recording import reason
 from demi.webapp.outside.stub import StubRule
-from demi.webapp.project_file import TomlFile, find_pyproject
 
 KEY = "tool.demi.stubs"
 _ENTRY_KEYS = "request", "status", "headers", "json", "text", "effect"

@@ -14,9 +14,12 @@ import msgspec
 from msgspec import Struct, field
 
 from demi.core.errors import UsageError, nearest
+from demi.core.identity import Identity
+from demi.core.invariant import Behaviour, Severity
+from demi.core.shards import Shard
 from demi.databases.model import Login, SceneError, Snapshot
+from demi.racing.checker import columns_of
 from demi.racing.faults import EffectKind
-from demi.webapp.baseline import KnownFinding
 from demi.webapp.outside.stub import StubRule
 
 TARGET_NAME = "pytest-races"
@@ -169,6 +172,11 @@ class RaceOptions(Struct):
     """A regular expression for the requests that are never sent again."""
     django_settings: str = ""
     """The module that the runner's `--settings` or `--ds` names."""
+    max_time: float = 0.0
+    """The seconds after which no further scene is raced, or 0 for no limit."""
+    shard: Shard = Shard()
+    prefix: str = "--demi-races-"
+    """What the names of these options begin with in the command that the user has typed."""
 
     @classmethod
     def from_arguments(cls, root: str, given: Mapping[str, Any]) -> RaceOptions:
@@ -189,6 +197,7 @@ class RaceOptions(Struct):
             root, runs or default, exhaustive, hosts, without=without, since=since, skip=skip
         )
         options.django_settings = str(given.get("ds") or given.get("settings") or "")
+        options.shard = Shard.parse(given.get("demi_races_shard") or "")
         return options
 
 
@@ -205,26 +214,47 @@ def check_skip_pattern(pattern: str) -> None:
 
 
 class Race(Struct):
-    """One finding, with its trace as JSON lines."""
+    """One finding, with its trace as JSON lines.
+
+    It has no trace if another race, at the same line and in the same columns, has been confirmed.
+    """
 
     fingerprint: str
     severity: str
     test: str
     trace: bytes
-    tables: frozenset[str] = frozenset()
-    """The racing tables whose rows differ."""
+    behaviour: Behaviour | None = None
     commands: list[str] = []
     """The shell commands that send its requests. A trace holds nothing of a request's content."""
 
-    def as_known(self) -> KnownFinding:
-        """Return this race as an entry of a baseline."""
-        tables = tuple(sorted(self.tables))
-        return KnownFinding(self.fingerprint, str(self.severity), tables, self.test)
+    @property
+    def identity(self) -> Identity:
+        """What tells it from other findings."""
+        tables = self.behaviour.tables if self.behaviour else ()
+        return Identity(self.fingerprint, Severity(self.severity), self.behaviour, tables=tables)
+
+    @property
+    def operations(self) -> tuple[str, ...]:
+        """The operations that race."""
+        return self.behaviour.operations if self.behaviour else ()
 
     def covers(self, other: Race) -> bool:
-        """Return whether this is the same finding as another one, and shows all of its tables."""
-        is_same = (self.fingerprint, self.severity) == (other.fingerprint, other.severity)
-        return is_same and self.tables >= other.tables
+        """Return whether another race adds nothing to this one."""
+        if (other.trace and not self.trace) or self.operations != other.operations:
+            return False
+        return self.severity == other.severity and self.identity.covers(other.identity)
+
+    def has_damage_of(self, other: Race) -> bool:
+        """Return whether a race of any operations is as severe, for the same clients, in no further data."""
+        mine = self.behaviour
+        theirs = other.behaviour
+        if mine is None or theirs is None or self.severity != other.severity:
+            return False
+        return (
+            mine.client == theirs.client
+            and {*mine.tables} >= {*theirs.tables}
+            and columns_of(mine) >= columns_of(theirs)
+        )
 
 
 class Skip(Struct, frozen=True, order=True):
@@ -279,7 +309,12 @@ class SceneReport(Struct, tag=True):
     faulted: set[str] = set()
     """The operations that got one."""
     unchanged: set[str] = set()
-    """The operations that were left out because they run no changed file."""
+    """The operations that were left out because they run no changed code."""
+    why_all_changed: str = ""
+    """Why `--since` has selected every request, if it has."""
+    elsewhere: set[str] = set()
+    """The operations that belong to other shards."""
+    is_out_of_time: bool = False
     races: list[Race] = []
     skips: set[Skip] = set()
     skip_pattern: str = ""
@@ -288,7 +323,7 @@ class SceneReport(Struct, tag=True):
     """The number of requests that it has matched."""
 
     def add(self, other: SceneReport) -> None:
-        """Add another report, keeping the first race of each fingerprint unless a later one shows more."""
+        """Add another report, keeping the first of equal races unless a later one shows more."""
         for race in other.races:
             if not any(known.covers(race) for known in self.races):
                 self.races = [*(known for known in self.races if not race.covers(known)), race]
@@ -304,6 +339,9 @@ class SceneReport(Struct, tag=True):
         self.faults += other.faults
         self.faulted |= other.faulted
         self.unchanged |= other.unchanged
+        self.why_all_changed = self.why_all_changed or other.why_all_changed
+        self.elsewhere |= other.elsewhere
+        self.is_out_of_time |= other.is_out_of_time
         self.skip_pattern = self.skip_pattern or other.skip_pattern
         self.skip_matches += other.skip_matches
 

@@ -143,7 +143,7 @@ class Pair:
         )
         self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
         self.scenario = self.outcomes.scenario
-        captured = CapturedRequests(REQUEST_NODES, self.outcomes.remarks)
+        captured = CapturedRequests(REQUEST_NODES, self.outcomes.remarks, config.second_client)
         self.checker = _PairChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
         self.checker.condition = _condition(*self.requests)
         self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}

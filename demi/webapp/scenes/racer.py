@@ -12,16 +12,16 @@ whose processes turn out to remember earlier requests gets new ones for every ru
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Severity
+from demi.core.invariant import Detail, Severity
 from demi.databases.model import SceneError
 from demi.history.report_rows import REQUEST
 from demi.history.serial import OTHERS
@@ -32,7 +32,6 @@ from demi.racing.excuses import is_session_table
 from demi.racing.faults import Fault, FaultKind
 from demi.racing.schedules import Schedule
 from demi.racing.search import RaceSearch, Suspect
-from demi.trace.codec import encode
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.backend import SceneBackend
@@ -47,7 +46,6 @@ from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
     FUNCTION,
     TASKS,
-    Race,
     RaceOptions,
     SceneReport,
     Skip,
@@ -62,11 +60,11 @@ from demi.webapp.scenes.partners import (
     find_readers,
     make_donor,
 )
+from demi.webapp.scenes.race_log import RaceLog
 from demi.webapp.scenes.racing_request import Access, check_repetition
 from demi.webapp.scenes.retries import RetryTrial
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.second_client import build_second_client, kinds_of_client
-from demi.webapp.scenes.spool import spool_race
 
 MAX_WARM_UPS = 3
 MAX_CACHES = 3
@@ -78,7 +76,6 @@ DONORS_TRIED = 2
 READERS_TRIED = 1
 PAIRS_IN_BUDGET = 4
 """One pair may use this share of a scene's runs, and more only if the others leave some."""
-_BUDGET_ENDED = "only its likeliest schedules were tried; raise --demi-races-runs"
 _COUNTS = re.compile(r"\b(count|sum)\(|^(H?INCR|DECR|[SZ]CARD|LLEN)", re.I)
 _INCREMENTS = re.compile(r"= ?\(?(\w+\.)?\w+ ?[+-] ?\?")
 
@@ -103,7 +100,9 @@ class Racer:
         self._accepted = load_accepted(Path(options.root))
         self._donors: list[Donor] = []
         self._paired: set[frozenset[str]] = set()
-        self._reported: list[Race] = []
+        self._log = RaceLog(options)
+        self._began = time.monotonic()
+        self._budget_ended = f"only its likeliest schedules were tried; raise {options.prefix}runs"
         self._damages: set[tuple[str, str, Severity]] = set()
         self._racy_inserts: set[tuple[str, str]] = set()
         """The table and the source line of each lazily created row whose race has been found."""
@@ -111,6 +110,8 @@ class Racer:
     def race(self, scene: Scene, report: SceneReport) -> None:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
         self._scene, self._report = scene, report
+        if not self._is_selected():
+            return None
         before = report.pairs, report.faults
         workers = scene.workers
         for _ in range(MAX_CACHES + 1):
@@ -129,6 +130,23 @@ class Racer:
         workers.cached_tables = frozenset()
         return self._race_scene()
 
+    def _is_selected(self) -> bool:
+        """Return whether the scene belongs to this shard and to the time limit. If not, report that."""
+        options = self._options
+        observed = self._scene.observed
+        operation = observed.request.operation
+        if not options.shard.has(operation):
+            self._report.elsewhere.add(operation)
+            if observed.writes:  # This shard races its own operations against it.
+                self._donors.append(make_donor(self._scene))
+            return False
+        if 0 < options.max_time < time.monotonic() - self._began:
+            reason = f"the time ran out before it; raise {options.prefix}max-time"
+            self._report.skips.add(Skip(reason, operation, is_partial=True, is_failure=True))
+            self._report.is_out_of_time = True
+            return False
+        return True
+
     def _race_scene(self) -> None:
         """Check that the request works on the copy, and race it against itself and against other requests."""
         scene, report, self._runs_left = self._scene, self._report, self._options.runs
@@ -145,10 +163,6 @@ class Racer:
         self._check_copy(twice)
         if not scene.observed.writes:
             self._inject_faults(own)
-            return
-        if self._donors and _only_renews_session(twice):
-            reason = "it writes only a session, and is answered the same when it is repeated"
-            report.skips.add(Skip(reason, scene.observed.request.operation))
             return
         if scene.workers.may_reuse:
             again = own.sequential((0, 1), OTHERS[0])
@@ -365,18 +379,22 @@ class Racer:
         self._report.faulted.add(pair.requests[0].operation)
         if detail is None:
             return
-        race = Race(f"{INVARIANT}/{detail.key}", detail.severity, pair.config.test, b"")
         # Crashes at several points of one request that leave the same table wrong are one defect.
         damage = pair.requests[0].operation, detail.key.partition(" in ")[0], detail.severity
-        if damage in self._damages or any(known.covers(race) for known in self._reported):
+        if damage in self._damages:
             return
         self._damages.update([damage] if fault.kind is FaultKind.CRASH else ())
-        with self._scene.workers.reusing(False):
+
+        def record() -> Trace | None:
             is_proved = detail.severity in (Severity.FAILURE, Severity.POSSIBLE)
-            trace = record_fault(FaultRuns(self._renew(pair)) if is_proved else runs, fault)
-        seen = trace.violation
-        is_same = seen and (seen.fingerprint, seen.severity) == (race.fingerprint, race.severity)
-        self._keep(race, trace if is_same else None, pair.outcomes.commands()[:1])
+            with self._scene.workers.reusing(False):
+                trace = record_fault(FaultRuns(self._renew(pair)) if is_proved else runs, fault)
+            seen = trace.violation
+            if seen and (seen.detail.key, seen.severity) == (detail.key, detail.severity):
+                return trace
+            return None
+
+        self._keep(detail, pair, record, pair.outcomes.commands()[:1])
 
     def _pair_key(self, partner: Partner) -> frozenset[str]:
         """Return what identifies a pair across scenes, so that it is raced only once."""
@@ -401,7 +419,8 @@ class Racer:
         if is_reader:
             self._runs_left = max(self._runs_left, self._share)
         if self._runs_left <= 0:
-            self._skip("the budget ended before all partners were tried; raise --demi-races-runs")
+            option = f"{self._options.prefix}runs"
+            self._skip(f"the budget ended before all partners were tried; raise {option}")
             return False
         try:
             record = pair.sequential((1, 0))
@@ -433,7 +452,7 @@ class Racer:
             failing, is_complete = backend.explore(self._options.runs)
             schedules += failing
             if not is_complete:
-                self._skip(_BUDGET_ENDED)
+                self._skip(self._budget_ended)
         elif rest:
             self._unfinished.append(_Unfinished(pair, backend, search, rest))
         for schedule in schedules:
@@ -462,7 +481,7 @@ class Racer:
                 self._runs_left -= 1
                 search.run(schedule)
             if schedules[budget:]:
-                self._skip(_BUDGET_ENDED)
+                self._skip(self._budget_ended)
             self._report_suspects(backend, pair, search.suspects, known)
 
     def _report_suspects(
@@ -500,39 +519,22 @@ class Racer:
     def _report_race(self, backend: SceneBackend, pair: Pair, suspect: Suspect) -> None:
         """Unless a suspect has been reported, record it on new workers and add its trace to the report."""
         detail = suspect.finding.detail
-        fingerprint = f"{INVARIANT}/{detail.key}"
-        race = Race(
-            fingerprint, detail.severity, pair.config.test, b"", suspect.finding.wrong_tables
-        )
-        if any(known.covers(race) for known in self._reported):
-            return
-        trace = confirm(backend, suspect)
-        if trace is None and not backend.is_fresh:
-            raise StaleWorkerError
-        self._keep(race, trace, [command for label, command, _ in detail.rows if label == REQUEST])
 
-    def _keep(self, race: Race, trace: Trace | None, commands: list[str]) -> None:
-        """Add a finding to the report with its trace, or list it as unconfirmed if it has none."""
-        if trace is None:
-            self._skip(f"{race.fingerprint} appeared once and did not repeat")
-            if Severity(race.severity).fails():
-                self._report.unconfirmed.add(race.fingerprint)
-            return
-        self._reported.append(race)
-        race = msgspec.structs.replace(
-            race, trace=encode(_without_requests(trace)), commands=commands
-        )
-        self._report.add(SceneReport(races=[race]))
-        spool_race(self._options.spool, race)
+        def record() -> Trace | None:
+            trace = confirm(backend, suspect)
+            if trace is None and not backend.is_fresh:
+                raise StaleWorkerError
+            return trace
 
+        commands = [command for label, command, _ in detail.rows if label == REQUEST]
+        self._keep(detail, pair, record, commands)
 
-def _without_requests(trace: Trace) -> Trace:
-    """Return a trace without the commands in its report, since a test's requests may hold anything."""
-    violation = trace.violation
-    assert trace.footer is not None and violation is not None
-    rows = tuple(row for row in violation.detail.rows if row[0] != REQUEST)
-    violation = replace(violation, detail=replace(violation.detail, rows=rows))
-    return replace(trace, footer=replace(trace.footer, violation=violation))
+    def _keep(
+        self, detail: Detail, pair: Pair, record: Callable[[], Trace | None], commands: list[str]
+    ) -> None:
+        """Add a finding to the report, or list it as unconfirmed. `RaceLog.add` explains the arguments."""
+        if not self._log.add(self._report, detail, pair.config.test, record, commands):
+            self._skip(f"{INVARIANT}/{detail.key} appeared once and did not repeat")
 
 
 def _is_about_session(suspect: Suspect) -> bool:
@@ -548,25 +550,13 @@ def _kind_of(suspect: Suspect) -> object:
     """
     finding = suspect.finding
     is_error = finding.detail.rank == Grade.ERROR and finding.tables
-    place = (*finding.tables,) if is_error else finding.headline
+    place = (*finding.tables,) if is_error else (finding.headline, finding.columns)
     return finding.headline.partition(" in ")[0], place, finding.detail.severity
 
 
 def _statuses(record: RunRecord) -> list[int]:
     """Return the statuses of a run's responses."""
     return [response.status for response in record.responses.values()]
-
-
-def _only_renews_session(twice: RunRecord) -> bool:
-    """Return whether a race of a request could show no more than a note.
-
-    A request that is refused when it is repeated, like one that uses up a code, may get in twice.
-    """
-    written = twice.writes_of(0) | twice.writes_of(1)
-    has_effects = any(
-        response.effects or response.effect_count for response in twice.responses.values()
-    )
-    return all(map(is_session_table, written)) and len({*_statuses(twice)}) == 1 and not has_effects
 
 
 def _succeeds(record: RunRecord, request: int) -> bool:

@@ -155,7 +155,9 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
             *([f"--settings={module}"] if module else []),
             *selection,
         ]
-    serial = ["-n0"] if find_spec("xdist") else []
+    plugins = ["-n0"] if find_spec("xdist") else []
+    if os.environ.get("PYTEST_DISABLE_PLUGIN_AUTOLOAD"):
+        plugins = ["-p", "demi.pytest_plugin"]
     return [
         sys.executable,
         "-m",
@@ -164,7 +166,7 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
         "-q",
         "-p",
         "no:randomly",
-        *serial,
+        *plugins,
         *([f"--ds={module}"] if module else []),
         *selection,
     ]

@@ -10,16 +10,17 @@ from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
 from demi.databases.sql_parser import load_parser
+from demi.store.baseline import Baseline
 from demi.webapp.accepted import load_accepted
-from demi.webapp.baseline import Baseline
 from demi.webapp.outside.rules import load_rules
 from demi.webapp.scenes.capture import django_hooks, mocks, signers, sqlalchemy_hooks, sqlite_hooks
-from demi.webapp.scenes.capture.changes import affects_all, changed_files
+from demi.webapp.scenes.capture.changes import Changes
 from demi.webapp.scenes.capture.clients import ClientHooks
 from demi.webapp.scenes.capture.effects import hook_mail
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.task_queues import QueueHooks
 from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
+from demi.webapp.scenes.handover import has_receiver
 from demi.webapp.scenes.kept_databases import protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
@@ -64,6 +65,8 @@ class RaceSession:
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
+        if has_receiver():
+            options.prefix = "--"
         load_rules(Path(options.root))
         load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
         self.baseline = Baseline.load(Path(options.root))
@@ -79,8 +82,10 @@ class RaceSession:
             self.recorder.scheduler = Channel(descriptor)
             self.recorder.wanted = [(test, number) for test, number in wanted]
         if options.since and not replay:
-            files = changed_files(options.root, options.since)
-            self.recorder.changed_files = None if affects_all(files) else frozenset(files)
+            self.recorder.changes = Changes(
+                options.root, options.since, lambda: TRACKER.observation is not None
+            )
+            self.recorder.changes.watch()
         TRACKER.root = options.root
         _install_hooks(self.recorder, options.root)
 

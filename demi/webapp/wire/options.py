@@ -20,7 +20,7 @@ from demi.webapp.scenes.messages import check_skip_pattern
 TARGET_NAME = "command-races"
 """The target that the traces of this backend name."""
 CONSENT = "--allow-escape socket"
-_KEPT = ".demi/commands"
+STORED_COMMANDS = ".demi/commands"
 
 
 class CommandOptions(msgspec.Struct, frozen=True):
@@ -89,16 +89,20 @@ class CommandOptions(msgspec.Struct, frozen=True):
         """Store the options in a project. A trace is data that anybody may have written, so it names its
         command only by `key`, and never makes demi run what the user has not run here.
         """
-        (root / _KEPT).mkdir(mode=0o700, parents=True, exist_ok=True)  # They may hold a password.
+        (root / STORED_COMMANDS).mkdir(
+            mode=0o700, parents=True, exist_ok=True
+        )  # They may hold a password.
         kept = replace(self, folder=os.path.relpath(self.folder, root))
-        (root / _KEPT / f"{self.key}.json").write_bytes(msgspec.json.encode(kept))
+        (root / STORED_COMMANDS / f"{self.key}.json").write_bytes(msgspec.json.encode(kept))
 
     @classmethod
     def load(cls, root: Path, key: str) -> CommandOptions:
         """Return the options that `keep` has stored. Raises TargetError."""
         try:
             if re.fullmatch("[0-9a-f]{16}", key):
-                kept = msgspec.json.decode((root / _KEPT / f"{key}.json").read_bytes(), type=cls)
+                kept = msgspec.json.decode(
+                    (root / STORED_COMMANDS / f"{key}.json").read_bytes(), type=cls
+                )
                 return replace(kept, folder=str(root / kept.folder))
         except (OSError, msgspec.DecodeError):
             pass

@@ -174,11 +174,13 @@ class CommandSearch:
             part.runs, part.races = scene.runs, [*map(self._with_command, part.races)]
             self.report.add(part)
         for race in part.races:
-            if race.severity == "failure":
+            if race.severity == "failure" and race.trace:
                 self._notify("found", f"{race.fingerprint}; its report follows the tests")
 
     def _with_command(self, race: Race) -> Race:
         """Return a race whose trace names this backend and the command."""
+        if not race.trace:
+            return race
         trace = loads(race.trace)
         config = dict(sorted({**trace.header.config, "command": self._options.key}.items()))
         header = replace(trace.header, target=TARGET_NAME, config=config)

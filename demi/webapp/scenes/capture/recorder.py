@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,6 +15,7 @@ from itertools import chain
 
 from demi.databases.model import SceneError, Snapshot
 from demi.webapp.scenes.bodies import fields_of
+from demi.webapp.scenes.capture.changes import Changes
 from demi.webapp.scenes.capture.django_hooks import log_in
 from demi.webapp.scenes.capture.fork import SceneFork
 from demi.webapp.scenes.capture.signers import sign_again
@@ -87,8 +88,8 @@ class Recorder:
         """Sends HTTP requests in the scene of a task, which has no client of its own."""
         self.version = WITH_EFFECTS
         self.before_test: Callable[[], None] = lambda: None
-        self.changed_files: Collection[str] | None = None
-        """If given, only the requests that run one of these files, or whose test is in one, are raced."""
+        self.changes: Changes | None = None
+        """If given, only the requests that these can affect are raced."""
         self._test_file = ""
 
     @property
@@ -151,7 +152,7 @@ class Recorder:
             if not is_local(address) and address.host not in self._options.allowed_hosts:
                 raise SceneError(
                     f"{address.engine} at {address.host} is not local; if demi may create a"
-                    f" database there, pass --demi-races-host={address.host}"
+                    f" database there, pass {self._options.prefix}host={address.host}"
                 )
             scene.snapshots.append(source.snapshot())
         except SceneError as error:
@@ -183,7 +184,9 @@ class Recorder:
             sender = partial(_send, send or self._latest_client, contextvars.copy_context())
             scene = _Scene(observed, SceneFork(sender, self._options.root))
         self._observations.append(observed)
-        TRACKER.files = None if self.changed_files is None else set()
+        if self.changes is not None:
+            TRACKER.files = set()
+            self.changes.begin_request()
         TRACKER.on_first_use = partial(self._take_snapshot, scene)
         module_count = len(sys.modules)
         TRACKER.observation = observed
@@ -215,11 +218,12 @@ class Recorder:
         observed.status = 0
 
     def _is_unchanged(self) -> bool:
-        """Return whether the finished request is known to have run no changed file."""
-        changed, files = self.changed_files, TRACKER.files
-        if changed is None or not files:
+        """Return whether the finished request is known to be as it was before the changes."""
+        if self.changes is None:
             return False
-        return self._test_file not in changed and files.isdisjoint(changed)
+        is_affected = self.changes.affects_request({self._test_file, *(TRACKER.files or ())})
+        self.report.why_all_changed = self.changes.why_all
+        return not is_affected
 
     def _should_keep(self, observed: Observation, scene: _Scene | None) -> bool:
         """Count a finished request, and return whether to race it, which is usually so if it made a new
@@ -306,7 +310,7 @@ class Recorder:
         if isinstance(report, SceneReport):
             self.report.add(report)
             operation = observed.request.operation
-            is_done = report.raced or report.faulted or scene.is_other_body
+            is_done = report.raced or report.faulted or report.elsewhere or scene.is_other_body
             self._list_other_ways(observed, [] if is_done else sorted(report.skips))
             if not is_done and operation not in self._failed_once:  # Another test may do better.
                 self._failed_once.add(operation)

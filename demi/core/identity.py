@@ -1,0 +1,72 @@
+"""Decide whether two findings are the same, whichever commands have found them.
+
+A race is identified by its behaviour, so it survives a rename, and two defects that write through one
+helper stay apart. Any other finding is identified by its fingerprint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from demi.core.invariant import Behaviour, Severity, Violation
+
+TESTS_PREFIX = "tests: "
+"""Begins the name of the target of `demi test`. The test command follows."""
+_SEVERITIES = list(Severity)
+
+
+class Identity(NamedTuple):
+    """A finding, as far as it is told from others.
+
+    Attributes:
+        behaviour: That of a race, unless release 0.4.0 or an earlier one has recorded it.
+        group: The name of the racing line, if the fingerprint names something else.
+        tables: The racing tables whose rows differ, by which those releases told races apart.
+    """
+
+    fingerprint: str
+    severity: Severity
+    behaviour: Behaviour | None = None
+    group: str = ""
+    tables: tuple[str, ...] = ()
+
+    def covers(self, other: Identity) -> bool:
+        """Return whether another finding is this one, and is neither more severe nor wrong in more places."""
+        if _SEVERITIES.index(other.severity) < _SEVERITIES.index(self.severity):
+            return False
+        if self.behaviour is None or other.behaviour is None:
+            return self.has_line_of(other) and {*other.tables} <= {*self.tables}
+        mine = self.behaviour
+        theirs = other.behaviour
+        if (mine.grade, mine.client) != (theirs.grade, theirs.client):
+            return False
+        if not {*theirs.places} <= {*mine.places}:
+            return False
+        if mine.operations == theirs.operations:
+            return True
+        # Which other requests an operation meets depends on the selection and the order of the tests.
+        # An operation that races with itself at some line does the same with any of them.
+        return {*mine.operations} < {*theirs.operations} and self.has_line_of(other)
+
+    def has_line_of(self, other: Identity) -> bool:
+        """Return whether two findings have the same name. That of a race is its source line."""
+        names = {self.fingerprint, self.group} - {""}
+        return other.fingerprint in names or other.group in names
+
+
+def identify(violation: Violation) -> Identity:
+    """Return the identity of a violation."""
+    behaviour = violation.detail.behaviour
+    if behaviour is None:
+        # The group of a flaky test names its held lines, which other tests may share.
+        group = violation.group if violation.detail.rank else ""
+        return Identity(violation.fingerprint, violation.severity, group=group)
+    return Identity(
+        violation.fingerprint, violation.severity, behaviour, violation.group, behaviour.tables
+    )
+
+
+def is_covered(finding: Identity, known: Iterable[Identity]) -> bool:
+    """Return whether a finding is among the known ones."""
+    return any(entry.covers(finding) for entry in known)

@@ -1,0 +1,3 @@
+"""The projects are the users' programs and tests, which only demi runs."""
+
+collect_ignore = ["projects"]
