@@ -1,178 +1,132 @@
-"""Test nodes in any language that speak Maelstrom's JSON protocol, with demi choosing the schedule.
+"""Test nodes in any language that speak Maelstrom's JSON protocol, under partitions and many schedules.
 
     demi fuzz maelstrom --command "python3 node.py" --workload broadcast
 
-The workloads are Maelstrom's echo, broadcast and lin-kv. Three copies of the user's program are the
-nodes. The default is `node.py` in this folder, which loses messages and serves stale reads.
+Copies of the user's program are the nodes. `steady_client.py` performs the workload, `services.py` provides
+Maelstrom's key-value stores, and `ledgers.py` checks the client's log. The faults and the recovery are
+those of `demi.replicated`. The default program is `node.py` in this folder, which loses messages and serves
+stale reads. `released.py` and `client.py` only replay the traces of release 0.4.0 and earlier ones.
 """
 
 from __future__ import annotations
 
+import json
 import sys
-from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
-from typing import Any
 
-from demi.authoring.builder import TargetBuilder
-from demi.authoring.faults import input as put
-from demi.authoring.programs import processes
+from demi.authoring.workloads.builder import add_checks, with_steady_client
+from demi.authoring.workloads.checks import Promises
+from demi.authoring.workloads.ledger import LedgerReader
 from demi.core.errors import TargetError, nearest
-from demi.core.events import Wait
-from demi.core.target import Bug, Config, Target
-from demi.history.invariants import Linearizable
-from demi.history.models import Register
-from demi.history.operations import OK, Operation
-from demi.interpose.processes.program import Server, split_command
+from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
+from demi.core.target import Config, Target
+from demi.history.cycles import LEVELS
+from demi.interpose.processes.maelstrom import SERVICES_NODE, grid
+from demi.interpose.processes.program import Server
+from demi.targets.maelstrom import released
+from demi.targets.maelstrom.ledgers import LEDGERS, READ_UNCOMMITTED
 
-OURS = "node.py"
-NODES, CLIENTS = ("n1", "n2", "n3"), ("c1", "c2", "c3")
-
-
-def node(command: str, topology: bool) -> Server:
-    """Describe a Maelstrom node.
-
-    Args:
-        command: Its command line; files in it are resolved against the current folder.
-        topology: Whether it is sent a list of its neighbours.
-    """
-    given = f"{sys.executable} -S {Path(__file__).with_name(OURS)}"
-    words = split_command(command.replace(OURS, given, 1) if command.startswith(OURS) else command)
-    found = [str(Path(word).resolve()) if Path(word).is_file() else word for word in words]
-    return Server(found, maelstrom="topology" if topology else True)
-
-
-def client(name: str, to: str) -> Server:
-    """Describe the client process `name`, which sends its requests to the node `to`."""
-    return Server([sys.executable, "-S", "client.py", name, to], maelstrom=True)
-
-
-def workload(name: str, **options: Any) -> TargetBuilder:
-    """Begin the target for a Maelstrom workload, with three nodes and one client for each."""
-    clients = {
-        client_name: client(client_name, to) for client_name, to in zip(CLIENTS, NODES, strict=True)
-    }
-    made = processes(
-        "maelstrom",
-        {**dict.fromkeys(NODES, node), **clients},
-        settings={"command": OURS, "topology": name == "broadcast"},
-        spacing=(0, 0),
-        **options,
-    )
-    if name != "echo":
-        made.fault("cut", *NODES, weight=0.5)
-    return made
-
-
-echo = workload("echo", items=(2, 6))
-
-
-@echo.input(*CLIENTS, echo=range(100))
-def say(echo: int) -> dict[str, object]:
-    """Send an echo request to a node."""
-    return {"body": {"type": "echo", "echo": echo}, "gives": "echo"}
-
-
-@echo.history
-def echoes(operations: Sequence[Operation]) -> str | None:
-    """Each echo response equals its request."""
-    wrong = (
-        operation
-        for operation in operations
-        if operation.status == OK and operation.result != operation.argument
-    )
-    return next((f"{operation.text}" for operation in wrong), None)
-
-
-_READS = [put(client, "read", {"last": True}) for client in CLIENTS]
-broadcast = workload("broadcast", items=(2, 6), steps=600, postfix=[Wait(), *_READS])
-
-
-@broadcast.input(*CLIENTS, weight=2, message=lambda draw: draw.number)
-def tell(message: int) -> dict[str, object]:
-    """Ask a node to broadcast a message to all nodes."""
-    return {"body": {"type": "broadcast", "message": message}}
-
-
-@broadcast.input(*CLIENTS, last=[False])
-def read(last: bool) -> dict[str, object]:
-    """Read the messages that a node has. `last` marks the final read, after quiescence."""
-    return {"body": {"type": "read"}, "gives": "messages"}
-
-
-@broadcast.history
-def everybody_knows(operations: Sequence[Operation]) -> str | None:
-    """In the end each node has every message that was acknowledged."""
-    done = [operation for operation in operations if operation.status == OK]
-    for seen in (operation for operation in done if operation.f == "read" and operation.argument):
-        for told in (operation for operation in done if operation.f == "tell"):
-            if told.argument not in seen.result:
-                return f"{told.text} was acknowledged, and in the end {seen.text}"
-    return None
-
-
-kv = workload("lin-kv", items=(4, 9))
-kv.check(Linearizable(Register()))
-KEYS = range(2)
-
-
-@kv.input(*CLIENTS, key=KEYS, value=range(5))
-def write(key: int, value: int) -> dict[str, object]:
-    """Write a value under a key."""
-    return {"body": {"type": "write", "key": key, "value": value}}
-
-
-@kv.input(*CLIENTS, key=KEYS, old=range(5), new=range(5))
-def cas(key: int, old: int, new: int) -> dict[str, object]:
-    """Set a key to `new` if its value is `old`."""
-    return {"body": {"type": "cas", "key": key, "from": old, "to": new}}
-
-
-def _read_key(key: int) -> dict[str, object]:
-    """Read the value of a key."""
-    return {"body": {"type": "read", "key": key}, "gives": "value"}
-
-
-_read_key.__name__ = "read"
-kv.input(*CLIENTS, weight=2, key=KEYS)(_read_key)
-
-WORKLOADS = {"echo": echo.target, "broadcast": broadcast.target, "lin-kv": kv.target}
-
-
-def _workload_target(config: Config) -> Target:
-    """Return the target of the configured workload. Raises TargetError for an unknown one."""
-    name = str(config["workload"])
-    if name not in WORKLOADS:
-        raise TargetError(
-            f"Maelstrom has no workload called {name!r}", remedy=nearest(name, WORKLOADS)
-        )
-    return WORKLOADS[name]
-
-
-def _settings(config: Config) -> Config:
-    """Return the configuration with `topology` enabled only for the broadcast workload."""
-    return {**config, "topology": config["topology"] and config["workload"] == "broadcast"}
-
-
-_BUGS = {
-    "lost_message": (
-        "broadcast",
-        "a broadcast message is sent to the other nodes once, without retries",
-        "everybody_knows",
-    ),
-    "old_read": ("lin-kv", "a node answers reads from its own stale copy", "Linearizability"),
+HERE = Path(__file__).parent
+DEFAULTS = {
+    "command": released.OURS,
+    "workload": "broadcast",
+    "topology": True,
+    "nodes": 3,
+    "nemesis": "partition",
+    "level": "",
+    "recovery": 30.0,
 }
+NEMESES = {
+    "partition": {"isolate": 2.0, "cut": 1.0, "cut_one_way": 0.5},
+    "pause": {"pause": 1.0},
+    "kill": {"crash": 1.0},
+    "none": {},
+}
+"""The faults behind each word of the setting `nemesis`, with their weights."""
+DEFAULT_LEVELS = {"txn-rw-register": "read-committed", "txn-list-append": "strict-serializable"}
+STARTUP_SECONDS = 30.0
+MAX_NODES = 25
+
+
+def _faults_of(nemesis: str, nodes: int) -> dict[str, float]:
+    """Return the faults that the setting `nemesis` names. Raises TargetError for an unknown word."""
+    faults: dict[str, float] = {}
+    for word in nemesis.replace(",", " ").split():
+        if word not in NEMESES:
+            raise TargetError(f"unknown nemesis {word!r}", remedy=nearest(word, NEMESES))
+        if word != "partition" or nodes > 1:
+            faults |= NEMESES[word]
+    return faults
+
+
+def _own_program(file: str, installed_as: str, *arguments: str) -> Server:
+    """Describe a node that runs a program of this folder. Its bytes are copied as they are."""
+    return Server(
+        [sys.executable, "-S", installed_as, *arguments],
+        files={installed_as: (HERE / file).read_bytes()},
+        maelstrom=True,
+    )
+
+
+@cache
+def _build(
+    command: str,
+    workload: str,
+    topology: bool,
+    nodes: int,
+    nemesis: str,
+    level: str,
+    recovery: float,
+) -> Target:
+    """Return the target for one combination of the settings. Raises TargetError for an invalid one."""
+    if workload not in LEDGERS:
+        what = f"Maelstrom has no workload called {workload!r}"
+        raise TargetError(what, remedy=nearest(workload, LEDGERS))
+    if level and level not in (levels := (READ_UNCOMMITTED, *LEVELS)):
+        raise TargetError(f"unknown isolation level {level!r}", remedy=nearest(level, levels))
+    names = [f"n{number}" for number in range(1, nodes + 1)]
+    neighbours = grid(names) if topology and workload == "broadcast" else None
+    plan = json.dumps({"workload": workload, "nodes": names, "topology": neighbours})
+    programs = {
+        **dict.fromkeys(names, released.node(command, topology=False)),
+        SERVICES_NODE: _own_program("services.py", "demi_services.py"),
+        WORKLOAD_CLIENT: _own_program("steady_client.py", WORKLOAD_FILE, plan),
+    }
+    faults = _faults_of(nemesis, nodes)
+    builder = with_steady_client(
+        HERE, "maelstrom", programs, names, names, None, {"faults": faults}
+    )
+    ledger = LEDGERS[workload]
+    promises = Promises(level=level or DEFAULT_LEVELS.get(workload, "serializable"))
+    reader = LedgerReader(partial(ledger, names, promises))
+    seconds = {"startup": STARTUP_SECONDS, "recovery": recovery}
+    loss = "everybody_knows" if workload == "broadcast" else "nothing_lost"
+    add_checks(builder, reader, ledger.invariant, seconds, loss)
+    return builder.target
+
+
+def _configured(config: Config) -> Target:
+    """Return the target that the settings select."""
+    return _build(*(config[name] for name in DEFAULTS))
+
+
+_default = _configured(DEFAULTS)
 target = replace(
-    broadcast.target,
-    doc="nodes in any language that speak Maelstrom's protocol",
-    make=lambda config: _workload_target(config).make(_settings(config)),
-    invariants=lambda config: _workload_target(config).invariants(config),
-    profile=lambda config: _workload_target(config).profile(config),
-    defaults={"command": OURS, "workload": "broadcast", "topology": True},
-    since={"topology": False},
+    _default,
+    doc=released.target.doc,
+    make=lambda config: _configured(config).make(config),
+    invariants=lambda config: _configured(config).invariants(config),
+    profile=lambda config: _configured(config).profile(config),
+    defaults={**_default.defaults, **DEFAULTS},
+    allowed={**_default.allowed, "nodes": range(1, MAX_NODES + 1), "recovery": range(1, 3601)},
     programs=("command", "workload"),
-    bugs={
-        name: Bug(name, doc, {"workload": load, "command": OURS}, finds)
-        for name, (load, doc, finds) in _BUGS.items()
-    },
+    bugs=released.target.bugs,
+    earlier=lambda nodes: None if WORKLOAD_CLIENT in nodes else released.target,
 )
+
+
+def __getattr__(name: str) -> object:
+    """Return what this package offered in release 0.4.0, such as `broadcast` and `WORKLOADS`."""
+    return getattr(released, name)

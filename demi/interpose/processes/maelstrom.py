@@ -15,9 +15,20 @@ from collections.abc import Sequence
 from math import ceil, sqrt
 from typing import NamedTuple
 
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.framing.base import FramedMessage, json_or_text
 
 _NODE = re.compile(r"n\d+")
+_CLIENT = re.compile(r"c\d+")
+SERVICES_NODE = "services"
+SERVICES = "lin-kv", "seq-kv", "lww-kv", "lin-tso"
+
+
+def host_of(address: str) -> str:
+    """Return the node that acts for a client or a service, unless that is a node of its own."""
+    if address in SERVICES:
+        return SERVICES_NODE
+    return WORKLOAD_CLIENT if _CLIENT.fullmatch(address) else ""
 
 
 class Addressed(NamedTuple):

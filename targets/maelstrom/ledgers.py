@@ -1,0 +1,332 @@
+"""Check the log of `steady_client.py` for each of Maelstrom's workloads.
+
+Where `demi.replicated` has a checker for the same promise, it is used. An operation with an unknown outcome
+may take effect at any later time, or never.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from demi.authoring.workloads.checks import (
+    Promises,
+    RegisterChecker,
+    SetChecker,
+    TransactionChecker,
+)
+from demi.authoring.workloads.client import FAILS, OK, UNKNOWN, to_ranges
+from demi.authoring.workloads.ledger import Call, Ledger
+from demi.core.invariant import Detail
+from demi.history import operations as history
+from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies
+
+READ_UNCOMMITTED = "read-uncommitted"
+_EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
+
+
+class _Nodes(Ledger):
+    """The base of all workloads, whose nodes first answer `init`."""
+
+    invariant = "consistent"
+    in_bursts = ""
+    """The write that the clients leave out until the nodes have caught up, if there is one."""
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers)
+        self.promises = promises
+
+    def end(self, call: Call) -> Detail | None:
+        return None if call.name == "init" else self.judge(call)
+
+    def judge(self, call: Call) -> Detail | None:
+        """Note that an operation of the workload has ended, and return the anomaly that it shows."""
+        return None
+
+    def find_unready(self) -> str | None:
+        for server in self.servers:
+            if (server, "init") not in self.latest:
+                return f"{server} has not answered init or topology; does it flush its output?"
+        return super().find_unready()
+
+    def has_recovered(self, last: Call) -> bool:
+        # While a value is missing no write is tried, and that is a loss rather than an outage.
+        is_held_back = last.name == self.in_bursts and last.began <= self.last_fault
+        return is_held_back or super().has_recovered(last)
+
+
+class _Reusing(_Nodes):
+    """A workload whose operations a checker of `demi.replicated` judges."""
+
+    checker_class: Any
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self.checker = self.checker_class(servers, promises)
+        self.checker.operations = self.operations
+
+    def begin(self, call: Call) -> None:
+        self.checker.begin(call)
+
+    def judge(self, call: Call) -> Detail | None:
+        self.checker.last_fault = self.last_fault
+        anomaly: Detail | None = self.checker.end(call)
+        return anomaly
+
+    def forget_reads(self, call: Call) -> None:
+        self.checker.forget_reads(call)
+
+    def find_loss(self) -> Detail | None:
+        loss: Detail | None = self.checker.find_loss()
+        return loss
+
+    def why_stopped(self) -> str:
+        return str(self.checker.why_stopped())
+
+
+class Echo(_Nodes):
+    """Each reply repeats its request."""
+
+    operations = ("echo",)
+    invariant = "echoes"
+
+    def judge(self, call: Call) -> Detail | None:
+        if call.status != OK or call.result == call.arguments[0]:
+            return None
+        return Detail((call.server,), f"{call} returned {json.dumps(call.result)}")
+
+
+class UniqueIds(_Nodes):
+    """No identifier is handed out twice."""
+
+    operations = ("generate",)
+    invariant = "unique_ids"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._first: dict[str, Call] = {}
+
+    def judge(self, call: Call) -> Detail | None:
+        if call.status != OK:
+            return None
+        identifier = json.dumps(call.result, sort_keys=True)
+        first = self._first.setdefault(identifier, call)
+        if first is call:
+            return None
+        text = f"{call.server} generated {identifier}, which {first.server} had generated before"
+        return Detail((call.server,), text, "duplicate")
+
+
+class Broadcast(_Reusing):
+    """Every node ends up with every acknowledged value, and with none that nobody sent."""
+
+    operations = "broadcast", "read"
+    in_bursts = "broadcast"
+    checker_class = SetChecker
+
+    def judge(self, call: Call) -> Detail | None:
+        is_read = call.name == "read" and call.status == OK
+        return super().judge(replace(call, result=to_ranges(call.result)) if is_read else call)
+
+
+class GrowingSet(Broadcast):
+    """The same promise as `Broadcast`, under other names."""
+
+    operations = "add", "read"
+    in_bursts = "add"
+
+
+class Counter(_Nodes):
+    """Every node ends up with the sum of the acknowledged additions and of some with unknown outcomes."""
+
+    operations = "add", "read"
+    in_bursts = "add"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._additions: list[Call] = []
+        self._wrong: dict[str, Detail] = {}
+
+    def begin(self, call: Call) -> None:
+        if call.name == "add":
+            self._additions.append(call)
+
+    def judge(self, call: Call) -> Detail | None:
+        if call.name != "read" or call.status != OK:
+            return None
+        lowest = highest = 0
+        for addition in self._additions:
+            delta = 0 if addition.status == FAILS else addition.arguments[0]
+            is_due = addition.status == OK and addition.ended < call.began
+            lowest += delta if is_due else min(delta, 0)
+            highest += delta if is_due else max(delta, 0)
+        self._wrong.pop(call.server, None)
+        if not lowest <= call.result <= highest:
+            expected = f"{lowest}" if lowest == highest else f"between {lowest} and {highest}"
+            text = f"{call.server} reads {call.result}, but the additions sum to {expected}"
+            key = "too low" if call.result < lowest else "too high"
+            self._wrong[call.server] = Detail((call.server,), text, key)
+        return None
+
+    def forget_reads(self, call: Call) -> None:
+        if call.name == "read":
+            self._wrong.pop(call.server, None)
+
+    def find_loss(self) -> Detail | None:
+        return self._wrong[min(self._wrong)] if self._wrong else None
+
+
+class Kafka(_Nodes):
+    """A message has one offset and an offset one message, and polls pass over no message."""
+
+    operations = "send", "poll"
+    in_bursts = "send"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._sends: dict[int, Call] = {}
+        self._messages: dict[tuple[str, int], int] = {}
+        self._offsets: dict[int, int] = {}
+        self._polled: dict[tuple[str, str], list[int]] = {}
+        """The offsets that each client has got, by its node and the key."""
+        self._committed: dict[str, int] = {}
+
+    def begin(self, call: Call) -> None:
+        if call.name == "send":
+            self._sends[call.arguments[1]] = call
+        for key, offset in call.arguments[0].items() if call.name == "commit_offsets" else ():
+            self._committed[key] = max(offset, self._committed.get(key, 0))
+
+    def judge(self, call: Call) -> Detail | None:
+        if call.status != OK:
+            return None
+        if call.name == "send":
+            return (
+                self._place(call, call.arguments[0], call.result, call.arguments[1])
+                or self._find_skip()
+            )
+        if call.name == "poll":
+            return self._read(call) or self._find_skip()
+        for key, offset in (call.result or {}).items():
+            # Some nodes store the offset after the last one that was committed.
+            if offset > self._committed.get(key, 0) + 1:
+                text = f"{call.server} lists the offset {offset} of {key}, which nobody committed"
+                return Detail((call.server,), text, "never committed")
+        return None
+
+    def _read(self, poll: Call) -> Detail | None:
+        for key, log in poll.result.items():
+            polled = self._polled.setdefault((poll.server, key), [])
+            for offset, value in log:
+                if polled and offset <= polled[-1]:
+                    text = f"{poll.server} returned the offset {offset} of {key} after {polled[-1]}"
+                    return Detail((poll.server,), text, "nonmonotonic poll")
+                polled.append(offset)
+                if anomaly := self._place(poll, key, offset, value):
+                    return anomaly
+        return None
+
+    def _place(self, call: Call, key: str, offset: int, value: int) -> Detail | None:
+        """Remember where a message is, and return how that contradicts what is known."""
+        send, nodes = self._sends.get(value), (call.server,)
+        if send is None or send.status == FAILS or send.arguments[0] != key:
+            return Detail(nodes, f"{key} holds {value}, which was not sent to it", "never written")
+        if (other := self._messages.setdefault((key, offset), value)) != value:
+            text = f"the offset {offset} of {key} holds both {other} and {value}"
+            return Detail(nodes, text, "inconsistent offsets")
+        if (earlier := self._offsets.setdefault(value, offset)) != offset:
+            return Detail(
+                nodes, f"{value} has the offsets {earlier} and {offset} of {key}", "duplicate"
+            )
+        return None
+
+    def _find_skip(self) -> Detail | None:
+        for (server, key), polled in self._polled.items():
+            got = set(polled)
+            for (of, offset), value in self._messages.items():
+                if of == key and polled and offset < polled[-1] and offset not in got:
+                    text = (
+                        f"the polls of {server} passed over {value} at the offset {offset} of {key}"
+                    )
+                    return Detail((server,), text, "skipped")
+        return None
+
+    def find_loss(self) -> Detail | None:
+        seen = {(key, offset) for (_, key), polled in self._polled.items() for offset in polled}
+        for value, send in self._sends.items():
+            if send.status == OK and (send.arguments[0], send.result) not in seen:
+                text = f"{value} was acknowledged, and no poll has ever returned it"
+                return Detail((send.server,), text, "never read")
+        return None
+
+
+class _CompareAndSet(RegisterChecker):
+    def begin(self, call: Call) -> None:
+        if call.name == "cas":
+            self._check(call, history.INVOKE, tuple(call.arguments[1:]))
+        else:
+            super().begin(call)
+
+
+class KeyValue(_Reusing):
+    """The reads, writes and compare-and-sets of each key are linearizable."""
+
+    operations = "write", "read"
+    invariant = RegisterChecker.invariant
+    checker_class = _CompareAndSet
+
+    def has_recovered(self, last: Call) -> bool:
+        cas = self.latest.get((last.server, "cas"))
+        has_swapped = cas is not None and cas.status == OK and cas.began > self.last_fault
+        return (last.name == "write" and has_swapped) or super().has_recovered(last)
+
+
+class RegisterTransactions(_Nodes):
+    """Transactions satisfy an isolation level. As in Maelstrom, a write need not reach every node."""
+
+    operations = ("transact",)
+    invariant = TransactionChecker.invariant
+    workload = RW_REGISTER
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._events: list[history.ClientEvent] = []
+
+    def begin(self, call: Call) -> None:
+        if call.name in self.operations:
+            self._record(call, history.INVOKE, call.arguments[0])
+
+    def judge(self, call: Call) -> Detail | None:
+        self._record(call, _EVENT_TYPES[call.status], call.result)
+        is_uncommitted = self.promises.level == READ_UNCOMMITTED
+        level = "read-committed" if is_uncommitted else self.promises.level
+        for anomaly in find_anomalies(history.pair(self._events), level, self.workload):
+            if not (is_uncommitted and anomaly.name.startswith("G1")):
+                servers = tuple(dict.fromkeys(one.process for one in anomaly.transactions))
+                return Detail(servers, anomaly.sentence, anomaly.name)
+        return None
+
+    def _record(self, call: Call, kind: str, steps: object) -> None:
+        self._events.append(history.ClientEvent(call.server, kind, "txn", history.hashable(steps)))
+
+
+class ListTransactions(RegisterTransactions):
+    """The same for transactions that append to lists."""
+
+    workload = LIST_APPEND
+
+
+LEDGERS: dict[str, type[_Nodes]] = {
+    "echo": Echo,
+    "unique-ids": UniqueIds,
+    "broadcast": Broadcast,
+    "g-set": GrowingSet,
+    "g-counter": Counter,
+    "pn-counter": Counter,
+    "kafka": Kafka,
+    "lin-kv": KeyValue,
+    "txn-rw-register": RegisterTransactions,
+    "txn-list-append": ListTransactions,
+}
