@@ -138,6 +138,15 @@ class ExplorationSummary:
     user_set_budget: bool
     accepts_delay_bound: bool
     """Whether a bound on delays can be added to the same command."""
+    input_sets: Sequence[ExplorationJob] = ()
+    """The jobs whose results `result` adds up."""
+
+    @property
+    def has_no_run(self) -> bool:
+        """Whether the time was up before a single run had ended."""
+        result = self.result
+        runs = result.executions + result.cut + result.states
+        return result.ended is SearchEnd.SECONDS and not runs
 
     @property
     def exit_code(self) -> ExitCode:
@@ -150,7 +159,7 @@ class ExplorationSummary:
         if result.ended is SearchEnd.GONE:
             return ExitCode.USAGE
         is_incomplete = self.require_complete and not result.complete
-        is_empty = not result.depth or self.record.inconclusive is not None
+        is_empty = not result.depth or self.has_no_run or self.record.inconclusive is not None
         return ExitCode.NOTHING if is_empty or is_incomplete else ExitCode.OK
 
     def message(self) -> Message:
@@ -166,6 +175,7 @@ class ExplorationSummary:
             Line(
                 "how", f"{result.algorithm} ({result.why}); {result.model}; bounds: {result.bounds}"
             ),
+            *self._describe_input_sets(),
             *(Line("note", note) for note in (*self.limitations, *result.notes)),
         ]
         verdict_lines, commands = ([], []) if self.has_failure else self._conclude_without_failure()
@@ -182,7 +192,9 @@ class ExplorationSummary:
         only_advisories = result.violations and not self.has_failure
         verdict = (Verdict.NOT_FOUND if only_advisories else result.verdict).value
         return summary(
-            HuntVerdict.NOTHING_TESTED.value if self.record.inconclusive else verdict,
+            HuntVerdict.NOTHING_TESTED.value
+            if self.record.inconclusive or self.has_no_run
+            else verdict,
             self.exit_code,
             lines,
             commands,
@@ -202,10 +214,19 @@ class ExplorationSummary:
             bounds=result.bounds,
             notes=list(result.notes),
             sound=result.sound,
+            input_sets=[{"seed": job.seed, "inputs": job.input_ids} for job in self.input_sets],
             rest=str(self.checkpoint or ""),
             seconds=round(result.seconds, 3),
             inconclusive=inconclusive_data(self.record.inconclusive),
         )
+
+    def _describe_input_sets(self) -> list[Line]:
+        """Say that the figures add up several sets of inputs, if they do."""
+        if len(self.input_sets) < 2:
+            return []
+        seeds = ", ".join(str(job.seed) for job in self.input_sets)
+        sets = plural(len(self.input_sets), "set")
+        return [Line("covers", f"{sets} of inputs, of the seeds {seeds}; --input-sets tries more")]
 
     def _conclude_without_failure(self) -> tuple[list[Line], list[str]]:
         """Return the verdict and the next commands of an exploration that found no failure."""
@@ -219,6 +240,9 @@ class ExplorationSummary:
         if not result.depth and result.ended is SearchEnd.DONE:
             line = Line("nothing", "ran, because no event is enabled within these bounds", "bad")
             return [line], [command("explore", *target, "--items", 2)]
+        if self.has_no_run:
+            line = Line("nothing", "was tested: the time was up before the first run ended", "bad")
+            return [line], [command("fuzz", *target)]
         if (gap := self.record.inconclusive) is not None:
             lines = [Line("nothing", f"was tested: {gap.why}", "bad"), Line("remedy", gap.remedy)]
             longer = _extend_command_line("--bound", f"steps={gap.steps}")

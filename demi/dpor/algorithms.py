@@ -192,6 +192,8 @@ class DelayWalk:
             turn = Turn(order, tries, spent, space.save() if tries > 1 else None)
             queue, spent = self._take(turn, way[len(path)] if len(path) < len(way) else 0)
             path.append(turn)
+            if not way:  # A resumed search gets beyond the run that it repeats.
+                self.tally.check_time(space)
 
     def _take(self, turn: Turn, index: int) -> tuple[list[Event], int]:
         """Execute the event at `index` in a node's order, which costs `index` delays. Return the queue of

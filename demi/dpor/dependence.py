@@ -6,12 +6,17 @@ so it stays valid while the step is in a sleep set.
 
 A target's `commutes` hook removes only the conflict at the node itself. In worlds other than actors,
 and with slow links, a fault, a failing step or a `wide` step conflicts with everything.
+
+Under ordered timers all nodes share a clock, which each delivery advances by the same small amount. Such
+increments commute, so a step that only advances the clock counts as reading one global resource. A step
+that looks at the clock or sets a timer writes it, and so does a timer, whose turn depends on all others.
+Only the runtime can tell these apart, and whether its nodes share anything else: see `SupportsContainment`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, cast, runtime_checkable
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step, World
@@ -99,6 +104,17 @@ class SupportsTables(Protocol):
         """Return what the last step did."""
 
 
+class SupportsContainment(Protocol):
+    """A world that knows when a step under ordered timers has shared nothing with other nodes."""
+
+    def is_contained(self, step: Step) -> bool:
+        """Return whether the delivery or input that has just happened would have done the same before or
+        after any such step of another node. The answer may depend only on the step's causal past.
+
+        An input is contained only while no timer is armed: what it sends would hold that timer back.
+        """
+
+
 class Relation:
     """The dependence relation of one world under one program.
 
@@ -108,6 +124,8 @@ class Relation:
         watched: Whether steps that change what invariants see depend on each other.
         plain: Whether steps touch only their node and there is no hook, which allows shortcuts.
         tails: Whether sends touch the tail of their channel; see `NeedWider`.
+        clocked: Whether all nodes share one clock.
+        between_timers: Whether steps of different nodes may commute although they do.
         dynamic: Whether a step's footprint depends on the state that it runs in.
     """
 
@@ -120,9 +138,12 @@ class Relation:
         budgets: frozenset[int] = frozenset(),
         watched: bool = False,
         tails: bool = False,
+        between_timers: bool = True,
+        final_inputs: bool = False,
     ) -> None:
         """Assign a bit to each resource on which steps can conflict, such as nodes, links and channels.
-        `hook` is the target's `commutes` function; the class docstring describes the other arguments.
+        `hook` is the target's `commutes` function, and `final_inputs` says whether some inputs wait for
+        all other events. The class docstring describes the other arguments.
         """
         can = world.capabilities
         self._world = world
@@ -134,6 +155,9 @@ class Relation:
         kinds = {external.kind for external in externals}
         self.precise = actors(world) is not None
         self.clocked = can.timers != "free"
+        self.between_timers = (
+            between_timers and can.timers == "ordered" and hasattr(world, "is_contained")
+        )
         self._faults = not self.precise or any(is_delay(external) for external in externals)
         self._links = self.precise and bool(kinds & {Kind.CUT, Kind.HEAL})
         self._disturbed = self.precise and bool(kinds & {Kind.DROP, Kind.DUPLICATE})
@@ -156,8 +180,11 @@ class Relation:
             or watched
             or self._faults
             or self.clocked
+            or final_inputs
         ) and self.model in ("fifo", "bag", "causal")
-        self.dynamic = self.tails or watched or self._faults or self.model == "mailbox"
+        self.dynamic = (
+            self.tails or watched or self._faults or self.between_timers or self.model == "mailbox"
+        )
         self._contents: dict[tuple[str, object], int] = {}
         self._known: list[tuple[str, object]] = []
         self._commute: dict[tuple[int, int], bool] = {}
@@ -215,7 +242,9 @@ class Relation:
         if changed:
             writes |= self._view
         if self._faults or self.clocked:
-            alone = not self.clocked and self._is_node_local(event, step)
+            alone = self._is_node_local(event, step) and (
+                not self.clocked or self._is_contained(step)
+            )
             reads, writes = (
                 (reads | self._global, writes) if alone else (reads, writes | self._global)
             )
@@ -280,6 +309,12 @@ class Relation:
         foreign = any(sent[2] != event[1] for sent in step.sent)
         more = step.wide or step.failure or step.lost or foreign
         return event[0] in (DELIVER, TIMER, INJECT) and not more
+
+    def _is_contained(self, step: Step) -> bool:
+        """Return whether a step has left the shared clock and all other shared things alone."""
+        if not self.between_timers or step.event[0] == TIMER:
+            return False
+        return cast(SupportsContainment, self._world).is_contained(step)
 
     def _link_writes(self, event: Event) -> int:
         """Return the resources that cutting or healing a link writes."""

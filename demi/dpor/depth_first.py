@@ -195,6 +195,7 @@ class Walk:
                 space.load(frame.saved, len(history))
             frame.tried += 1
             self._step(frame, event)
+            self.tally.check_time(space)
 
     def begin_at(
         self, path: Sequence[Event], asleep: dict[Event, Footprint], stack: Sequence[Node] = ()

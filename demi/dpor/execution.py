@@ -131,6 +131,10 @@ class Execution:
         self._at_node[event[1]].append(here)
         return races
 
+    def follow_all(self) -> None:
+        """Let the newest step happen after all others, whatever it has touched."""
+        self.past[-1] = (1 << len(self.past) - 1) - 1
+
     def _predecessor(self, node: int, footprint: Footprint, cover: int) -> tuple[int, list[int]]:
         """Return a new step's happens-before predecessors as a bit set, and the positions that it races
         with. This is the fast path for steps that conflict only at their own node.

@@ -46,6 +46,8 @@ from demi.dpor.resume import (
     load_shares,
     load_states,
     load_tasks,
+    on_saved_machine,
+    rules_of_saved,
     save,
     save_shares,
     save_states,
@@ -148,6 +150,7 @@ def explore(
     state_key: StateKey | None = None,
     resume: Saved | None = None,
     share: tuple[int, ...] = (),
+    final_inputs: int = 0,
 ) -> Result:
     """Explore every order of the program's external events and of everything that they cause.
 
@@ -166,6 +169,7 @@ def explore(
         state_key: Identifies states in a stateful search; see `StateKey`.
         resume: The `Result.resume` of an earlier exploration to continue.
         share: The interruptions allowed at each node, or () to try every division in turn.
+        final_inputs: How many of the program's last externals wait until nothing else can happen.
     """
     known = ("auto", *ALGORITHMS, STATEFUL)
     if algorithm not in known:
@@ -205,6 +209,7 @@ def explore(
                 state_key=state_key,
                 resume=resume,
                 share=share,
+                final_inputs=final_inputs,
             ),
             divisions_among_nodes(bounds.interruptions, len(subject.world.names)),
             seed,
@@ -214,7 +219,16 @@ def explore(
             known_inputs(program, prefix),
         )
     setup = Setup(
-        subject, program, bounds, tuple(prefix), seed, sound_for == "global", use_commutes, share
+        on_saved_machine(subject, resume),
+        program,
+        bounds,
+        tuple(prefix),
+        seed,
+        sound_for == "global",
+        use_commutes,
+        share,
+        final_inputs,
+        rules_of_saved(resume),
     )
 
     began = time.monotonic()
@@ -340,6 +354,7 @@ def explore_processes(
     resume: Saved | None = None,
     share: tuple[int, ...] = (),
     elsewhere: Callable[[Partition], TaskEngine[SubtreeTask, Part]] | None = None,
+    final_inputs: int = 0,
 ) -> Result:
     """Explore with source-DPOR in several processes. See `explore` for the arguments."""
     bounds = bounds or Bounds()
@@ -360,6 +375,7 @@ def explore_processes(
                 resume=resume,
                 share=share,
                 elsewhere=elsewhere,
+                final_inputs=final_inputs,
             ),
             divisions_among_nodes(bounds.interruptions, len(make().world.names)),
             seed,
@@ -380,16 +396,22 @@ def explore_processes(
         watched=sound_for == "global",
         use_hook=use_commutes,
         interruptions=share,
+        final_inputs=final_inputs,
+        rules=rules_of_saved(resume),
     )
 
+    def make_as_saved() -> Subject:
+        """Build a subject on the machine of the saved search, if there is one."""
+        return on_saved_machine(make(), resume)
+
     tally = ExecutionTally()
-    space = Space(setup_of(make()))
+    space = Space(setup_of(make_as_saved()))
     before, left = Part(), None
     if resume is not None:
         check(resume, space, "source")
         before, left = load_tasks(resume, space)
     whole, left = explore_parallel(
-        make,
+        make_as_saved,
         setup_of,
         workers=workers,
         keep=keep,

@@ -178,6 +178,7 @@ class OptimalWalk:
                 del node.tree[0]
             else:
                 self._step(node)
+                self.tally.check_time(self.space)
 
     @property
     def stack(self) -> list[Saved]:

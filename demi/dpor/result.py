@@ -168,7 +168,11 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
         notes.append(
             "steps that change what invariants see are dependent (sound for global properties)"
         )
-    if space.relation.clocked:
+    if space.relation.between_timers:
+        notes.append(
+            "steps of different nodes commute only if they neither read the shared clock nor set a timer"
+        )
+    elif space.relation.clocked:
         notes.append(
             "all nodes share one clock, so no two orders of events can be skipped as equivalent"
         )

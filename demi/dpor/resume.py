@@ -22,9 +22,11 @@ from demi.dpor.optimal import OptimalWalk, Planned
 from demi.dpor.optimal import Saved as OptimalNode
 from demi.dpor.parallel import Part, RemainingTasks, SubtreeTask
 from demi.dpor.result import Result, Saved
-from demi.dpor.state_stack import Space
+from demi.dpor.state_stack import FIRST_RULES, RULES, Space
 from demi.dpor.tally import SearchEnd
 from demi.interpose.payload import to_json
+from demi.machine.rules import NEWEST, use_machine
+from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
 VERSION = 2
@@ -52,7 +54,29 @@ def header(space: Space, algorithm: str) -> dict[str, object]:
         "bounds": str(setup.bounds),
         "global": setup.watched,
         "commutes": setup.use_hook,
+        **({"rules": setup.rules} if setup.rules > FIRST_RULES else {}),
+        **({"final_inputs": setup.final_inputs} if setup.final_inputs else {}),
     }
+
+
+def rules_of_saved(saved: Saved | None) -> int:
+    """Return the rules of exploration under which a search goes on. Raises UsageError for newer ones."""
+    rules = RULES if saved is None else saved.get("rules", FIRST_RULES)
+    if rules not in (FIRST_RULES, RULES):
+        raise UsageError(
+            f"cannot resume: the saved search follows the rules {rules!r}, but this demi knows only"
+            f" those up to {RULES}",
+            remedy="use the version of demi that saved it, or start over",
+        )
+    return int(rules)
+
+
+def on_saved_machine(subject: Subject, saved: Saved | None) -> Subject:
+    """Let a subject simulate the version of the machine on which a saved search began, and return it."""
+    machine = 0 if saved is None else saved.get("machine", 1)
+    if isinstance(machine, int) and 0 < machine <= NEWEST.machine:
+        use_machine(subject.world, machine)
+    return subject
 
 
 def can_resume(walk: object) -> bool:
@@ -162,6 +186,10 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
             f"demi uses version {_version(now)}",
             remedy="start over: delete the file, or name another one",
         )
+    since, config = to_json(space.setup.subject.target.since), saved.get("config")
+    if isinstance(config, dict):  # Settings that are newer than the search have their old meaning.
+        saved = {**saved, "config": {**since, **config}}
+        now["config"] = {**since, **to_json(space.setup.subject.config)}
     for name, value in now.items():
         if saved.get(name) != value:
             raise UsageError(

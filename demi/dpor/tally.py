@@ -103,6 +103,7 @@ def _interrupt(node: str, turns: int, number: Counter[str]) -> External:
 OVER = 1e-9  # The time left once the limit has passed. It cannot be 0, which means no limit.
 CHECK_EVERY = 64  # Progress is reported after this many runs,
 CHECK_SECONDS = 1.0  # or after this many seconds.
+GRACE_SECONDS = 1.0  # So long after the time limit, a search stops even in the middle of a run.
 VERIFY_FIRST = 3  # This many executions are repeated as a check, and after them ever fewer.
 
 
@@ -194,7 +195,7 @@ class ExecutionTally:
         self.executions += 1
         if self._on_leaf is not None:
             self._on_leaf(space)
-        if self.executions == self._verify_at:
+        if self.executions == self._verify_at and not self._is_overdue():
             few = self.executions < VERIFY_FIRST
             self._verify_at = self.executions + 1 if few else self.executions * 2
             verify(space, nodes=self.executions == 1)
@@ -241,6 +242,15 @@ class ExecutionTally:
                     )
                 )
         if self._deadline is not None and now >= self._deadline:
+            self.stop(SearchEnd.SECONDS)
+
+    def _is_overdue(self) -> bool:
+        return self._deadline is not None and time.monotonic() >= self._deadline + GRACE_SECONDS
+
+    def check_time(self, space: Space) -> None:
+        """Stop between two steps if the time is up, since one run of real programs can take minutes."""
+        if self._deadline is not None and self._is_overdue():
+            self.depth = max(self.depth, len(space.history))
             self.stop(SearchEnd.SECONDS)
 
     def start(self, space: Space) -> None:

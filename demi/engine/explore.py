@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.atomic_write import remove, write
 from demi.core.errors import DivergenceError, UsageError, nearest
-from demi.core.events import External, Program
+from demi.core.events import External, Program, number
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
-from demi.core.target import Profile, variable_settings
+from demi.core.target import Profile, Target, variable_settings
 from demi.engine.loader import LoadedTarget
 from demi.engine.project import load_entry_point, make_subject
 
@@ -41,6 +41,10 @@ MIN_CLUSTER_WORKERS = 8
 MIN_INPUTS, MAX_INPUTS = 2, 4
 """The default number of inputs. One alone races with nothing, and each multiplies the orders."""
 
+INPUT_SETS = 4
+"""How many different sets of inputs are explored unless the user chooses a seed."""
+DRAWS_PER_SET = 8
+
 
 @dataclass(frozen=True, slots=True)
 class ExplorationJob:
@@ -54,6 +58,13 @@ class ExplorationJob:
     missing_inputs: int = 0
     """How many more inputs the shortest run of the target has."""
     lacks_postfix: bool = False
+    final_inputs: int = 0
+    """How many inputs at the end of `program` wait until nothing else can happen."""
+
+    @property
+    def input_ids(self) -> list[str]:
+        """The ids of the inputs whose orders are explored, and of the final ones."""
+        return [external.id for external in self.program.externals()]
 
     def limitations(self, chosen: Mapping[str, object]) -> list[str]:
         """Describe what the exploration leaves out, given the settings that the user chose."""
@@ -71,6 +82,11 @@ class ExplorationJob:
             notes.append(
                 "the target's postfix is left out, so what only its final reads show is too"
             )
+        if self.final_inputs:
+            notes.append(
+                f"the {plural(self.final_inputs, 'final input')} of the target's postfix happen one at a"
+                " time, and only in runs that become quiescent"
+            )
         if self.missing_inputs:
             notes.append(
                 f"every run of this target has at least {plural(self.missing_inputs, 'more input')};"
@@ -85,7 +101,12 @@ def default_input_count(profile: Profile) -> int:
 
 
 def explore_target(
-    loaded: LoadedTarget, subject: Subject, seed: int, count: int | None, any_order: bool = False
+    loaded: LoadedTarget,
+    subject: Subject,
+    seed: int,
+    count: int | None,
+    any_order: bool = False,
+    with_postfix: bool = True,
 ) -> ExplorationJob:
     """Generate inputs from the target's fuzzing profile, and return the job that explores their possible
     orders.
@@ -96,6 +117,7 @@ def explore_target(
         seed: The seed from which the inputs are generated.
         count: The number of inputs after the target's fixed first ones, or None for the default.
         any_order: Explore the orders of the fixed first inputs, too.
+        with_postfix: End every run with the inputs of the target's postfix, such as its final reads.
     """
     from demi.fuzzer.plan import with_request
     from demi.scheduler.run_log import is_request
@@ -103,16 +125,31 @@ def explore_target(
     profile = loaded.target.profile(subject.config)
     count = default_input_count(profile) if count is None else count
     missing = 0 if profile.prefix else max(0, profile.items[0] - count)
-    lacks = any(isinstance(item, External) and is_request(item) for item in profile.postfix)
+    postfix = tuple(Program(profile.postfix).externals())
+    lacks = not with_postfix and any(map(is_request, postfix))
     profile = replace(profile, items=(count, count), spacing=(0, 0), postfix=())
     program = with_request(subject, profile, seed)
-    if any_order:
-        return ExplorationJob(loaded, subject, program, (), seed, missing, lacks)
     inputs = tuple(program.externals())
-    fixed = len(tuple(Program(profile.prefix).externals()))
+    finals = number((*inputs, *postfix))[len(inputs) :] if with_postfix else ()
+    fixed = 0 if any_order else len(tuple(Program(profile.prefix).externals()))
+    items = (*(program.items if any_order else inputs[fixed:]), *finals)
     return ExplorationJob(
-        loaded, subject, Program(inputs[fixed:]), inputs[:fixed], seed, missing, lacks
+        loaded, subject, Program(items), inputs[:fixed], seed, missing, lacks, len(finals)
     )
+
+
+def vary_inputs(
+    draw: Callable[[int], ExplorationJob], seed: int, most: int
+) -> list[ExplorationJob]:
+    """Return up to `most` jobs with different inputs, which `draw` makes from the seeds from `seed` on."""
+    jobs: dict[str, ExplorationJob] = {}
+    for candidate in range(seed, seed + most * DRAWS_PER_SET):
+        job = draw(candidate)
+        inputs = sorted(f"{external.stem} {external.args}" for external in job.program.externals())
+        jobs.setdefault(repr(inputs), job)
+        if len(jobs) == most:
+            break
+    return [*jobs.values()]
 
 
 def explore_trace(
@@ -243,7 +280,9 @@ def run_exploration(
 ) -> Result:
     """Explore a job within bounds."""
     from demi.dpor.explore import explore, explore_processes
+    from demi.dpor.resume import on_saved_machine
 
+    on_saved_machine(job.subject, procedure.checkpoint)  # It also records what workers find.
     common: dict[str, Any] = {
         "bounds": bounds,
         "seconds": procedure.seconds,
@@ -252,6 +291,7 @@ def run_exploration(
         "sound_for": "global" if procedure.all_states else "local",
         "resume": procedure.checkpoint,
         "keep": procedure.keep,
+        "final_inputs": job.final_inputs,
     }
     if not procedure.is_parallel:
         return explore(
@@ -315,6 +355,8 @@ def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exer
 
     if result.violations or not result.depth or result.ended is SearchEnd.INTERRUPTED:
         return Exercise()
+    if result.ended is SearchEnd.SECONDS and job.subject.world.capabilities.how != "in process":
+        return Exercise()  # Further runs of real programs would overrun the time limit.
     step_limit = 0 if result.executions or result.complete else bounds.steps or 0
     return sample_orders(job.subject, job.prefix, job.program, job.seed, result.depth, step_limit)
 
@@ -336,6 +378,19 @@ def load_checkpoint(path: Path | None) -> dict[str, object] | None:
     if not isinstance(saved, dict) or saved.get("demi") != "explore":
         raise UsageError("this is not a saved exploration", where=str(path), remedy=remedy)
     return saved
+
+
+def config_of_saved(
+    target: Target, config: Mapping[str, Any], saved: Mapping[str, object] | None
+) -> dict[str, Any]:
+    """Return a configuration in which the settings that a saved exploration lacks have their old meaning."""
+    recorded = saved.get("config") if saved else None
+    if not isinstance(recorded, dict):
+        return dict(config)
+    return {
+        **config,
+        **{name: value for name, value in target.since.items() if name not in recorded},
+    }
 
 
 def save_checkpoint(

@@ -240,6 +240,10 @@ class NetworkWorld(Channels):
         self.view.update(self.events)
         return step
 
+    def is_contained(self, step: Step) -> bool:
+        """Return whether a step that is not `wide` shared nothing; a delivery takes no virtual time."""
+        return step.event[0] == DELIVER and not self.in_band
+
     def observe(self) -> NetworkView:
         """Return the read-only view of the network for invariants."""
         return self.view

@@ -110,6 +110,7 @@ class ActorState:
     seed: int
     current: Step
     reads_clock: bool
+    _step_with_clock: Step | None = None  # the last one that has read the shared clock
     delivered: object
     freezer: Freezer
     _canon: Canon
@@ -143,7 +144,10 @@ class ActorState:
 
     def clock(self, node: int) -> float:
         """Return a node's virtual time: its own under free timers, and otherwise the shared one."""
-        return self._clocks[node] if self._free else max(self._clocks)
+        if self._free:
+            return self._clocks[node]
+        self._step_with_clock = self.current
+        return max(self._clocks)
 
     def _fields(self, node: object) -> dict[str, object]:
         """Observe a node whose target has no `observe`: return its fields, copied where possible."""

@@ -225,6 +225,11 @@ class ActorWorld(ActorState, ActorsInside):
             self._outside.refresh()
         return step
 
+    def is_contained(self, step: Step) -> bool:
+        """Return whether the last step shared nothing with other nodes; see `SupportsContainment`."""
+        uses_time = step.armed or step.cancelled or self._step_with_clock is step
+        return not uses_time and (step.event[0] == DELIVER or not self._armed)
+
     def place(
         self, nodes: Mapping[str, Mapping[str, Any]], messages: Sequence[tuple[str, str, Any]]
     ) -> None:

@@ -254,6 +254,7 @@ class Threadlets(Protocol):
     """
 
     clocks: list[float]
+    has_shown_time: bool
     failures: list[tuple[ThreadHost, BaseException]]
     spun: list[str]
     armings: dict[tuple[int, int], int]

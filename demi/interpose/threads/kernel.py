@@ -142,6 +142,7 @@ class Kernel:
         self.sleepers: dict[tuple[int, int], Task] = {}
         self.failures.clear()
         self.looked = False
+        self.has_shown_time = False  # in this step, also as the date of a file
         self.is_starting, self.starts_loop = True, False  # has an event loop run before any event?
         self.lost_time = ""  # describes the last stall of an event loop
         self.spun.clear()
@@ -281,7 +282,7 @@ class Kernel:
         finally:
             current.task = before
             if self._shared and unread() <= LOOKS_MAX:
-                self.looked = True
+                self.looked = self.has_shown_time = True
 
     def settle(self, host: ThreadHost, limit: int = 1_000_000) -> int:
         """Run the ready threads of a host in order until all wait, and return how many were run."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import weakref
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -285,6 +286,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self.current = self.links.step = step = Step(event)
         kind, node, peer, _ = event
         kernel = self.kernel
+        kernel.has_shown_time = False
         if kind == DELIVER:
             lane, packet = self.links.take(event)
             self._last = (event, packet)
@@ -324,6 +326,16 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             else:
                 view.update(node, now)
         return step
+
+    def is_contained(self, step: Step) -> bool:
+        """Return whether the last step shared nothing with other nodes; see `SupportsContainment`."""
+        kernel = self.kernel
+        if step.armed or step.cancelled or kernel.has_shown_time or self._timers_race_until >= 0:
+            return False
+        # All nodes see the same real files, and draw from numpy's one generator.
+        if self._images[step.event[1]].program.files or "numpy.random" in sys.modules:
+            return False
+        return step.event[0] == DELIVER or not kernel.sleepers
 
     def _wake(self, event: Event) -> None:
         """Run the thread that an event resumes, or whose timeout it expires."""

@@ -27,6 +27,8 @@ def wall() -> float:
 
 def date() -> float:
     """Return the running node's seconds since 1970 for a file's timestamp, not counting a clock read."""
+    if CURRENT.kernel is not None:
+        CURRENT.kernel.has_shown_time = True
     return EPOCH_SECONDS + CURRENT.now
 
 
