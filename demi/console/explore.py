@@ -214,7 +214,7 @@ class ExplorationSummary:
             bounds=result.bounds,
             notes=list(result.notes),
             sound=result.sound,
-            input_sets=[{"seed": job.seed, "inputs": job.input_ids} for job in self.input_sets],
+            input_sets=[{"seed": job.seed, "ids": job.input_ids} for job in self.input_sets],
             rest=str(self.checkpoint or ""),
             seconds=round(result.seconds, 3),
             inconclusive=inconclusive_data(self.record.inconclusive),

@@ -186,10 +186,10 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
             f"demi uses version {_version(now)}",
             remedy="start over: delete the file, or name another one",
         )
-    since, config = to_json(space.setup.subject.target.since), saved.get("config")
+    since, config = to_json(dict(space.setup.subject.target.since)), saved.get("config")
     if isinstance(config, dict):  # Settings that are newer than the search have their old meaning.
         saved = {**saved, "config": {**since, **config}}
-        now["config"] = {**since, **to_json(space.setup.subject.config)}
+        now["config"] = {**since, **to_json(dict(space.setup.subject.config))}
     for name, value in now.items():
         if saved.get(name) != value:
             raise UsageError(

@@ -28,6 +28,8 @@ class Rules:
 
     replicas_write_outside: bool = False
     """The servers of `demi.replicated` change the real files outside their folders."""
+    buffers_output: bool = False
+    """What Python and C's stdio print to standard output stays in their buffers, as it does for a pipe."""
 
     # ---- the behaviour of versions 1 to 3
 
@@ -163,6 +165,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_4 = Rules(
     machine=4,
+    buffers_output=True,
     replicas_write_outside=True,
 )
 _VERSION_3 = replace(

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Callable
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -20,6 +21,7 @@ from demi.authoring.workloads.builder import add_checks, with_steady_client
 from demi.authoring.workloads.checks import Promises
 from demi.authoring.workloads.ledger import LedgerReader
 from demi.core.errors import TargetError, nearest
+from demi.core.invariant import View
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import Config, Target
 from demi.history.cycles import LEVELS
@@ -107,9 +109,14 @@ def _build(
     return builder.target
 
 
+_conditions: dict[str, Callable[[View], bool]] = {}
+
+
 def _configured(config: Config) -> Target:
-    """Return the target that the settings select."""
-    return _build(*(config[name] for name in DEFAULTS))
+    """Return the target that the settings select, and let waits use its conditions from now on."""
+    selected = _build(*(config[name] for name in DEFAULTS))
+    _conditions.update(selected.conditions)  # No run is made before its profile and invariants.
+    return selected
 
 
 _default = _configured(DEFAULTS)
@@ -121,6 +128,7 @@ target = replace(
     profile=lambda config: _configured(config).profile(config),
     defaults={**_default.defaults, **DEFAULTS},
     allowed={**_default.allowed, "nodes": range(1, MAX_NODES + 1), "recovery": range(1, 3601)},
+    conditions=_conditions,
     programs=("command", "workload"),
     bugs=released.target.bugs,
     earlier=lambda nodes: None if WORKLOAD_CLIENT in nodes else released.target,

@@ -144,7 +144,7 @@ def test_around_a_trace(tmp_path: Path) -> None:
 
 def test_a_search_goes_on_where_it_ended(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--set", "timers=ordered", "--algorithm", "source")
-    whole = summary(demi(tmp_path, *words, "--json"))
+    whole = summary(demi(tmp_path, *words, "--input-sets", "1", "--json"))
     rest = ("--resume", "rest.json", "--max-executions", "5")
     first = demi(tmp_path, *words, *rest)
     assert first.returncode == 0, first.stderr

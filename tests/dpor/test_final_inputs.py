@@ -53,6 +53,10 @@ def replicas(is_late: bool = False) -> Target:
     def put(value):
         return "put", {"value": value}
 
+    @made.input("a", "b", weight=0)
+    def read():
+        return ("read",)
+
     @made.invariant
     def agree(view):
         seen = view["a"].read, view["b"].read
@@ -87,7 +91,7 @@ def test_they_wait_for_a_timer_that_a_bound_holds_back() -> None:
 
 def test_each_set_of_inputs_differs_and_ends_with_the_postfix() -> None:
     target = replicas()
-    loaded = LoadedTarget(target, "replicas")
+    loaded = LoadedTarget(target, "replicas", "replicas")
     with Subject(target, configure(target)) as subject:
         jobs = vary_inputs(lambda seed: explore_target(loaded, subject, seed, 2), 0, 3)
     nodes = {

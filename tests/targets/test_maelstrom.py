@@ -1,46 +1,138 @@
-"""Nodes that speak Maelstrom: the planted bugs of our node are found, and its careful form is clean."""
+"""Nodes that speak Maelstrom: wrong ones are found in every workload, and correct ones are clean."""
 
 from __future__ import annotations
 
 import json
+import random
+import shutil
+from pathlib import Path
 
 import pytest
 
+import demi
+from demi.authoring.workloads.checks import Promises
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes.launch import missing
 from demi.interpose.processes.maelstrom import first_lines
 from demi.scheduler.execute import Subject
-from demi.targets.maelstrom import target
+from demi.targets.maelstrom import services, target
+from demi.targets.maelstrom.ledgers import LEDGERS
+
+FINDINGS = {
+    "g-counter": "nothing_lost/too low",
+    "kafka": "consistent/inconsistent offsets",
+    "unique-ids": "unique_ids/duplicate",
+    "txn-list-append": "Transactions/",
+    "broadcast": "everybody_knows/missing on a server",
+    "lin-kv": "Linearizability/register",
+}
 
 
-@pytest.mark.sweep_after(1)
+@pytest.fixture
+def node(tmp_path: Path) -> str:
+    """The command of the node, outside the package of the tests, which would be copied with it."""
+    return f"python3 -S {shutil.copy(Path(__file__).with_name('maelstrom_node.py'), tmp_path)}"
+
+
+def fuzz(runs: int, **settings: object):
+    return demi.fuzz("maelstrom", settings=settings, seed=1, runs=runs, minimize=False, workers=1)
+
+
 @pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.sweep_after(2)
+@pytest.mark.parametrize("workload", FINDINGS)
+def test_nodes_that_share_nothing_are_found(workload: str, node: str) -> None:
+    (found,) = fuzz(3, workload=workload, command=f"{node} local").violations
+    assert found.violation.fingerprint.startswith(FINDINGS[workload])
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.sweep_after(1)
+@pytest.mark.parametrize("workload", [*FINDINGS, "echo", "pn-counter", "txn-rw-register"])
+def test_nodes_that_keep_their_state_in_a_service_pass(workload: str, node: str) -> None:
+    hunt = fuzz(1, workload=workload, command=node)
+    assert not hunt.violations and hunt.activity.injected and hunt.activity.inconclusive is None
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_a_message_that_is_sent_once_is_lost_in_a_partition() -> None:
+    (found,) = fuzz(5, command="node.py").violations
+    assert found.violation.invariant == "everybody_knows"
+    assert not fuzz(1, command="node.py careful").violations
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_the_traces_of_earlier_releases_keep_their_target() -> None:
+    released = target.earlier(["n1", "n2", "n3", "c1", "c2", "c3"])
+    assert released is not None and target.earlier(["n1", "services", "client"]) is None
+    config = configure(released, "lost_message")
+    profile = released.profile(config)
+    plan = FuzzPlan(profile, "deviate", seed=1, steps=profile.steps)
+    with Subject(released, config) as subject:
+        assert any(one_run(subject, plan, number).violation for number in range(25))
+
+
 @pytest.mark.parametrize(
-    ("workload", "finds"),
+    ("settings", "named"),
     [
-        ("broadcast", "everybody_knows"),
-        pytest.param("lin-kv", "Linearizability/register", marks=pytest.mark.slow),
+        ({"workload": "kafak"}, "kafka"),
+        ({"nemesis": "partitions"}, "partition"),
+        ({"level": "x"}, "level"),
     ],
 )
-def test_a_careless_node_is_found_and_a_careful_one_is_not(workload: str, finds: str) -> None:
-    if missing()[0]:
-        pytest.skip(missing()[0])
-    for command in ("node.py", "node.py careful"):
-        config = configure(target, "", {"workload": workload, "command": command})
-        subject = Subject(target, config)
-        try:
-            profile = target.profile(config)
-            plan = FuzzPlan(profile, "deviate", seed=1, steps=profile.steps)
-            runs = 1 if "careful" in command else 25
-            outcomes = (one_run(subject, plan, number) for number in range(runs))
-            violation = next((run.violation for run in outcomes if run.violation), None)
-        finally:
-            subject.world.close()
-        assert (violation.fingerprint if violation else "") == (
-            "" if "careful" in command else finds
-        )
+def test_a_wrong_setting_is_named(settings: dict[str, str], named: str) -> None:
+    with pytest.raises(demi.TargetError, match=named):
+        target.profile(configure(target, "", settings))
+
+
+def poll(node: str, *log: tuple[int, int]) -> str:
+    return f"{node} poll({{}}) ok: {json.dumps({'k1': log})}"
+
+
+SENT = 'n1 send("k1", 7) ok: 0', 'n1 send("k1", 8) ok: 5'
+DIRTY = (
+    'n1 transact([["w", "k1", 7]]) fails: no',
+    'n2 transact([["r", "k1", null]]) ok: [["r", "k1", 7]]',
+)
+
+
+@pytest.mark.parametrize(
+    ("workload", "lines", "key"),
+    [
+        ("kafka", [*SENT, poll("n2", (0, 7), (5, 8))], None),
+        ("kafka", [*SENT, poll("n2", (5, 8))], "skipped"),
+        ("kafka", [*SENT, poll("n2", (0, 7))], "never read"),
+        ("kafka", [*SENT, poll("n2", (0, 7), (1, 7))], "duplicate"),
+        ("kafka", [*SENT, poll("n2", (0, 7)), poll("n2", (0, 7))], "nonmonotonic poll"),
+        ("kafka", ['n1 list_committed_offsets() ok: {"k1": 9}'], "never committed"),
+        ("g-counter", ["n1 add(2) ok", "n1 add(3) unknown: late", "n2 read() ok: 5"], None),
+        ("g-counter", ["n1 add(2) ok", "n1 add(3) fails: no", "n2 read() ok: 5"], "too high"),
+        ("echo", ['n1 echo("a") ok: "b"'], ""),
+        ("txn-rw-register", DIRTY, "G1a"),
+    ],
+)
+def test_the_checkers(workload: str, lines: list[str], key: str | None) -> None:
+    ledger = LEDGERS[workload](["n1", "n2"], Promises(level="read-committed"))
+    for line in lines:
+        ledger.add_line(f"{line[: line.index(') ') + 1]} begins")
+        ledger.add_line(line)
+    found = ledger.anomaly or ledger.find_loss()
+    assert (found.key if found else None) == key
+
+
+def test_the_sequential_store_serves_old_values_but_never_goes_back(monkeypatch) -> None:
+    monkeypatch.setattr(services, "random", random.Random(1))
+    store = services.Sequential()
+    for value in range(20):
+        store.serve("n1", {"type": "write", "key": "k", "value": value})
+    read = {"type": "read", "key": "k"}
+    seen = [store.serve("n2", read).get("value", -1) for _ in range(30)]
+    assert seen == sorted(seen) and seen[0] < seen[-1] == store.serve("n1", read)["value"] == 19
 
 
 def test_nodes_are_told_the_neighbours_that_maelstrom_gives_them() -> None:

@@ -1,9 +1,14 @@
 """A cluster that is started for the first time says what keeps it from working."""
 
+import subprocess
+import sys
+
 import pytest
 
 import demi
 from demi.core.phase import current_phase
+from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import use_machine
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
 
@@ -34,3 +39,30 @@ def test_the_limit_on_the_start_holds_and_the_error_quotes_the_servers(tmp_path,
     assert "n1, n2: " in raised.value.what and "create_servr'" in raised.value.what
     assert any("add never succeeded on n1" in phase for phase in phases)
     assert len(phases) < 500 and not current_phase()
+
+
+IN_C = """
+#include <stdio.h>
+#include <unistd.h>
+int main(void) { printf("leader %d\\n", isatty(1)); return getchar(); }
+"""
+
+
+@pytest.mark.parametrize("language", ["python", pytest.param("c", marks=pytest.mark.needs("cc"))])
+def test_a_line_is_seen_when_it_is_printed(language, tmp_path):
+    command = [
+        sys.executable,
+        "-S",
+        "-c",
+        "import os; print('leader', int(os.isatty(1))); os.read(0, 1)",
+    ]
+    if language == "c":
+        command = [str(tmp_path / "server")]
+        subprocess.run(["gcc", "-xc", "-o", *command, "-"], input=IN_C, text=True, check=True)
+    world = ProcessWorld({"n1": demi.Server(command)})
+    try:
+        assert world.reset(0).log == ("leader 0",)
+        use_machine(world, 4)
+        assert not world.reset(0).log
+    finally:
+        world.close()

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from demi.interpose.processes.clock import PAGE_FD
+from demi.interpose.processes.line_buffering import TERMINAL_DEVICE, TERMINAL_MODE, may_use_stdio
 from demi.interpose.processes.machine_files import RandomDevice
 from demi.interpose.processes.node import EventCounter, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
@@ -227,6 +228,9 @@ def fstat(thread: Thread, fd: int, address: int, *_: int) -> int:
         mode = _FIFO_MODE  # So is a node's output, since programs log less to /dev/null.
     device = _RANDOM_DEVICE_NUMBER if isinstance(opened.pollable, RandomDevice) else 0
     mode = _RANDOM_DEVICE_MODE if device else mode
+    is_stdout = isinstance(opened.pollable, ProcessOutput) and opened.pollable.stream == 1
+    if is_stdout and node_of(thread).prints_lines and may_use_stdio(thread.process):
+        mode, device = TERMINAL_MODE, TERMINAL_DEVICE
     inode = node_of(thread).inode(opened.pollable)
     state = struct.pack("<QQQIIIIQqqq", 8, inode, 1, mode, 0, 0, 0, device, 0, 4096, 0)
     thread.process.write(address, state.ljust(144, b"\0"))

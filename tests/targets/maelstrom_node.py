@@ -1,0 +1,72 @@
+"""A Maelstrom node for every workload, which keeps its state in `lin-kv`: `maelstrom_node.py [local]`.
+
+With `local`, each node keeps the state to itself, which breaks every workload that has any.
+"""
+
+import itertools
+import json
+import sys
+
+numbers, waiting, own = itertools.count(1), [], {}
+
+
+def send(to, /, **body):
+    print(json.dumps({"src": me, "dest": to, "body": body}), flush=True)
+
+
+def ask(**request):
+    send("lin-kv", msg_id=next(numbers), key="state", **request)
+    while (message := json.loads(sys.stdin.readline()))["src"] != "lin-kv":
+        waiting.append(message)
+    return message["body"]
+
+
+def transact(state, steps):
+    for step in steps:
+        kind, key, value = step
+        if kind == "r":
+            step[2] = state.get(str(key))
+        else:
+            state[str(key)] = [*state.get(str(key), ()), value] if kind == "append" else value
+    return {"txn": steps}
+
+
+def apply(state, body):
+    kind, key = body["type"], str(body.get("key"))
+    if kind == "cas" and state.get(key) != body["from"]:
+        return {"type": "error", "code": 22}
+    if kind in ("write", "cas"):
+        state[key] = body.get("value", body.get("to"))
+    elif kind == "generate" or "delta" in body:
+        state["None"] = state.get("None", 0) + body.get("delta", 1)
+    elif kind == "send":
+        state.setdefault(key, []).append(body["msg"])
+        return {"offset": len(state[key]) - 1}
+    elif kind == "poll":
+        logs = {key: [*enumerate(state.get(key, ()))] for key in body["offsets"]}
+        return {"msgs": {key: logs[key][first:] for key, first in body["offsets"].items()}}
+    elif kind == "txn":
+        return transact(state, [[*step] for step in body["txn"]])
+    elif kind == "broadcast":
+        state.setdefault("messages", []).append(body["message"])
+    elif kind == "commit_offsets":
+        state["offsets"] = body["offsets"]
+    value = state.get(key, 0 if key == "None" else None)
+    lists = {"messages": state.get("messages"), "offsets": state.get("offsets")}
+    return {"id": value, "value": value, "echo": body.get("echo"), **lists}
+
+
+def serve(body):
+    while "local" not in sys.argv and body["type"] not in ("init", "topology"):
+        old = ask(type="read").get("value", "{}")
+        reply = apply(state := json.loads(old), body)
+        change = {"from": old, "to": json.dumps(state), "create_if_not_exists": True}
+        if change["to"] == old or ask(type="cas", **change)["type"] == "cas_ok":
+            return reply
+    return apply(own, body)
+
+
+while message := waiting.pop(0) if waiting else json.loads(sys.stdin.readline()):
+    me, request = message["dest"], message["body"]
+    answer = {"type": request["type"] + "_ok", **serve(request)}
+    send(message["src"], **answer, in_reply_to=request["msg_id"])
