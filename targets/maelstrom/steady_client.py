@@ -154,7 +154,7 @@ class Kafka(Workload):
 
     def round(self, node: str) -> Round:
         offsets = self._next[node]
-        body = {"type": "poll", "offsets": dict(offsets)}
+        body: Body = {"type": "poll", "offsets": dict(offsets)}
         status, logs = yield Request("poll", [dict(offsets)], body, self._read_logs)
         ends = {key: log[-1][0] for key, log in (logs or {}).items() if log}
         self._polled.update(value for log in (logs or {}).values() for _, value in log)

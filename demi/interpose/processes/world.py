@@ -203,7 +203,9 @@ class ProcessWorld(ProcessInspection):
         self._place.empty()
         self._no_messages()
         self._active = 0  # the time of the last message, input or output, in nanoseconds
-        self._began: int | None = None  # when the last step began, unless its node had a deadline
+        self._step_began: int | None = (
+            None  # when the last step began, unless its node had a deadline
+        )
         self._clocks: dict[int, Event] = {}  # the timer event of each node that has one
         self._due = [0.0] * len(self.names)  # when that is, in seconds
         self._rung = [0] * len(self.names)
@@ -551,7 +553,7 @@ class ProcessWorld(ProcessInspection):
             host.stops.append(turns_of(aimed))
         stall = host.stall
         self.kernel.calls_of_step.clear()
-        self._began = None if host.sleepers or host.spinning else clock.now
+        self._step_began = None if host.sleepers or host.spinning else clock.now
         if kind == DELIVER:
             self._deliver(event, host)
         elif event in self._aside:
@@ -583,12 +585,12 @@ class ProcessWorld(ProcessInspection):
     def is_contained(self, step: Step) -> bool:
         """Return whether the last step shared nothing with other nodes; see `SupportsContainment`."""
         kind, node, _, _ = step.event
-        if self._began is None or step.armed or step.cancelled or not self.capabilities.exact:
+        if self._step_began is None or step.armed or step.cancelled or not self.capabilities.exact:
             return False
         if self._aside or self._interruptions or self._one_machine or self._timers_race_until >= 0:
             return False
         # Each look at the clock advances it, even one that makes no system call.
-        if self.kernel.clock.now - self._began != (_DELIVERY if kind == DELIVER else 0):
+        if self.kernel.clock.now - self._step_began != (_DELIVERY if kind == DELIVER else 0):
             return False
         is_inside = stays_inside(self.kernel.hosts[node], self.kernel.calls_of_step)
         return is_inside and (kind == DELIVER or not self._clocks)
