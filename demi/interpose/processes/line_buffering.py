@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Collection
 
 from demi.core.locations import WORKLOAD_FILE
 from demi.interpose.processes.holds.program_lines import is_users_program
@@ -20,17 +21,20 @@ TERMINAL_MODE = stat.S_IFCHR | 0o620
 TERMINAL_DEVICE = 136 << 8  # /dev/pts/0
 
 
-def is_watched(server: Server) -> bool:
-    """Return whether it matters when a node's lines appear, and the node may not see to that itself.
+def is_watched(server: Server, nodes: Collection[Server]) -> bool:
+    """Return whether a server's lines are read as they come: by its patterns, or during the start of a
+    ready-made workload among `nodes`.
 
-    A program that exits empties its buffers then. A Maelstrom node that does not flush would fail under
-    Maelstrom, so it must not work here.
+    A Maelstrom node that does not flush would fail under Maelstrom, so it must not work here.
     """
     words = server.words
     if not words or server.maelstrom or WORKLOAD_FILE in words:
         return False
-    is_installed = os.path.basename(words[0]) in INSTALLS
-    return bool(server.shows or server.fatal) or not (server.ends or is_installed)
+    if os.path.basename(words[0]) in INSTALLS:  # Those flush their logs themselves.
+        return False
+    return bool(server.shows or server.fatal) or any(
+        WORKLOAD_FILE in other.files for other in nodes
+    )
 
 
 def may_use_stdio(process: Process) -> bool:

@@ -59,7 +59,7 @@ def test_a_line_is_seen_when_it_is_printed(language, tmp_path):
     if language == "c":
         command = [str(tmp_path / "server")]
         subprocess.run(["gcc", "-xc", "-o", *command, "-"], input=IN_C, text=True, check=True)
-    world = ProcessWorld({"n1": demi.Server(command)})
+    world = ProcessWorld({"n1": demi.Server(command, shows={"role": "leader"})})
     try:
         assert world.reset(0).log == ("leader 0",)
         use_machine(world, 4)
