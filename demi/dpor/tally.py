@@ -103,7 +103,7 @@ def _interrupt(node: str, turns: int, number: Counter[str]) -> External:
 OVER = 1e-9  # The time left once the limit has passed. It cannot be 0, which means no limit.
 CHECK_EVERY = 64  # Progress is reported after this many runs,
 CHECK_SECONDS = 1.0  # or after this many seconds.
-GRACE_SECONDS = 1.0  # So long after the time limit, a search stops even in the middle of a run.
+GRACE_SECONDS = 3.0  # So long after the time limit, a search stops in the middle of a run.
 VERIFY_FIRST = 3  # This many executions are repeated as a check, and after them ever fewer.
 
 
