@@ -77,6 +77,10 @@ def activity_lines(result: HuntResult) -> list[Line]:
     lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
     if stats.goals & {FINAL_READS} or any(kind == END for kind, _ in stats.goals):
         lines.append(Line("reached", describe_progress(stats)))
+    if stats.packets:
+        sent, delivered = count(stats.packets["sent"]), count(stats.packets["delivered"])
+        sample = "" if stats.runs == result.runs else f" in {_describe_sample(result)}"
+        lines.append(Line("packets", f"{sent} sent by hosts and {delivered} delivered{sample}"))
     if stats.states:
         lines.append(Line("states", _describe_states(stats, result.runs)))
     for name, runs in sorted(stats.open_obligations.items()):

@@ -41,6 +41,10 @@ CONTACT, END = "contact with", "end of"
 """The kinds of the goals that a node which waits for messages is used, and that a program ends."""
 OUTCOME = "outcome of"
 """The kind of the goal that an obligation is met once, or is followed for as long as its limit."""
+ANY_SWITCH, ANY_DELIVERY = ("connection of a switch", ""), ("delivery of a packet", "")
+"""The goals of an OpenFlow network."""
+PING = "answer to the ping"
+"""The kind under which the pairs of hosts are counted that ping each other at the end of a run."""
 
 SPARSE_BITS = 2  # Abstract states are counted in runs 0 to 3, then in 2 runs of each doubling.
 RECENT = 5  # The last sampled runs, which span the last 80 % of a search of over 100 runs.
@@ -167,6 +171,8 @@ class Exercise:
     """How many messages were sent on each link, such as `app>redis`. Failed connections do not count."""
     delivered: dict[str, int] = field(default_factory=dict)
     """How many of those arrived."""
+    packets: dict[str, int] = field(default_factory=dict)
+    """In an OpenFlow network: how many packets of hosts were `sent`, and how many `delivered`."""
     injected: dict[str, int] = field(default_factory=dict)
     """How often each fault and each repair happened."""
     seconds: float = 0
@@ -351,6 +357,17 @@ class Exercise:
     def _goal_gaps(self) -> Iterator[Inconclusive]:
         """Yield the goals that the runs have missed although they had the steps."""
         goals = self.open_goals
+        if ANY_SWITCH in goals:
+            remedy = "check that the controller speaks OpenFlow 1.0 or 1.3, without TLS"
+            yield Inconclusive("no switch completed its handshake", remedy, Gap.NO_MESSAGE)
+        if ANY_DELIVERY in goals:
+            sent = self.packets.get("sent", 0)
+            why = f"hosts sent {plural(sent, 'packet')}, and none was delivered"
+            remedy = (
+                "inspect one run, and check that --topology is the one that the controller expects;"
+                """ if it is not meant to forward, pass --policy '{"reach": []}'"""
+            )
+            yield Inconclusive(why, remedy, Gap.NO_SUCCESS)
         if ANY_INPUT in goals:
             remedy = "check `items`, the weights of the inputs, and that their nodes are up"
             yield Inconclusive("no input was made", remedy, Gap.NO_INPUT, hopeless_after=None)
@@ -632,6 +649,7 @@ class Exercise:
             "states": len(self.states),
             "newest": self.newest,
             "messages": dict(sorted(self.delivered.items())),
+            **({"packets": dict(sorted(self.packets.items()))} if self.packets else {}),
             "faults": dict(sorted(self.injected.items())),
             "virtual_seconds": round(self.seconds, 3),
             "ended": self.ended_programs,
@@ -663,7 +681,7 @@ _SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs"
 _COUNTS = (
     *("possible", "happened", "vacuous", "unobserved_nodes", "open_obligations", "response_counts"),
     *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners"),
-    *("sent", "delivered", "injected", "tactics"),
+    *("sent", "delivered", "packets", "injected", "tactics"),
 )
 _MINIMA = "states", "failed_tactics", "failed_operations", "left_out", "unchecked", "unconfirmed"
 

@@ -195,6 +195,19 @@ class Reply(NamedTuple):
     might at another time."""
 
 
+class Traffic(NamedTuple):
+    """What has become of the packets that the hosts of a simulated OpenFlow network have sent."""
+
+    has_switch: bool
+    """A switch has completed its handshake with a controller."""
+    sent: int
+    delivered: int
+    should_arrive: bool
+    """The policy lets some host reach another."""
+    pings: Mapping[str, bool]
+    """For each pair of hosts with a final ping: whether any of its pings was answered."""
+
+
 @dataclass(frozen=True, slots=True)
 class RunDiagnostics:
     """Facts about a finished run that help to explain why it tested little or nothing."""
@@ -241,6 +254,7 @@ class RunDiagnostics:
     """The nodes whose program is meant to exit, but is still running."""
     listening_nodes: Sequence[str] = ()
     """The nodes that wait for messages, or that another node has tried to connect to."""
+    traffic: Traffic | None = None
 
 
 # ---- optional protocols

@@ -25,9 +25,11 @@ from demi.core.events import (
     Wait,
 )
 from demi.core.exercise import (
+    ANY_DELIVERY,
     ANY_FAULT,
     ANY_INPUT,
     ANY_MESSAGE,
+    ANY_SWITCH,
     ASSERTION,
     CONTACT,
     END,
@@ -39,6 +41,7 @@ from demi.core.exercise import (
     MESSAGE,
     OUTCOME,
     PATTERN,
+    PING,
     SPARSE_BITS,
     TIMER,
     Exercise,
@@ -54,6 +57,7 @@ from demi.core.world import (
     STALL,
     RunDiagnostics,
     Step,
+    Traffic,
     World,
     calls_of,
     diagnostics_of,
@@ -221,6 +225,8 @@ class ActivityWatch:
                 seen.happened[PATTERN, name] = 1
         seen.add(coverage_of(diagnostics))
         self._note_progress(diagnostics)
+        if diagnostics.traffic is not None:
+            _note_traffic(seen, diagnostics.traffic)
         for nodes, messages in self._exchanged.most_common(1) if len(self._world.names) > 2 else ():
             if messages > EXCHANGE_SHARE * max(self._steps, MIN_EXCHANGE_STEPS):
                 seen.happened[EXCHANGE, " and ".join(self._world.names[node] for node in nodes)] = 1
@@ -284,6 +290,23 @@ def coverage_of(diagnostics: RunDiagnostics) -> Exercise:
         stats.possible.update({(kind, name): 1 for name in reached})
         stats.happened.update({(kind, name): 1 for name in reached if reached[name]})
     return stats
+
+
+def _note_traffic(seen: Exercise, traffic: Traffic) -> None:
+    """Note what the switches and hosts of an OpenFlow network have achieved in a run."""
+    seen.goals.add(ANY_SWITCH)
+    if traffic.has_switch:
+        seen.reached.add(ANY_SWITCH)
+    if traffic.sent:
+        seen.packets = {"sent": traffic.sent, "delivered": traffic.delivered}
+    if traffic.sent and traffic.should_arrive:
+        seen.goals.add(ANY_DELIVERY)
+    if traffic.delivered and traffic.should_arrive:
+        seen.reached.add(ANY_DELIVERY)
+    for pair_name, was_answered in traffic.pings.items():
+        seen.possible[PING, pair_name] = 1
+        if was_answered:
+            seen.happened[PING, pair_name] = 1
 
 
 def _startup_wait(prefix: Sequence[Item]) -> float:

@@ -10,16 +10,19 @@ Controller code is imported only when a world is built. `controllers/` intercept
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import TargetError
 from demi.core.events import External
 from demi.core.invariant import Invariant, Violation
-from demi.core.target import MANY, Config, Parts, Profile, Target
+from demi.core.target import MANY, Config, Parts, Profile, Target, configure
 from demi.core.world import World
 from demi.targets.sdn.bugs import BUGS
 from demi.targets.sdn.network.topology import find_topology
+from demi.targets.sdn.settings import MODEL, has_real_hosts, policy_of, settle_seconds
 from demi.targets.sdn.store import Store
 
 if TYPE_CHECKING:
@@ -61,6 +64,9 @@ DEFAULTS = {
     "domains": "",
     "places": False,
     "in_band": False,
+    "hosts": "auto",
+    "exceptions": "fail",
+    "model": MODEL,
 }
 _FROM_0 = (
     "after",
@@ -78,6 +84,9 @@ ALLOWED = {
     **dict.fromkeys(_FROM_0, range(MANY)),
     "storm": range(1, MANY),
     "table_size": range(1, MANY),
+    "hosts": ("auto", "real", "plain"),
+    "exceptions": ("fail", "log"),
+    "model": range(1, MODEL + 1),
 }
 
 
@@ -104,7 +113,7 @@ def network(config: Config, controllers: Sequence[Controller], store: Store) -> 
         topology,
         coordinated(config, controllers),
         timers=config["timers"],
-        settle=max(config["settle"], config["eventual"]),
+        settle=settle_seconds(config),
         table_size=config["table_size"],
         handshake=config["handshake"],
         announce=config["announce"],
@@ -113,14 +122,17 @@ def network(config: Config, controllers: Sequence[Controller], store: Store) -> 
         domains=domains(config),
         places=config["places"],
         in_band=config["in_band"],
+        real_hosts=has_real_hosts(config),
+        forwards=policy_of(config, topology).reach != frozenset(),
+        exceptions=config["exceptions"],
+        model=config["model"],
     )
 
 
 def _invariants(config: Config) -> Sequence[Invariant]:
     """Return the network and controller invariants that the configuration enables."""
     from demi.targets.sdn.check.controllers import controller_invariants
-    from demi.targets.sdn.check.invariants import Storm, pair_invariants
-    from demi.targets.sdn.check.policy import find_policy
+    from demi.targets.sdn.check.invariants import PingsAnswered, Storm, pair_invariants
 
     inside = [name for name in ("believes", "maps", "memory") if config[name]]
     if inside and (config["command"] or config["controller"] == "black-box"):
@@ -128,8 +140,8 @@ def _invariants(config: Config) -> Sequence[Invariant]:
             f"{inside[0]}: demi cannot inspect a controller that runs as a separate process",
             remedy="remove this option, or run an os-ken application in process",
         )
-    policy = find_policy(config["policy"], find_topology(config["topology"]))
-    every: list[Invariant] = []
+    policy = policy_of(config, find_topology(config["topology"]))
+    every: list[Invariant] = [PingsAnswered(policy)] if has_real_hosts(config) else []
     if config["headers"]:
         from demi.targets.sdn.check.all_headers import every_packet
 
@@ -159,7 +171,13 @@ def _invariants(config: Config) -> Sequence[Invariant]:
 
 def _profile(config: Config) -> Profile:
     """Return the fuzzing profile: which network events are generated, how many and how far apart."""
-    from demi.targets.sdn.profile import drawn_inputs, known_inputs, profile, read_inputs
+    from demi.targets.sdn.profile import (
+        drawn_inputs,
+        known_inputs,
+        profile,
+        read_inputs,
+        with_real_hosts,
+    )
 
     topology = find_topology(config["topology"])
     service = config["service"]
@@ -167,7 +185,12 @@ def _profile(config: Config) -> Profile:
     known = known_inputs(topology, service, datagrams)
     inputs = read_inputs(drawn_inputs(config, known), known, topology.name)
     count, spacing = (config["count"],) * 2, (0, config["spacing"])
-    return profile(topology, inputs, count, spacing, service, datagrams)
+    plain = profile(topology, inputs, count, spacing, service, datagrams)
+    if not has_real_hosts(config):
+        return plain
+    # A ping is given up by a timer, which proves nothing if timers may overtake messages.
+    pings = config["timers"] == "ordered" and policy_of(config, topology).reach != frozenset()
+    return with_real_hosts(plain, topology, pings)
 
 
 def _version(config: Config) -> str:
@@ -224,7 +247,7 @@ TARGET = Target(
     defaults=DEFAULTS,
     programs=("app", "variant", "options", "command"),
     allowed=ALLOWED,
-    since={"hub_kill": False},
+    since={"hub_kill": False, "hosts": "plain", "model": 1},
     bugs=BUGS,
     version=_version,
     pipeline=_pipeline,
@@ -233,3 +256,49 @@ TARGET = Target(
     sooner=_config_without_delay,
     drawing=_drawing,
 )
+
+
+def network_target(
+    name: str, app: str | Path, *, flags: Sequence[str] = (), **settings: Any
+) -> Target:
+    """Return the target `sdn` for one application, with other defaults. Raises TargetError.
+
+    Args:
+        name: The name that traces record.
+        app: The file of a Ryu or os-ken application, or POX's `pox.py`.
+        flags: Further settings, each of which passes `--NAME` to the application if it is true.
+        settings: Defaults for the settings of `sdn`, such as `topology="net.py"`.
+    """
+    path = Path(app).resolve()
+    # The folder stays out of the settings, so that a trace replays in another checkout.
+    defaults = configure(TARGET, "", {**settings, "app": path.name}) | dict.fromkeys(flags, False)
+
+    def located(function: Callable[[Config], Any]) -> Callable[[Config], Any]:
+        """Return a function of `sdn` that gets the application's full path and its flags."""
+
+        def call(config: Config) -> Any:
+            """Call the function with the settings that `sdn` needs."""
+            options = [config["options"], *(f"--{flag}" for flag in flags if config[flag])]
+            full = {"app": str(path.parent / config["app"]), "options": " ".join(options).strip()}
+            return function({**config, **full})
+
+        return call
+
+    def parts(config: Config) -> Parts | None:
+        """Return the removable parts, whose smaller configurations keep the short path."""
+        from demi.targets.sdn import smaller
+
+        return located(_parts)(config) and smaller.parts(config)
+
+    return replace(
+        TARGET,
+        name=name,
+        doc=f"an OpenFlow network around {path.name}",
+        make=located(_make),
+        invariants=located(_invariants),
+        version=located(_version),
+        parts=parts,
+        defaults=defaults,
+        bugs={},
+        files=(str(path),),
+    )

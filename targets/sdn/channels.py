@@ -9,12 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from demi.core.errors import TargetError
 from demi.core.invariant import Failure
+from demi.interpose.notices import Notices
 from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.clock import CLOCK, Clock
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble
 from demi.targets.sdn.flight import control_link
-from demi.targets.sdn.openflow.wire import Malformed, Type, pack, split
+from demi.targets.sdn.openflow import v1_0
+from demi.targets.sdn.openflow.wire import VERSION, Malformed, NotSimulated, Type, pack, split
 from demi.targets.sdn.reading import Reading
 
 HALF_OPEN_MAX = 3  # old connections of one switch at one controller: more of them show nothing new
@@ -32,6 +35,9 @@ class Channels(Reading):
         homes: With in-band control, the switch that each controller is attached to.
         talkers: The controllers that exchange datagrams.
         by_dpid: The node index of each datapath id.
+        translators: The translator of each connection on which OpenFlow 1.0 is spoken.
+        model: The version of the simulated network.
+        exceptions: `fail` if an exception of a controller ends the run, or `log`.
     """
 
     by_dpid: dict[int, int]
@@ -43,6 +49,10 @@ class Channels(Reading):
     homes: Sequence[str]
     parted: set[tuple[int, int]]
     talkers: dict[int, Talks]
+    translators: dict[tuple[int, int], v1_0.Translator]
+    model: int
+    exceptions: str
+    notices: Notices
     _rest: dict[tuple[int, int], bytes]
 
     def connect(self, node: int, switch: int) -> None:
@@ -54,6 +64,7 @@ class Channels(Reading):
             return
         self.open.add((node, switch))
         self._rest.pop((node, switch), None)
+        self.translators.pop((node, switch), None)
         self.push(switch, node, pack(Type.HELLO))
         self.run(node)
 
@@ -175,7 +186,10 @@ class Channels(Reading):
             self.disconnect(node, self.by_dpid[dpid])
         self.clock.set(node, CLOCK, controller.deadline(), self.current)
         for trouble in controller.errors():
-            if trouble.kind in FATAL and self.current.failure is None:
+            if trouble.kind == "exception" and self.exceptions == "log":
+                line = f"ERROR {trouble.where} raised {trouble.text}"
+                self.current.log = (*self.current.log, line)
+            elif trouble.kind in FATAL and self.current.failure is None:
                 self.current.failure = self._failure(node, trouble)
         lines = controller.log()
         if lines:
@@ -194,7 +208,40 @@ class Channels(Reading):
             return
         self._rest[node, switch] = rest
         for message in whole:
-            self.push(node, switch, message)
+            if self.model > 1 and message[1] in (Type.HELLO, Type.ERROR):
+                self._negotiate(node, switch, message)
+            translator = self.translators.get((node, switch))
+            translated, mistake = translator.to_switch(message) if translator else ([message], "")
+            if mistake:
+                self.note_refusal(switch, "a message", Malformed(mistake))
+            for one in translated:
+                self.push(node, switch, one)
+
+    def _negotiate(self, node: int, switch: int, message: bytes) -> None:
+        """Choose the version of a connection from the controller's hello. Raises TargetError if it fails."""
+        version, is_hello = message[0], message[1] == Type.HELLO
+        if is_hello and version == v1_0.VERSION:
+            self.translators[node, switch] = v1_0.Translator(self.wiring.table_size)
+        has_refused = not is_hello and message[8:12] == bytes(4)  # HELLO_FAILED, INCOMPATIBLE
+        if has_refused or (is_hello and v1_0.VERSION < version < VERSION):
+            spoken = f"OpenFlow 1.{version - 1}" if is_hello else "only other versions of OpenFlow"
+            raise TargetError(
+                f"{self.names[node]} speaks {spoken}, but the simulated switches speak 1.0 and 1.3",
+                remedy="let it offer one of those; in Ryu, that is the list OFP_VERSIONS",
+            )
+
+    def note_refusal(self, switch: int, what: str, problem: Malformed) -> None:
+        """Report that a switch has answered a message with an error.
+
+        Raises TargetError if a real switch would have obeyed it, since the run would blame the controller.
+        """
+        if isinstance(problem, NotSimulated):
+            raise TargetError(
+                f"{self.names[switch]} cannot carry out {what}: {problem}",
+                remedy="demi does not simulate this; test the controller without that feature",
+            )
+        self.current.log = (*self.current.log, f"{self.names[switch]} refuses {what}: {problem}")
+        self.notices.add(f"a switch has answered {what} with an error: {problem}")
 
     def _failure(self, node: int, trouble: Trouble) -> Failure:
         """Convert a controller's error report into a `Failure` of its node."""
@@ -203,6 +250,8 @@ class Channels(Reading):
         error = kind if known else trouble.kind
         function = trouble.where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
         said = text.strip() if known else trouble.text
+        if trouble.kind == "exception" and self.traffic.is_real:
+            said += " (to search beyond it, pass --exceptions log)"
         if trouble.remedy:
             said = f"{said}; {trouble.remedy}"
         return Failure(self.names[node], error, trouble.where, said, function, trouble.line)

@@ -2,7 +2,8 @@
 
 Each input allows `settle` more seconds to pass, and a wait allows more. Timers fire in order up to that
 horizon, so a network with periodic timers still becomes quiescent. A controller has one timer, `clock`,
-for its next deadline; a switch has `expire`, for its next flow entry timeout.
+for its next deadline; a switch has `expire`, for its next flow entry timeout; a host has `ping`, for the
+next attempt of a final ping.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ from demi.interpose.network.model import (
     timer_slot,
 )
 
-CLOCK, EXPIRE = "clock", "expire"
-NAMES = {timer_slot(CLOCK): CLOCK, timer_slot(EXPIRE): EXPIRE}
+CLOCK, EXPIRE, PING = "clock", "expire", "ping"
+NAMES = {timer_slot(name): name for name in (CLOCK, EXPIRE, PING)}
 _START = int(Kind.START)
 
 

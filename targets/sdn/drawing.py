@@ -13,9 +13,9 @@ from demi.core.target import Config
 from demi.core.world import World
 from demi.targets.sdn.check.fates import Fates, Pair
 from demi.targets.sdn.check.invariants import QUESTIONS
-from demi.targets.sdn.check.policy import find_policy
 from demi.targets.sdn.check.walk import Fate, Node, Walker
 from demi.targets.sdn.network.wiring import Wiring, pair
+from demi.targets.sdn.settings import policy_of
 from demi.targets.sdn.world import NetworkWorld
 
 WIDTH = 76
@@ -30,7 +30,7 @@ _BAD = {"ForwardingLoop": "loop", "BlackHole": "lost", "Isolation": "delivered"}
 def draw(config: Config, world: World, violation: Violation) -> list[str]:
     """Return the lines of a drawing of the network at a violation."""
     network = cast(NetworkWorld, world)
-    fates = Fates(find_policy(config["policy"], network.topology), QUESTIONS)
+    fates = Fates(policy_of(config, network.topology), QUESTIONS)
     fates.update(network.wiring)
     wrong = _first(fates, violation.invariant)
     lines = [*_lines("network", _cables(network.wiring), CABLES_MAX)]

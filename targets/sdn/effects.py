@@ -7,34 +7,40 @@ controller's reaction, are ordinary events. `outside.py` decides when an input i
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
 from demi.core.events import remove_sorted
 from demi.targets.sdn.flight import control_link
 from demi.targets.sdn.network.wiring import pair
-from demi.targets.sdn.packets import ARP_REQUEST, arp_frame, udp_frame
+from demi.targets.sdn.packets import ARP_REQUEST, ICMP, TCP, UDP, arp_frame
 from demi.targets.sdn.scl.agent import Agent
+from demi.targets.sdn.traffic import TCP_PORT, UDP_PORT
 
 if TYPE_CHECKING:
     from demi.targets.sdn.world import NetworkWorld
 
-UDP_PORT = 7
 Nodes = tuple[str, ...]
 Args = Mapping[str, Any]
 
 
 def _send(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Make a host send a UDP datagram to another host or a service address."""
-    src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts.get(args["to"])
-    ends = dst.ends if dst is not None else _service_addresses(args["to"])
-    world.host_sends(src, udp_frame(src.ends, ends, args.get("port", UDP_PORT), b"demi"))
+    world.traffic.start(world.wiring.hosts[nodes[0]], UDP, args["to"], args.get("port", UDP_PORT))
 
 
-def _service_addresses(address: str) -> tuple[int, int]:
-    """Return the (MAC, IPv4) pair of a service address; the MAC is derived from the IP address."""
-    ip = int(IPv4Address(address))
-    return 0x0200 << 32 | ip, ip
+def _ping(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host send one ping."""
+    world.traffic.start(world.wiring.hosts[nodes[0]], ICMP, args["to"])
+
+
+def _connect(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host begin a TCP connection."""
+    world.traffic.start(world.wiring.hosts[nodes[0]], TCP, args["to"], args.get("port", TCP_PORT))
+
+
+def _verify(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host ping another until it answers."""
+    world.traffic.begin_final_ping(world.wiring.hosts[nodes[0]], world.wiring.hosts[args["to"]])
 
 
 def _arp(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
@@ -204,6 +210,9 @@ def _reload(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 DO: dict[str, Callable[[NetworkWorld, Nodes, Args], None]] = {
     "send": _send,
+    "ping": _ping,
+    "connect": _connect,
+    "verify": _verify,
     "arp": _arp,
     "migrate": _migrate,
     "wait": _wait,

@@ -5,6 +5,8 @@ repairs a link that was never cut.
 
     send(h1) {"to": "h3"}                     send a datagram
     send(h1) {"to": "10.0.0.99", "port": 80}  send one to a service address
+    ping(h1) connect(h1) {"to": "h3"}         send a ping, or begin a TCP connection
+    verify(h1) {"to": "h3"}                   in a quiescent network, ping until there is an answer
     arp(h1) {"to": "h3"}                      send an ARP request
     migrate(h1) {"to": "s3"}                  move a host to another switch
     wait(c1) {"seconds": 5}                   let time pass
@@ -30,6 +32,8 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import TargetError, nearest
 from demi.core.events import Event, External, remove_sorted
+from demi.core.invariant import is_quiescent
+from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.effects import DO, Args, Nodes, links
 from demi.targets.sdn.network.wiring import pair
 from demi.targets.sdn.scl.agent import Agent
@@ -38,7 +42,7 @@ if TYPE_CHECKING:
     from demi.targets.sdn.world import NetworkWorld
 
 WAIT_MAX = 3600.0  # seconds of one wait: a trace is input from a stranger
-_HOSTS = ("send", "arp", "migrate")
+_HOSTS = ("send", "ping", "connect", "verify", "arp", "migrate")
 _SWITCHES = ("portdel", "portadd", "agent")
 _CHANNELS = ("disconnect", "reconnect", "reopen", "lapse")
 _LINKS = ("block", "unblock")
@@ -96,8 +100,10 @@ class Inputs:
         external = self._all[event[2]]
         self.withdraw(event)
         self.taken += 1
-        self._world.clock.grant()
         word = external.label or external.kind.name.lower()
+        self._world.traffic.end_final_ping()
+        if word != "verify":
+            self._world.clock.grant()
         DO[word](self._world, external.nodes, _args(external))
 
     # ---- is it known?
@@ -124,6 +130,9 @@ class Inputs:
             raise TargetError(f"{word} is for {ends}", where=external.id)
         if word in ("crash", "restart") and world.kind(external.nodes[0]) not in "sc":
             raise TargetError("only switches and controllers can crash", where=external.id)
+        if word in ("ping", "connect", "verify") and not world.traffic.is_real:
+            remedy = "pass --hosts real"
+            raise TargetError(f"plain hosts cannot {word}", where=external.id, remedy=remedy)
         _check_args(world, external, word)
 
     # ---- may it happen?
@@ -143,6 +152,7 @@ def _args(external: External) -> Mapping[str, Any]:
 def _check_args(world: NetworkWorld, external: External, word: str) -> None:
     """Raise TargetError if an input's arguments are invalid for its kind `word`."""
     args = _args(external)
+    shape = {"ping": "send", "connect": "send", "verify": "arp"}.get(word, word)
     want: dict[str, Callable[[], bool]] = {
         "send": lambda: (
             (args.get("to") in world.wiring.hosts or is_address(args.get("to")))
@@ -156,7 +166,7 @@ def _check_args(world: NetworkWorld, external: External, word: str) -> None:
             isinstance(args.get("seconds"), (int, float)) and 0 < args["seconds"] <= WAIT_MAX
         ),
     }
-    if word in want and not want[word]():
+    if shape in want and not want[shape]():
         need = {
             "migrate": '{"to": a switch}',
             "send": '{"to": a host or an IPv4 address}, and may have "port": 0 to 65535',
@@ -166,7 +176,7 @@ def _check_args(world: NetworkWorld, external: External, word: str) -> None:
         raise TargetError(
             f"{word} cannot be done with {external.args!r}",
             where=external.id,
-            remedy=f"it needs {need.get(word, usual)}",
+            remedy=f"it needs {need.get(shape, usual)}",
         )
 
 
@@ -231,6 +241,18 @@ def _may_send(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
     return world.wiring.switches[host.at[0]] is not None and host.at not in world.wiring.out
 
 
+def _may_verify(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
+    """Return whether the network has settled, and links and routes lead from one host to the other."""
+    if not (is_quiescent(world.events) and world.view.is_control_plane_up()):
+        return False
+    src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts[args["to"]]
+    if not all(_may_send(world, (host.name,), args) for host in (src, dst)):
+        return False
+    parts = islands(world.wiring)
+    has_routes = bool(src.next_hop(dst.ip) and dst.next_hop(src.ip))
+    return has_routes and parts[src.at[0]] == parts[dst.at[0]]
+
+
 def _may_cut(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
     """Return whether two switches have a link that is not yet cut."""
     wired = any((a[0], b[0]) == nodes for a, b in world.wiring.cables.items())
@@ -245,6 +267,9 @@ def _has_port(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
 
 _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "send": _may_send,
+    "ping": _may_send,
+    "connect": _may_send,
+    "verify": _may_verify,
     "arp": _may_send,
     "migrate": lambda w, n, a: _is_up(w, a["to"]) and w.wiring.hosts[n[0]].at[0] != a["to"],
     "portdel": _has_port,

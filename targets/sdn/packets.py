@@ -20,6 +20,9 @@ ARP, IPV4, IPV6, VLAN, LLDP = 0x0806, 0x0800, 0x86DD, 0x8100, 0x88CC
 TAGS = frozenset((VLAN, 0x88A8))  # of customers and of providers
 TCP, UDP, ICMP, ICMPV6 = 6, 17, 1, 58
 ARP_REQUEST, ARP_REPLY = 1, 2
+ECHO_REQUEST, ECHO_REPLY = 8, 0
+SYN, ACK = 0x02, 0x10
+_PING_DATA = b"demi ping."
 
 
 class Packet(NamedTuple):
@@ -159,10 +162,45 @@ def _field_offsets(data: bytearray, offset: int) -> dict[int, int]:
 def _update_checksum(data: bytearray, offset: int) -> None:
     """Recompute the checksum of the IPv4 header at offset `offset`, in place."""
     data[offset + 10 : offset + 12] = b"\0\0"
-    words = struct.unpack_from("!10H", data, offset)
-    total = sum(words)
+    data[offset + 10 : offset + 12] = _checksum(bytes(data[offset : offset + 20]))
+
+
+def _checksum(data: bytes) -> bytes:
+    """Return the Internet checksum of an even number of bytes."""
+    total = sum(struct.unpack(f"!{len(data) // 2}H", data))
     total = (total & 0xFFFF) + (total >> 16)
-    struct.pack_into("!H", data, offset + 10, ~(total + (total >> 16)) & 0xFFFF)
+    return struct.pack("!H", ~(total + (total >> 16)) & 0xFFFF)
+
+
+def _ip_frame(
+    src: tuple[int, int], dst: tuple[int, int], protocol: int, body: bytes, vlan: int = 0
+) -> bytes:
+    """Build the frame of an IPv4 packet between two (MAC, IPv4) addresses."""
+    fields = 0x45, 0, 20 + len(body), 0, 0, 64, protocol, 0, src[1], dst[1]
+    header = bytearray(struct.pack("!BBHHHBBHII", *fields))
+    _update_checksum(header, 0)
+    return _ethernet_header(dst[0], src[0], IPV4, vlan) + bytes(header) + body
+
+
+def ping_frame(src: tuple[int, int], dst: tuple[int, int], kind: int) -> bytes:
+    """Build the frame of an ICMP echo request or reply."""
+    body = struct.pack("!BxHHH", kind, 0, 1, 1) + _PING_DATA
+    return _ip_frame(src, dst, ICMP, body[:2] + _checksum(body) + body[4:])
+
+
+def tcp_frame(
+    src: tuple[int, int], dst: tuple[int, int], ports: tuple[int, int], flags: int
+) -> bytes:
+    """Build the frame of one step of a TCP handshake, in which both sides count from 0."""
+    numbers = 0 if flags & SYN else 1, 1 if flags & ACK else 0
+    body = struct.pack("!HHIIBBH4x", *ports, *numbers, 5 << 4, flags, 0xFFFF)
+    checksum = _checksum(struct.pack("!IIHH", src[1], dst[1], TCP, len(body)) + body)
+    return _ip_frame(src, dst, TCP, body[:16] + checksum + body[18:])
+
+
+def tcp_flags(packet: Packet) -> int:
+    """Return the flags of a TCP segment in an IPv4 packet without options, or 0 if it is cut short."""
+    return int.from_bytes(udp_payload(packet.data)[5:6])  # They are the 14th byte of its header.
 
 
 def udp_frame(
@@ -174,11 +212,8 @@ def udp_frame(
     sport: int = 1000,
 ) -> bytes:
     """Build the frame of a UDP datagram between two (MAC, IPv4) addresses."""
-    ip = struct.pack("!BBHHHBBHII", 0x45, 0, 28 + len(payload), 0, 0, 64, UDP, 0, src[1], dst[1])
-    packet = bytearray(ip)
-    _update_checksum(packet, 0)
     udp = struct.pack("!HHHH", sport, port, 8 + len(payload), 0)
-    return _ethernet_header(dst[0], src[0], IPV4, vlan) + bytes(packet) + udp + payload
+    return _ip_frame(src, dst, UDP, udp + payload, vlan)
 
 
 def arp_frame(op: int, src: tuple[int, int], dst: tuple[int, int], vlan: int = 0) -> bytes:
@@ -231,6 +266,8 @@ def brief_frame(data: bytes, hosts: Hosts = NO_NAMES) -> str:
     word = kinds.get(h[oxm.ETH_TYPE], f"{h[oxm.ETH_TYPE]:#x}")
     if h[oxm.IP_PROTO] in (TCP, UDP):
         word = "tcp" if h[oxm.IP_PROTO] == TCP else "udp"
+    if h[oxm.IP_PROTO] == ICMP and data.endswith(_PING_DATA):
+        word = "ping" if h[oxm.ICMPV4_TYPE] == ECHO_REQUEST else "pong"
     if word == "lldp":
         return "lldp"
     tag = f" vlan {h[oxm.VLAN_VID] & 0xFFF}" if h[oxm.VLAN_VID] else ""

@@ -6,18 +6,26 @@ A failure and its repair form an atomic group, so minimization never keeps the r
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from itertools import combinations
 
 from demi.core.errors import TargetError, nearest
-from demi.core.events import External, Kind
+from demi.core.events import External, Item, Kind, Wait
 from demi.core.target import MANY, Choice, Config, Profile
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.outside import is_address
+from demi.targets.sdn.settings import has_real_hosts
 
 Draw = Callable[[int], int]
 USUAL = "usual"
 _OURS = "send:6 migrate:1"
 _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive its next connection
+_REAL = "send:2 ping:4 connect:2 flow:2 migrate:1 cut:1"
 STEPS = 6000
+STEPS_PER_PING, STEPS_PER_LINK = 300, 600
+"""What the final pings and the discovery of links add to the step limit."""
+PAIRS_MAX = 66  # of final pings: all pairs of twelve hosts
+HASTY_RUNS = 8  # In one of so many runs, traffic begins before discovery has finished.
 FLOW_PORTS = 20  # UDP ports of a service that hosts talk to
 
 
@@ -50,11 +58,38 @@ def profile(
     return Profile(choices=choices, items=count, spacing=spacing, steps=STEPS)
 
 
+def with_real_hosts(plain: Profile, topology: Topology, has_final_pings: bool) -> Profile:
+    """Return a profile whose runs mostly wait for discovery first, and end with pings between the hosts."""
+    postfix: list[Item] = []
+    for src, dst in _pinged_pairs(topology.hosts) if has_final_pings else ():
+        postfix += [Wait(), External(Kind.INJECT, (src,), "verify", {"to": dst})]
+    steps = STEPS + STEPS_PER_PING * len(postfix) // 2 + STEPS_PER_LINK * len(topology.links)
+    return replace(plain, beginning=_beginning, postfix=tuple(postfix), steps=steps)
+
+
+def _beginning(seed: int) -> Sequence[Item]:
+    """Return what a run begins with: usually a wait until the network is quiescent."""
+    return (Wait(),) if (seed + 1) % HASTY_RUNS else ()
+
+
+def _pinged_pairs(hosts: Sequence[str]) -> list[tuple[str, str]]:
+    """Return all pairs of hosts or, if they are too many, each host with a few at various distances."""
+    pairs = list(combinations(hosts, 2))
+    if len(pairs) <= PAIRS_MAX:
+        return pairs
+    count, partners = len(hosts), max(1, PAIRS_MAX // len(hosts))
+    distances = [max(1, count // 2 >> halvings) for halvings in range(partners)]
+    chosen = [(host, hosts[(i + d) % count]) for d in distances for i, host in enumerate(hosts)]
+    return list(dict.fromkeys(chosen))
+
+
 def drawn_inputs(config: Config, known: Sequence[str]) -> str:
     """Return the `inputs` setting, expanding "usual" to the default inputs that this network supports."""
     if config["inputs"] != USUAL:
         return str(config["inputs"])
     usual = _YOURS if config["app"].endswith(".py") and not config["command"] else _OURS
+    if has_real_hosts(config):
+        usual = _REAL if config["command"] else f"{_REAL} twice:1"
     return " ".join(word for word in usual.split() if word.partition(":")[0] in known)
 
 
@@ -63,6 +98,8 @@ _NEEDS = {
     "agent": "this input needs --coordination scl or rsm",
     "lose": "this input needs --coordination scl or rsm",
     "send": "it needs two hosts",
+    "ping": "it needs two hosts",
+    "connect": "it needs two hosts",
     "arp": "it needs two hosts",
     "migrate": "this input needs at least one host and two switches",
 }
@@ -109,7 +146,7 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
         return External(Kind.INJECT, (node,), word, args or None)
 
     def traffic(word: str) -> Maker:
-        """Return a generator of `send` or `arp` inputs."""
+        """Return a generator of inputs such as `send`, which go from one host to another."""
 
         def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
             """Generate traffic between two different random hosts."""
@@ -215,7 +252,7 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
     if hosts and service:
         makers["flow"] = flow
     if len(hosts) > 1:
-        makers |= {"send": traffic("send"), "arp": traffic("arp")}
+        makers |= {word: traffic(word) for word in ("send", "arp", "ping", "connect")}
     if len(switches) > 1 and hosts:
         makers["migrate"] = migrate
     if links:

@@ -21,6 +21,7 @@ from demi.targets.sdn.network.wiring import Wiring
 from demi.targets.sdn.openflow import readable
 from demi.targets.sdn.outside import Inputs
 from demi.targets.sdn.packets import Hosts, brief_frame
+from demi.targets.sdn.traffic import HostTraffic
 from demi.targets.sdn.view import NetworkView
 
 
@@ -33,6 +34,7 @@ class Reading(Flight):
     open: set[tuple[int, int]]
     outside: Inputs
     topology: Topology
+    traffic: HostTraffic
     view: NetworkView
     wiring: Wiring
     parted: set[tuple[int, int]]

@@ -14,7 +14,12 @@ from demi.core.invariant import View, is_quiescent
 from demi.targets.sdn.network.switch import Switch
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.oxm import Match
-from demi.targets.sdn.openflow.readable import instructions_text, match_text, port_name
+from demi.targets.sdn.openflow.readable import (
+    instructions_text,
+    match_text,
+    port_config_text,
+    port_name,
+)
 from demi.targets.sdn.packets import Hosts, mac_name
 
 if TYPE_CHECKING:
@@ -35,7 +40,7 @@ class NetworkView(View):
 
     def update(self, events: Sequence[Event]) -> None:
         """Recompute `settled` after a step."""
-        self.settled = is_quiescent(events) and self._is_control_plane_up()
+        self.settled = is_quiescent(events) and self.is_control_plane_up()
 
     def touch(self, node: int) -> None:
         """Mark `node` as the only node changed by the current step so far."""
@@ -46,7 +51,7 @@ class NetworkView(View):
         if node not in self.touched:
             self.touched = (*self.touched, node)
 
-    def _is_control_plane_up(self) -> bool:
+    def is_control_plane_up(self) -> bool:
         """Return whether every running switch is connected to a controller, and nothing is blocked
         or paused.
         """
@@ -78,7 +83,12 @@ class NetworkView(View):
             return {"up": True} if world.controllers[node].alive else None
         host = world.wiring.hosts.get(name)
         if host is not None:
-            return {"at": f"{host.at[0]}:{host.at[1]}", "heard": host.heard}
+            fields: dict[str, object] = {"at": f"{host.at[0]}:{host.at[1]}", "heard": host.heard}
+            if world.traffic.is_real:
+                known = sorted(mac_name(mac, world.hosts) for mac in host.neighbours.values())
+                fields["knows"] = " ".join(known)
+                fields["waiting"] = sum(map(len, host.waiting.values()))
+            return fields
         switch = world.wiring.switches[name]
         return None if switch is None else _switch_fields(switch, world.hosts)
 
@@ -88,6 +98,8 @@ def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, object]:
     fields: dict[str, object] = {}
     for number, up in sorted(switch.forwarding.ports.items()):
         fields[f"port {number}"] = "up" if up else "down"
+        if config := switch.forwarding.config.get(number):
+            fields[f"port {number} config"] = port_config_text(config)
     for index, table in enumerate(switch.forwarding.tables):
         for entry in table:
             fields[flow_name(index, entry.priority, entry.match, hosts)] = instructions_text(

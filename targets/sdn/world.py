@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
-from demi.core.world import Capabilities, Step
+from demi.core.world import Capabilities, RunDiagnostics, Step, Traffic
 from demi.interpose.network.model import TIMER, Fifo, parse_policy, timer_slot
 from demi.interpose.notices import Notices
 from demi.targets.sdn.channels import Channels
@@ -21,11 +21,12 @@ from demi.targets.sdn.flight import DELIVER, Frame, Item
 from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch, ToWire
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.network.wiring import Host, MakeSwitch, Wiring, address_of
-from demi.targets.sdn.openflow import oxm
+from demi.targets.sdn.openflow import oxm, readable, v1_0
 from demi.targets.sdn.openflow.wire import Type
 from demi.targets.sdn.outside import Inputs
-from demi.targets.sdn.packets import ARP, ARP_REPLY, ARP_REQUEST, LLDP, Packet, arp_frame, parse
+from demi.targets.sdn.packets import ARP_REQUEST, LLDP, Packet, arp_frame, parse
 from demi.targets.sdn.store import Store
+from demi.targets.sdn.traffic import HostTraffic
 from demi.targets.sdn.view import NetworkView
 
 BOOT: Event = (int(Kind.START), -1, -1, 0)
@@ -43,6 +44,8 @@ class NetworkWorld(Channels):
         domains: The switches that each controller reaches; by default, all.
         in_band: Whether control traffic uses the data links, each controller being at its first switch.
         places: Whether hosts have location-based addresses, which they announce when plugged in.
+        real_hosts: Whether hosts resolve addresses, and answer pings and TCP connections.
+        forwards: Whether any packet is meant to arrive.
     """
 
     def __init__(
@@ -60,6 +63,10 @@ class NetworkWorld(Channels):
         domains: Sequence[Sequence[str]] = (),
         places: bool = False,
         in_band: bool = False,
+        real_hosts: bool = False,
+        forwards: bool = True,
+        exceptions: str = "fail",
+        model: int = 1,
     ) -> None:
         """Number the controllers, switches and hosts as nodes, and wire up the topology. `reset` starts a
         run.
@@ -92,6 +99,12 @@ class NetworkWorld(Channels):
         self._domains = domains
         self.places = places
         self.in_band = in_band
+        self._real_hosts = real_hosts
+        self._forwards = forwards
+        self.exceptions = exceptions
+        self.model = model
+        for remark in topology.remarks:
+            self.notices.add(remark)
         every = topology.switches
         reached = [frozenset(domain) for domain in domains] or [frozenset(every)] * len(controllers)
         self.absent = frozenset(
@@ -107,6 +120,8 @@ class NetworkWorld(Channels):
         self.events: list[Event] = []
         self.open: set[tuple[int, int]] = set()
         self.wiring: Wiring = Wiring(topology, table_size)
+        self.traffic = HostTraffic(self, real_hosts)
+        self._has_connected = False
 
     def kind(self, name: str) -> str:
         """Return a node's kind: `c` for a controller, `s` for a switch, `h` for a host."""
@@ -127,6 +142,10 @@ class NetworkWorld(Channels):
             domains=self._domains,
             places=self.places,
             in_band=self.in_band,
+            real_hosts=self._real_hosts,
+            forwards=self._forwards,
+            exceptions=self.exceptions,
+            model=self.model,
         )
 
     # ---- the life of a run
@@ -138,6 +157,9 @@ class NetworkWorld(Channels):
         self.current = step = Step(BOOT)
         self.network = Fifo(self.events, len(self.names), False)
         self.wiring = Wiring(self.topology, self._table_size, self._switches())
+        self.traffic = HostTraffic(self, self._real_hosts)
+        self.translators = {}
+        self._has_connected = False
         self.clock = Clock(self.events, self._policy, self._settle)
         self.open = set()  # (controller, switch) with a connection
         self.half_open = {}
@@ -184,7 +206,8 @@ class NetworkWorld(Channels):
             if controller.alive and not answered and not self.parted.issuperset(links):
                 log = [f" ({line})" for line in self.current.log if " hangs up: " in line]
                 self.notices.add(
-                    f"{controller.name} answers no switch: does it speak OpenFlow 1.3?{''.join(log[:1])}"
+                    f"{controller.name} answers no switch: does it speak OpenFlow 1.0 or 1.3?"
+                    f"{''.join(log[:1])}"
                 )
 
     def _finish_handshake(self) -> None:
@@ -248,6 +271,16 @@ class NetworkWorld(Channels):
         """Return the read-only view of the network for invariants."""
         return self.view
 
+    def diagnostics(self) -> RunDiagnostics:
+        """Say whether a switch has connected in this run, and what has become of the hosts' packets."""
+        traffic = self.traffic
+        pings = {" > ".join(ends): ends in traffic.answered for ends in sorted(traffic.tried)}
+        return RunDiagnostics(
+            traffic=Traffic(
+                self._has_connected, traffic.sent, traffic.delivered, self._forwards, pings
+            )
+        )
+
     def close(self) -> None:
         """Shut down all controllers."""
         for controller in self.controllers:
@@ -264,13 +297,23 @@ class NetworkWorld(Channels):
             assert isinstance(item, bytes)
             controller = self.controllers[node]
             self.catch_up(controller)
-            controller.feed(self.topology.dpids[self.names[peer]], item)
+            self._has_connected |= item[1] == Type.FEATURES_REPLY
+            translator = self.translators.get((node, peer))
+            data = translator.to_controller(item) if translator else item
+            if data:
+                controller.feed(self.topology.dpids[self.names[peer]], data)
             self.run(node)
         elif isinstance(item, bytes):
             switch = self.wiring.switches[name]
             assert switch is not None  # a crash loses what is in flight to the switch
             self.chatter += 1
+            self._has_connected |= item[1] in (Type.FLOW_MOD, Type.PACKET_OUT)
+            switch.is_complete = self.model > 1
             self.emit(name, switch.message(item, peer, self.clock.now))
+            # A translator has reported its own problems, which it passes on with another version.
+            is_reported = item[0] == v1_0.VERSION and (peer, node) in self.translators
+            if switch.refusal is not None and self.model > 1 and not is_reported:
+                self.note_refusal(node, f"a {readable.label(item)}", switch.refusal)
         elif name in self.wiring.hosts:
             self.frames += 1
             self._hear(self.wiring.hosts[name], item.packet)
@@ -279,17 +322,12 @@ class NetworkWorld(Channels):
             switch = self.wiring.switches[name]
             assert switch is not None
             self.emit(name, switch.packet(item.port, item.packet, self.clock.now))
+            if switch.lost == ("drop",):
+                self.traffic.note_drop(item.packet)
 
     def _hear(self, host: Host, packet: Packet) -> None:
-        """Deliver a frame to a host, which replies if it is an ARP request for its address."""
-        headers = packet.headers
-        if headers[oxm.ETH_TYPE] == LLDP:
-            return
-        host.heard += 1
-        asked = headers[oxm.ETH_TYPE] == ARP and headers[oxm.ARP_OP] == ARP_REQUEST
-        if asked and headers[oxm.ARP_TPA] == host.ip and headers[oxm.ETH_SRC] != host.mac:
-            asker = (headers[oxm.ARP_SHA], headers[oxm.ARP_SPA])
-            self.host_sends(host, arp_frame(ARP_REPLY, host.ends, asker))
+        """Deliver a frame to a host."""
+        self.traffic.hear(host, packet)
 
     def announce(self, host: Host) -> None:
         """Make a host send a gratuitous ARP request, as it does when plugged in."""
@@ -304,7 +342,7 @@ class NetworkWorld(Channels):
             self.push(self.index[host.name], self.index[where], Frame(parse(data), port))
 
     def _fire(self, node: int, event: Event) -> None:
-        """Fire a timer: run the controller's due timers, or expire the switch's flow entries."""
+        """Fire a timer: run a controller's due timers, repeat a host's ping, or expire flow entries."""
         now = self.clock.fire(event)
         self.chatter = 0
         if not self.events or self.events[0][0] != DELIVER:
@@ -314,6 +352,9 @@ class NetworkWorld(Channels):
             self.run(node)
             return
         name = self.names[node]
+        if name in self.wiring.hosts:
+            self.traffic.repeat_final_ping()
+            return
         switch = self.wiring.switches[name]
         assert switch is not None
         self.emit(name, switch.expire(now))

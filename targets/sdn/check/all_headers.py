@@ -20,6 +20,7 @@ from demi.targets.sdn.network.table import Entry
 from demi.targets.sdn.network.wiring import Host, Port, Wiring
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.actions import Action
+from demi.targets.sdn.openflow.messages import NO_FORWARD, NO_RECEIVE
 from demi.targets.sdn.openflow.oxm import Match
 from demi.targets.sdn.openflow.wire import Port as Ports
 from demi.targets.sdn.view import NetworkView
@@ -202,7 +203,12 @@ class _Run:
     def _output(self, port: int, some: Set) -> None:
         """Record the outcome of an output action, including flooding and other reserved ports."""
         ports, came, found = self._forwarding.ports, self._port, self._found
-        if port <= Ports.MAX:
+        forbids = self._forwarding.forbids
+        if forbids(came, NO_RECEIVE) or forbids(
+            came if port == Ports.IN_PORT else port, NO_FORWARD
+        ):
+            found.append(("lost", "drop", some))
+        elif port <= Ports.MAX:
             if port == came:
                 found.append(("lost", "in_port", some))
             elif ports.get(port):
@@ -210,7 +216,7 @@ class _Run:
             else:
                 found.append(("lost", f"down {port}" if port in ports else f"no port {port}", some))
         elif port in (Ports.FLOOD, Ports.ALL):
-            everywhere = [n for n, up in sorted(ports.items()) if up and n != came]
+            everywhere = self._forwarding.flooded(port, came)
             found += [("output", number, some) for number in everywhere]
             if not everywhere:
                 found.append(("lost", "drop", some))

@@ -84,7 +84,15 @@ def _is_acceptable(policy: Policy, pair: Pair, fate: Fate) -> bool:
         fate.reaches(pair.dst.name)
         or fate.undecided()
         or not policy.must_reach(pair.src.name, pair.dst.name)
+        or (policy.allows_drops and _is_filtered(pair, fate))
     )
+
+
+def _is_filtered(pair: Pair, fate: Fate) -> bool:
+    """Return whether packets end as a firewall would end them, or are meant for a router."""
+    if pair.src.next_hop(pair.dst.ip) != pair.dst.ip:
+        return True  # They would carry the gateway's MAC address, which only the controller knows.
+    return any(end.kind == "drop" or end.why == "miss" for end in fate.ends)
 
 
 def _pair_label(pair: Pair) -> str:
@@ -174,6 +182,40 @@ class Storm:
             text = f"{world.chatter} control messages since the last input or timer, and no end"
             return memory, Detail((view.names[0],), text, "control")
         return memory, None
+
+
+@dataclass(slots=True)
+class PingsAnswered:
+    """The invariant that the final pings of a run are answered.
+
+    Without a policy, it applies only to hosts that have had an answer before, unless an entry drops the ping.
+    """
+
+    policy: Policy
+    name: str = "Ping"
+    doc: str = "once the network has settled, connected hosts answer each other's pings"
+
+    def start(self) -> Memory:
+        """Return the initial memory, which is None because this invariant keeps none."""
+        return None
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report a final ping that has been given up although it should have been answered."""
+        assert isinstance(view, NetworkView)
+        traffic, policy = view.world.traffic, self.policy
+        ping = traffic.failed
+        if ping is None:
+            return memory, None
+        src, dst = ping.src.name, ping.dst.name
+        has_worked = (src, dst) in traffic.answered
+        if policy.allows_drops and (ping.was_dropped or not has_worked):
+            return memory, None
+        if not (policy.must_reach(src, dst) and policy.must_reach(dst, src)):
+            return memory, None
+        text = f"{dst} answers none of {ping.attempts} pings of {src}, although links connect them"
+        if has_worked:
+            return memory, Detail((src, dst), f"{text} and it has answered before", "no longer")
+        return memory, Detail((src, dst), text, "never")
 
 
 def pair_invariants(policy: Policy, transient: bool, after: int = 0) -> Sequence[Invariant]:

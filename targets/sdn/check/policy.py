@@ -28,11 +28,13 @@ class Policy:
         isolate: The (source, destination) pairs that must not be reachable.
         waypoint: The switch that a pair's packets must pass.
         reach: The pairs that must be reachable, or None for all.
+        allows_drops: The user has not said what must arrive, so the controller may filter on purpose.
     """
 
     isolate: frozenset[Pair] = frozenset()
     waypoint: Mapping[Pair, str] | None = None
     reach: frozenset[Pair] | None = None
+    allows_drops: bool = False
 
     def must_reach(self, src: str, dst: str) -> bool:
         """Return whether the policy requires packets from `src` to arrive at `dst`."""

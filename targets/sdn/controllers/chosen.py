@@ -1,7 +1,8 @@
 """Create the controllers that a configuration names.
 
     app=learning       an os-ken application from `targets/sdn/apps`
-    app=mine.py        your own os-ken application
+    app=mine.py        your own Ryu or os-ken application
+    app=pox/pox.py     POX, with its components in `options`
     app=faucet         c65faucet, with a configuration generated from the topology
     app=faucet.yaml    c65faucet with this configuration
     command=WORDS      any program that listens on `{port}`, as a child process
@@ -23,9 +24,11 @@ from pathlib import Path
 
 from demi.core.errors import TargetError, nearest
 from demi.core.target import Config
+from demi.targets.sdn.controllers import pox
 from demi.targets.sdn.controllers.faucet_config import written_for
 from demi.targets.sdn.controllers.interface import Controller
 from demi.targets.sdn.network.topology import find_topology
+from demi.targets.sdn.settings import has_real_hosts
 from demi.targets.sdn.store import Store
 
 APPS = Path(__file__).parent.parent / "apps"
@@ -60,6 +63,12 @@ def chosen(config: Config, store: Store) -> list[Controller]:
         app = store.file(f"{blake2b(text.encode(), digest_size=8).hexdigest()}.yaml", text)
     if app.endswith(_YAML):
         return _faucets(way, app, names)
+    if pox.is_launcher(Path(app)):
+        if way != WAYS[0]:
+            remedy = f'pass --command "python {app} openflow.of_01 --port={{port}} COMPONENTS"'
+            raise TargetError("as a black box, POX needs a command", remedy=remedy)
+        words = shlex.split(config["options"])
+        return [pox.in_process(name, Path(app), expand(words, name)) for name in names]
     options = ["--variant", config["variant"]] if config["variant"] else []
     options += ["--observe-links"] if config["probes"] else []
     path = _application(app)
@@ -68,9 +77,16 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     options += shlex.split(config["options"])
     from demi.targets.sdn.controllers import osken
 
-    hold: Callable[..., Controller] = (
-        partial(osken.in_process, kill=config["hub_kill"]) if way == WAYS[0] else osken.black_box
+    if (
+        has_real_hosts(config)
+        and "observe-links" not in str(options)
+        and osken.uses_discovery(path)
+    ):
+        options.append("--observe-links")
+    inside = partial(
+        osken.in_process, kill=config["hub_kill"], goes_on=config["exceptions"] == "log"
     )
+    hold: Callable[..., Controller] = inside if way == WAYS[0] else osken.black_box
     return [hold(name, [path], expand(options, name), shared) for name in names]
 
 
@@ -82,7 +98,7 @@ def is_told_of_network(config: Config) -> bool:
     if app == FAUCET:
         return True
     path = _application(app)
-    return bool(_CABLING.search(path.read_text("utf-8") if path.is_file() else ""))
+    return bool(_CABLING.search(path.read_text("utf-8", "replace") if path.is_file() else ""))
 
 
 def _expand_placeholders(word: str, here: Mapping[str, str]) -> str:
@@ -135,7 +151,7 @@ def _application(app: str) -> Path:
 
 def version(config: Config) -> str:
     """Return the name and version of the controller framework under test, or "" if unknown."""
-    if config["command"]:
+    if config["command"] or pox.is_launcher(Path(config["app"])):
         return ""
     faucet = config["app"] == FAUCET or config["app"].endswith(_YAML)
     package = "c65faucet" if faucet else "os-ken"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import types
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from errno import EPIPE
 from typing import Any
 
@@ -97,9 +97,13 @@ class InProcess:
         apps: Apps = lambda modules: {},
         *,
         wall: float = 10.0,
+        imported_in_runs: Sequence[str] = (),
+        logs_errors: bool = False,
     ) -> None:
         """Set up a simulated host for `program`, which listens for switches on `port`. `apps` finds the
-        application objects in its modules, and `wall` is its budget of real seconds.
+        application objects in its modules, and `wall` is its budget of real seconds. Each run imports
+        the packages `imported_in_runs` anew. With `logs_errors`, the program catches the exceptions of
+        its handlers, so a programming error that it logs counts as an exception.
         """
         self.name = name
         self._port = port
@@ -108,7 +112,8 @@ class InProcess:
         self._kernel = Kernel([name])
         self._host = self._kernel.hosts[0]
         self._reset_network()
-        self._image = Image(program, self._kernel, self._host)
+        self._image = Image(program, self._kernel, self._host, imported_in_runs)
+        self._logs_errors = logs_errors
         self._channels: dict[int, ChannelEnd] = {}
         self._half_open: dict[int, list[ChannelEnd]] = {}
         self._outbox: list[tuple[int, bytes]] = []
@@ -153,7 +158,11 @@ class InProcess:
     def _reset_program(self) -> None:
         """Reset the controller's network and module state."""
         self._reset_network()
+        self._end_program()
         self._image.reset()
+
+    def _end_program(self) -> None:
+        """End what a program has left running besides its threads. Subclasses know what that is."""
 
     def _boot(self) -> None:
         """Start the main thread, and run until the controller listens.
@@ -174,6 +183,7 @@ class InProcess:
         if not self._host.up or not self._is_listening():
             self._host.up = False
             why = "; ".join(f"{trouble.kind}: {trouble.text}" for trouble in self.errors()[:3])
+            why = "; ".join(filter(None, [why, *map(str, list(self._image.lines)[-3:])]))
             raise TargetError(
                 f"the controller {self.name} does not listen on port {self._port}",
                 where=self._image.program.main,
@@ -203,6 +213,7 @@ class InProcess:
         """Stop the controller, and undo the changes to signals, streams and garbage collection."""
         self._kernel.reset(0)
         self._channels.clear()
+        self._end_program()
         release_signals()
         release_streams()
         if self._collector is not None:
@@ -360,6 +371,10 @@ class InProcess:
             text = failure.message if kind == "stuck" else f"{failure.error}: {failure.message}"
             self._noted.append(Trouble(kind, text, failure.where, remedy, failure.line))
         kernel.failures.clear()
+        if self._logs_errors and (logged := self._host.logged_error) is not None:
+            self._host.logged_error = None
+            text = f"{logged.error}: {logged.message}"
+            self._noted.append(Trouble("exception", text, logged.where, "", logged.line))
         for spin in kernel.spun:
             if spin.startswith(SPINS):
                 where = spin.removeprefix(SPINS)

@@ -7,6 +7,7 @@ import json
 import sys
 import types
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +18,11 @@ from demi.interpose.threads.kernel import kernel
 from demi.interpose.threads.program import Program
 from demi.targets.sdn.controllers.black_box import BlackBox
 from demi.targets.sdn.controllers.in_process import InProcess
+from demi.targets.sdn.controllers.sources import check_python_3, imports, own_sources
 
 PORT = 6653
 _MAINS = ("demi.targets.sdn.controllers.osken_held", "demi.targets.sdn.controllers.osken_main")
+_RYU = ("demi.targets.sdn.controllers.ryu_names", "demi.targets.sdn.controllers.ryu_apps", "ryu")
 _STATE = (
     "os_ken.base",
     "os_ken.controller",
@@ -39,7 +42,26 @@ def _resolve_app(app: str | Path) -> Path:
         raise TargetError(
             f"the application file {path} does not exist", remedy="give the path of a Python file"
         )
+    sources = own_sources([path])
+    for source in sources:
+        check_python_3(source)
+    if imports(sources.values(), "pox"):
+        raise TargetError(
+            f"{path} is a component of POX, which needs POX to run",
+            remedy=f"in its folder, pass --app PATH/TO/pox.py --options {path.stem}",
+        )
     return path.resolve()
+
+
+def _uses_ryu(paths: Sequence[Path]) -> bool:
+    """Return whether the applications are written for Ryu."""
+    return imports(own_sources(paths).values(), "ryu")
+
+
+def uses_discovery(path: Path) -> bool:
+    """Return whether an application asks for the links of the network."""
+    pattern = r"(ryu|os_ken)(\.topology|\s+import\s.*\btopology)"
+    return imports(own_sources([path]).values(), pattern)
 
 
 def _running_apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, object]:
@@ -57,13 +79,26 @@ def _sibling_modules(paths: Sequence[Path]) -> list[str]:
 def _kill(thread: Any) -> None:
     """Kill a simulated thread. This replaces `hub.kill`, which does nothing on os-ken's native hub."""
     ident = thread.ident
+    thread.raise_error = (
+        True  # Otherwise the hub logs the end of the thread as an error of its own.
+    )
     for task in [task for task in here().tasks if task.ident == ident]:
         kernel().kill(task)
 
 
-def _patch_kill(modules: Mapping[str, Any]) -> None:
-    """Replace os-ken's `hub.kill` with a working version."""
-    modules["os_ken.lib.hub"].kill = _kill
+class _TaskExit(BaseException):
+    """Ends a thread. The native hub takes every exception for this, which ends an application's loop."""
+
+
+def _patch_hub(modules: Mapping[str, Any], *, kill: bool, is_ryu: bool, goes_on: bool) -> None:
+    """Make os-ken's native hub behave like that of eventlet, in the ways that are asked for."""
+    hub = modules["os_ken.lib.hub"]
+    if kill:
+        hub.kill = _kill
+    if is_ryu:
+        hub.Event = modules["threading"].Event  # The native one ignores the timeout of a wait.
+    if goes_on:
+        hub.TaskExit = _TaskExit
 
 
 def in_process(
@@ -72,6 +107,7 @@ def in_process(
     options: Sequence[str] = (),
     store: str = "",
     kill: bool = False,
+    goes_on: bool = False,
 ) -> InProcess:
     """Create a controller that runs os-ken applications deterministically inside this process.
 
@@ -79,12 +115,19 @@ def in_process(
         options: Command-line options for os-ken, such as `--observe-links`.
         store: A folder that the applications may write to.
         kill: Whether `hub.kill` really ends threads, as it does with eventlet.
+        goes_on: Whether an application gets further events after one of its handlers has raised.
     """
     paths = [_resolve_app(app) for app in apps]
     modules, own = [path.stem for path in paths], _sibling_modules(paths)
+    ryu = _RYU if _uses_ryu(paths) else ()
+
+    def may_open(path: str, mode: str) -> bool:
+        """Return whether the applications may open a real file."""
+        return reading(path, mode) or bool(store and path.startswith(store))
+
     program = Program(
         "demi.targets.sdn.controllers.osken_held:main",
-        packages=("os_ken", "oslo_config", *_MAINS, *own),
+        packages=("os_ken", "oslo_config", *_MAINS, *ryu, *own),
         path=tuple(dict.fromkeys(str(path.parent) for path in paths)),
         environ={
             "DEMI_OSKEN_APPS": json.dumps(modules),
@@ -93,9 +136,9 @@ def in_process(
         },
         stateful=(*_STATE, *own),
         late=False,
-        imports=("os_ken.base.app_manager", *modules, "os_ken.topology.switches"),
-        files=lambda path, mode: reading(path, mode) or bool(store and path.startswith(store)),
-        prepare=_patch_kill if kill else None,
+        imports=("os_ken.base.app_manager", *ryu[:1], *modules, "os_ken.topology.switches"),
+        files=None if ryu and not store else may_open,  # None is a disk in memory.
+        prepare=partial(_patch_hub, kill=kill, is_ryu=bool(ryu), goes_on=goes_on),
     )
     return InProcess(name, program, PORT, _running_apps)
 
@@ -109,6 +152,7 @@ def black_box(
         sys.executable,
         "-m",
         "demi.targets.sdn.controllers.osken_main",
+        *(_RYU[:1] if _uses_ryu(paths) else ()),
         *(path.stem for path in paths),
         "--",
         "--ofp-listen-host",

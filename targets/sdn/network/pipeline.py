@@ -13,10 +13,20 @@ from typing import NamedTuple
 from demi.targets.sdn.network.table import Entry, Table
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.actions import Action
-from demi.targets.sdn.openflow.messages import BY_ACTION, NO_MATCH, Bucket, GroupMod
+from demi.targets.sdn.openflow.messages import (
+    BY_ACTION,
+    NO_FLOOD,
+    NO_FORWARD,
+    NO_MATCH,
+    NO_PACKET_IN,
+    NO_RECEIVE,
+    PORT_DOWN,
+    Bucket,
+    GroupMod,
+)
 from demi.targets.sdn.openflow.oxm import ABSENT, VLAN_PRESENT, Headers
 from demi.targets.sdn.openflow.wire import Port
-from demi.targets.sdn.packets import Packet, parse, pop_vlan, push_vlan, set_field
+from demi.targets.sdn.packets import VLAN, Packet, parse, pop_vlan, push_vlan, set_field
 
 Edits = tuple[Action, ...]
 DEPTH_MAX = 8  # groups inside groups: more is a loop
@@ -60,13 +70,17 @@ class Forwarding:
     Call `changed` after every modification.
     """
 
-    __slots__ = ("_cache", "groups", "ports", "tables", "version")
+    __slots__ = ("_cache", "config", "groups", "is_1_0", "ports", "tables", "version")
 
     def __init__(self, tables: int, ports: Mapping[int, bool]) -> None:
         """Create `tables` empty flow tables. `ports` says whether each port number has a link."""
         self.tables: list[Table] = [_EMPTY] * tables
         self.groups: dict[int, GroupMod] = {}
         self.ports: dict[int, bool] = dict(ports)
+        self.config: dict[int, int] = {}
+        """The configuration bits of each port that a controller has modified."""
+        self.is_1_0 = False
+        """Whether the switch behaves as OpenFlow 1.0 specifies where that differs from 1.3."""
         self.version = 0
         self._cache: dict[Headers, Result] = {}
 
@@ -75,6 +89,16 @@ class Forwarding:
         if self.tables[number] is _EMPTY:
             self.tables[number] = Table()
         return self.tables[number]
+
+    def forbids(self, port: int, bits: int) -> bool:
+        """Return whether a port is administratively down, or has one of these configuration bits."""
+        return bool(self.config.get(port, 0) & (bits | PORT_DOWN))
+
+    def flooded(self, reserved: int, came: int) -> list[int]:
+        """Return the ports that FLOOD or ALL stands for, for a packet that came in by a port."""
+        bits = NO_FORWARD | (NO_FLOOD if reserved == Port.FLOOD and self.is_1_0 else 0)
+        ports = [number for number, up in sorted(self.ports.items()) if up and number != came]
+        return [number for number in ports if not self.forbids(number, bits)]
 
     def changed(self) -> None:
         """Increase the version and clear the result cache, after the forwarding state was modified."""
@@ -86,7 +110,10 @@ class Forwarding:
         result = self._cache.get(headers)
         if result is None:
             run = _Run(self, headers)
-            run.tables()
+            if self.forbids(headers[oxm.IN_PORT], NO_RECEIVE):
+                run.lost.append("drop")
+            else:
+                run.tables()
             result = self._cache[headers] = run.result()
         return result
 
@@ -136,12 +163,15 @@ class _Run:
         tables = self.forwarding.tables
         while True:
             entry = self.entry = tables[table].lookup(self.headers)
+            if entry is None and self.forwarding.is_1_0:
+                self._output(Port.CONTROLLER, NO_MATCH, table)
+                return
             if entry is None:
                 self.lost.append("miss")
                 return
             self.entries.append(entry)
             todo = entry.instructions
-            miss = entry.priority == 0 and not entry.match
+            miss = entry.priority == 0 and not entry.match and not self.forwarding.is_1_0
             self.apply(todo.apply, NO_MATCH if miss else BY_ACTION, table)
             if todo.clear:
                 written = {}
@@ -189,7 +219,10 @@ class _Run:
                     self.edits.append(action)
 
     def _set_field(self, index: int, value: int) -> None:
-        """Execute a set-field action, if the packet has that field."""
+        """Execute a set-field action, if the packet has that field. In 1.0, a missing tag is added."""
+        is_tag = index in (oxm.VLAN_VID, oxm.VLAN_PCP)
+        if is_tag and self.forwarding.is_1_0 and not self.headers[oxm.VLAN_VID]:
+            self.apply((("push_vlan", VLAN),), BY_ACTION, 0)
         if self.headers[index] != ABSENT:
             self._replace_header(index, value)
             self.edits.append(("set", index, value))
@@ -203,7 +236,11 @@ class _Run:
     def _output(self, port: int, reason: int, table: int) -> None:
         """Execute an output action, including flooding and the other reserved ports."""
         ports, came = self.forwarding.ports, self.headers[oxm.IN_PORT]
-        if port <= Port.MAX:
+        if self.forwarding.forbids(came if port == Port.IN_PORT else port, NO_FORWARD) or (
+            port == Port.CONTROLLER and self.forwarding.forbids(came, NO_PACKET_IN)
+        ):
+            self.lost.append("drop")
+        elif port <= Port.MAX:
             if port == came:
                 self.lost.append("in_port")
             elif ports.get(port):
@@ -211,7 +248,7 @@ class _Run:
             else:
                 self.lost.append(f"down {port}" if port in ports else f"no port {port}")
         elif port in (Port.FLOOD, Port.ALL):
-            everywhere = [n for n, up in sorted(ports.items()) if up and n != came]
+            everywhere = self.forwarding.flooded(port, came)
             for number in everywhere:
                 self.outputs.append(Output(number, self.headers, tuple(self.edits)))
             if not everywhere:

@@ -15,9 +15,19 @@ from demi.targets.sdn.network.multiparts import answer
 from demi.targets.sdn.network.pipeline import Forwarding, Result, edited, entering
 from demi.targets.sdn.network.table import Entry, Table, meant, overlap
 from demi.targets.sdn.openflow import messages
+from demi.targets.sdn.openflow.actions import Action
 from demi.targets.sdn.openflow.messages import FlowMod, PortInfo
 from demi.targets.sdn.openflow.oxm import IN_PORT, METADATA, Match
-from demi.targets.sdn.openflow.wire import NO_BUFFER, Malformed, Message, Port, Type, pack, unpack
+from demi.targets.sdn.openflow.wire import (
+    NO_BUFFER,
+    Malformed,
+    Message,
+    NotSimulated,
+    Port,
+    Type,
+    pack,
+    unpack,
+)
 from demi.targets.sdn.packets import Packet, parse
 
 TABLES = 12
@@ -51,6 +61,8 @@ class Switch:
         ports: Whether each port has a link.
         table_size: The capacity of each flow table.
         lost: Why packets were not output in the last call.
+        refusal: Why the last message was answered with an error, or None.
+        is_complete: Whether it obeys port-mods and refuses the port NORMAL, which old traces do not expect.
     """
 
     def __init__(self, dpid: int, ports: Mapping[int, bool], table_size: int = TABLE_SIZE) -> None:
@@ -63,6 +75,8 @@ class Switch:
         self.roles: dict[int, int] = {}
         self.generation = -1
         self.lost: tuple[str, ...] = ()
+        self.refusal: Malformed | None = None
+        self.is_complete = False
         self.expiring = 0  # entries with a timeout: most switches have none
 
     # ---- packets
@@ -104,20 +118,18 @@ class Switch:
         An invalid one yields an OpenFlow error, never an exception.
         """
         self.lost = ()
+        self.refusal = None
         try:
-            message = unpack(data)
+            return list(self._handle(unpack(data), who, now))
         except Malformed as problem:
-            return [ToChannel(who, messages.error(problem.code, data, _xid(data)))]
-        try:
-            return list(self._handle(message, who, now))
-        except Malformed as problem:
-            return [ToChannel(who, messages.error(problem.code, data, message.xid))]
+            self.refusal = problem
         except struct.error:
-            return [ToChannel(who, messages.error((1, 6), data, message.xid))]
+            self.refusal = Malformed("it is cut short")
+        return [ToChannel(who, messages.error(self.refusal.code, data, _xid(data)))]
 
     def _handle(self, message: Message, who: int, now: float) -> Iterator[Effect]:
         """Dispatch a decoded controller message by its type, and yield the effects."""
-        kind, xid = message.type, message.xid
+        kind = message.type
         if kind in _CHANGES and self.roles.get(who) == _SECONDARY:
             raise Malformed("a secondary controller may not change anything", (1, 10))
         if kind == Type.FLOW_MOD:
@@ -126,7 +138,18 @@ class Switch:
             yield from self._packet_out(message, now)
         elif kind == Type.GROUP_MOD:
             self._group_mod(messages.decode_group_mod(message))
-        elif kind == Type.ECHO_REQUEST:
+        elif kind == Type.PORT_MOD and self.is_complete:
+            self._port_mod(message)
+        elif message.data == messages.AS_1_0:
+            self.forwarding.is_1_0 = True
+            self.forwarding.changed()
+        else:
+            yield from self._answer(message, who, now)
+
+    def _answer(self, message: Message, who: int, now: float) -> Iterator[Effect]:
+        """Yield the reply to a message that does not change the forwarding, if it has one."""
+        kind, xid = message.type, message.xid
+        if kind == Type.ECHO_REQUEST:
             yield ToChannel(who, pack(Type.ECHO_REPLY, message.body, xid))
         elif kind == Type.BARRIER_REQUEST:
             yield ToChannel(who, pack(Type.BARRIER_REPLY, b"", xid))
@@ -152,9 +175,26 @@ class Switch:
         out = messages.decode_packet_out(message)
         if out.buffer != NO_BUFFER:
             raise Malformed("the simulated switch has no packet buffers", (1, 8))  # BUFFER_UNKNOWN
+        self._check_actions(out.actions)
         packet = parse(out.data)
         result = self.forwarding.execute(entering(packet, out.in_port), out.actions)
         return self._emit(result, packet, out.in_port, now)
+
+    def _check_actions(self, actions: Sequence[Action]) -> None:
+        """Raise NotSimulated if an action hands packets to the switch's own learning bridge."""
+        if self.is_complete and any(action[:2] == ("output", Port.NORMAL) for action in actions):
+            raise NotSimulated("the switch has no port NORMAL", (2, 4))  # BAD_OUT_PORT
+
+    def _port_mod(self, message: Message) -> None:
+        """Change the configuration bits of a port."""
+        number, mac, bits, mask = struct.unpack_from("!I4x6s2xII", message.data, 8)
+        if number not in self.forwarding.ports:
+            raise Malformed(f"no port {number}", (7, 0))  # PORT_MOD_FAILED, BAD_PORT
+        info = self.info(number, True)
+        if int.from_bytes(mac) != info.mac:
+            raise Malformed(f"port {number} has another address", (7, 1))  # BAD_HW_ADDR
+        self.forwarding.config[number] = info.config & ~mask | bits & mask
+        self.forwarding.changed()
 
     def _role(self, message: Message, who: int) -> bytes:
         """Process a controller's role request, and return the reply."""
@@ -196,6 +236,7 @@ class Switch:
             raise Malformed(f"no table {mod.table}", (5, 2))  # BAD_TABLE_ID
         if mod.buffer != NO_BUFFER and mod.command < 3:
             raise Malformed("the simulated switch has no packet buffers", (1, 8))
+        self._check_actions((*mod.instructions.apply, *mod.instructions.write))
         if mod.command == messages.ADD:
             self._add(mod, now)
             return []
@@ -208,6 +249,8 @@ class Switch:
                 entry.mod = entry.mod._replace(instructions=mod.instructions)
             if found:
                 self.forwarding.changed()
+            elif self.forwarding.is_1_0:
+                self._add(mod._replace(command=messages.ADD), now)
             return []
         return self.remove([(chosen[index], e) for index, e in found], messages.DELETED, now)
 
@@ -268,6 +311,7 @@ class Switch:
         if state is None:
             reason = messages.PORT_DELETED
             ports.pop(number, None)
+            self.forwarding.config.pop(number, None)
         else:
             reason = messages.PORT_MODIFIED if known else messages.PORT_ADDED
             ports[number] = state
@@ -282,6 +326,7 @@ class Switch:
             ((self.dpid & 0xFFFFFF) << 16) + (1 << 41) + number,
             f"s{self.dpid}-{number}",
             up,
+            self.forwarding.config.get(number, 0),
         )
 
     def infos(self) -> tuple[PortInfo, ...]:

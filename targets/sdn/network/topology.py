@@ -8,6 +8,7 @@ Networkx generates the graphs, so a name such as `fattree:4` is a few lines here
     fattree:K                5K²/4 switches, K³/4 hosts (Al-Fares, Loukissas, Vahdat, SIGCOMM'08)
     PATH.json                {"hosts": {"h1": "s1"}, "links": [["s1", "s2"]]}, any names;
                              {"switches": {"core": 17, "edge": 18}} gives datapath ids
+    PATH.py[:NAME,ARGUMENTS] a Mininet file, and which of its topologies (`mininet.py`)
     NAME without h2,s3,s1-s2 any of these less hosts, switches and links; ports keep their numbers
     NAME only h1,s1,s2,s1-s2 the same, saying what is left
 
@@ -21,10 +22,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import count
 from math import isqrt
 from pathlib import Path
+from typing import NamedTuple
 
 from demi.core.errors import TargetError, nearest
 from demi.targets.sdn.network.topology_file import (
@@ -39,6 +41,14 @@ _NAME = re.compile(r"(line|ring|mesh|grid|cube|fattree|single):(\d{1,3})")
 _NUMBERED = re.compile(r"[sh]([1-9]\d{0,2})")
 
 
+class Address(NamedTuple):
+    """A host's IPv4 address, the length of its subnet's prefix, and its gateway or 0."""
+
+    ip: int
+    prefix: int = 8
+    gateway: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class Topology:
     """The switches, hosts and links of a network.
@@ -49,6 +59,9 @@ class Topology:
         links: Each link once, as (switch, port, switch, port).
         dpids: The datapath id of each switch.
         macs: The MAC address of each host.
+        addresses: The hosts' IPv4 addresses where they do not follow from the MAC address.
+        has_static_arp: Whether hosts know all MAC addresses from the start.
+        remarks: What the user should know about how the topology was read.
     """
 
     name: str
@@ -58,6 +71,9 @@ class Topology:
     links: tuple[tuple[str, int, str, int], ...]
     dpids: dict[str, int]
     macs: dict[str, int]
+    addresses: Mapping[str, Address] = field(default_factory=dict)
+    has_static_arp: bool = False
+    remarks: tuple[str, ...] = ()
 
     def parts(self) -> list[str]:
         """Return the names of all hosts, switches and links (`s1-s2`)."""
@@ -94,7 +110,7 @@ class Topology:
 
 
 def find_topology(text: str) -> Topology:
-    """Load a topology by name, such as `ring:4`, or from a JSON file. Raises TargetError."""
+    """Load a topology by name, such as `ring:4`, or from a JSON or Mininet file. Raises TargetError."""
     base, _, less = text.partition(WITHOUT)
     if less:
         return without(find_topology(base), less.split(","))
@@ -109,10 +125,15 @@ def find_topology(text: str) -> Topology:
         return _generate(text, named[1], int(named[2]))
     if text.lower().endswith(".json"):
         return from_data(text, read_json(Path(text)))
+    script = re.fullmatch(r"(.*\.py)(?::(.+))?", text)
+    if script is not None:
+        from demi.targets.sdn.network.mininet import read_mininet
+
+        return read_mininet(text, Path(script[1]), script[2] or "")
     known = ["line:3", "ring:4", "mesh:3", "fattree:4", "single:4", "grid:3", "cube:3"]
     raise TargetError(
         f"there is no built-in topology called {text!r}",
-        remedy=nearest(text, known) + "; or a file that ends in .json",
+        remedy=nearest(text, known) + "; or a file that ends in .json, or a Mininet file",
     )
 
 
@@ -141,7 +162,9 @@ def without(topology: Topology, gone: Sequence[str]) -> Topology:
     hosts = tuple(host for host in topology.hosts if host in locations)
     dpids = {name: topology.dpids[name] for name in switches}
     macs = {name: topology.macs[name] for name in hosts}
-    left = Topology("", switches, hosts, locations, wired, dpids, macs)
+    left = replace(
+        topology, switches=switches, hosts=hosts, at=locations, links=wired, dpids=dpids, macs=macs
+    )
     root = whole_of(topology.name)
     kept = frozenset(left.parts())
     less = [part for part in find_topology(root).parts() if part not in kept]

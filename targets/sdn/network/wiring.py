@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch
-from demi.targets.sdn.network.topology import Topology
+from demi.targets.sdn.network.topology import Address, Topology
 
 Port = tuple[str, int]
 IP_BASE = 10 << 24
@@ -20,15 +20,27 @@ MakeSwitch = Callable[[int, Mapping[int, bool], int], Switch]
 class Host:
     """A simulated host. `at` is the port it is plugged into, and `heard` counts the frames it received."""
 
-    __slots__ = ("at", "heard", "ip", "mac", "name")
+    __slots__ = ("at", "gateway", "heard", "ip", "mac", "name", "neighbours", "prefix", "waiting")
 
-    def __init__(self, name: str, number: int, location: Port) -> None:
-        """Create a host at the switch port `location`, whose MAC and IPv4 addresses derive from `number`."""
+    def __init__(
+        self, name: str, number: int, location: Port, address: Address | None = None
+    ) -> None:
+        """Create a host at the switch port `location`. `number` is its MAC address, from which its IPv4
+        address derives unless that is given.
+        """
         self.name = name
         self.mac = number
-        self.ip = IP_BASE + number
+        self.ip, self.prefix, self.gateway = address or Address(IP_BASE + number)
         self.at = location
         self.heard = 0
+        self.neighbours: dict[int, int] = {}
+        """The MAC address of each IPv4 address that it has resolved."""
+        self.waiting: dict[int, list[tuple[int, Callable[..., bytes]]]] = {}
+        """For each unresolved address: the destination and the builder of each packet that needs it."""
+
+    def next_hop(self, ip: int) -> int:
+        """Return the address to which it sends packets for `ip`, or 0 if it has no route."""
+        return self.gateway if (ip ^ self.ip) >> 32 - self.prefix else ip
 
     @property
     def ends(self) -> tuple[int, int]:
@@ -59,7 +71,8 @@ class Wiring:
         for a, p, b, q in topology.links:
             self.cables[a, p], self.cables[b, q] = (b, q), (a, p)
         self.hosts = {
-            name: Host(name, topology.macs[name], topology.at[name]) for name in topology.hosts
+            name: Host(name, topology.macs[name], topology.at[name], topology.addresses.get(name))
+            for name in topology.hosts
         }
         self.plugged: dict[Port, Host] = {host.at: host for host in self.hosts.values()}
         self.cut: set[tuple[str, str]] = set()

@@ -12,11 +12,12 @@ import struct
 from typing import Any, NamedTuple
 
 from demi.targets.sdn.openflow.oxm import decode_field, encode_field
-from demi.targets.sdn.openflow.wire import Malformed
+from demi.targets.sdn.openflow.wire import Malformed, NotSimulated
 
 Action = tuple[str | int, ...]
 _OUTPUT, _PUSH_VLAN, _POP_VLAN, _QUEUE, _GROUP, _SET = 0, 17, 18, 21, 22, 25
 _IGNORED = {11: 8, 12: 8, 15: 8, 16: 8, 23: 8, 24: 8}  # copies and changes of a TTL: not modelled
+_OF_OTHER_SWITCHES = (19, 20, 26, 27, 0xFFFF)  # MPLS, PBB and the actions of vendors
 _GOTO, _METADATA, _WRITE, _APPLY, _CLEAR, _METER = 1, 2, 3, 4, 5, 6
 NO_GOTO = -1
 
@@ -99,7 +100,8 @@ def _decode(data: bytes, offset: int, kind: int, length: int) -> Action:
         return ("queue", number)
     if kind in _IGNORED:
         return ("nop", kind)
-    raise Malformed(f"action type {kind} is not known here", (2, 0))  # BAD_TYPE
+    problem = NotSimulated if kind in _OF_OTHER_SWITCHES else Malformed
+    raise problem(f"action type {kind} is not known here", (2, 0))  # BAD_TYPE
 
 
 def encode_instructions(instructions: Instructions) -> bytes:
@@ -141,6 +143,6 @@ def decode_instructions(data: bytes, offset: int) -> Instructions:
             found["metadata"] = struct.unpack_from("!QQ", data, offset + 8)
         else:
             text = "meters are not supported" if kind == _METER else f"instruction type {kind}"
-            raise Malformed(text, (3, 1))  # UNSUP_INST
+            raise (NotSimulated if kind == _METER else Malformed)(text, (3, 1))  # UNSUP_INST
         offset += length
     return Instructions(**found)

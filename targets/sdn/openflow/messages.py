@@ -28,6 +28,7 @@ TABLE_ALL = 255
 _FLOW_MOD = struct.Struct("!QQBBHHHIIIHxx")
 _PORT = struct.Struct("!I4x6s2x16sIIIIIIII")
 LINK_DOWN, PORT_DOWN = 1, 1
+NO_RECEIVE, NO_FLOOD, NO_FORWARD, NO_PACKET_IN = 4, 16, 32, 64  # bits of a port's configuration
 TEN_GIGABIT = 0x0840  # 10GB_FD | COPPER
 NO_MATCH, BY_ACTION = 0, 1  # reasons of a PacketIn
 IDLE, HARD, DELETED, GROUP_DELETED = range(4)  # reasons of a flow_removed
@@ -91,6 +92,7 @@ class PortInfo(NamedTuple):
     mac: int
     name: str
     up: bool
+    config: int = 0
 
 
 def decode_flow_mod(message: Message) -> FlowMod:
@@ -227,7 +229,7 @@ def _encode_port(port: PortInfo) -> bytes:
         port.number,
         port.mac.to_bytes(6, "big"),
         port.name.encode()[:15],
-        0,
+        port.config,
         state,
         TEN_GIGABIT,
         TEN_GIGABIT,
@@ -268,6 +270,10 @@ def extension(content: Mapping[str, object]) -> bytes:
     """Encode JSON as an experimenter message, for extensions between switches and controllers."""
     body = json.dumps(content, separators=(",", ":")).encode()
     return pack(Type.EXPERIMENTER, struct.pack("!II", EXPERIMENTER, 0) + body)
+
+
+AS_1_0 = extension({"openflow": "1.0"})
+"""Tells a switch that its controller speaks OpenFlow 1.0."""
 
 
 def decode_extension(data: bytes) -> dict[str, Any]:

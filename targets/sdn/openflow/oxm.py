@@ -9,10 +9,11 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from demi.targets.sdn.openflow.wire import Malformed
+from demi.targets.sdn.openflow.wire import Malformed, NotSimulated
 
 ABSENT = -1
 _BASIC = 0x8000
+_LAST_FIELD = 39
 VLAN_PRESENT = 0x1000
 
 
@@ -162,7 +163,8 @@ def decode_field(data: bytes, offset: int, end: int) -> tuple[int, int, int, int
     offset += 4
     number, masked = what >> 1, what & 1
     if kind != _BASIC or number not in _BY_NUMBER:
-        raise Malformed(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD
+        problem = Malformed if kind == _BASIC and number > _LAST_FIELD else NotSimulated
+        raise problem(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD
     index = _BY_NUMBER[number]
     size = FIELDS[index].size
     if length != size * (1 + masked) or end - offset < length:

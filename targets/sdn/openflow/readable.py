@@ -33,6 +33,7 @@ _COMMANDS = ("add", "modify", "modify strict", "delete", "delete strict")
 _REASONS = ("no match", "action", "invalid ttl")
 _LABELS = {int(kind): kind.name.lower() for kind in Type}
 _PORTS = {int(port): port.name.lower() for port in Port}
+_PORT_CONFIG = ("down", "no_stp", "no_recv", "no_recv_stp", "no_flood", "no_fwd", "no_packet_in")
 _MACS = (ETH_DST, ETH_SRC)
 
 
@@ -84,6 +85,11 @@ def datagram(data: bytes, port: int) -> dict[str, Any]:
 def port_name(port: int) -> str:
     """Format a port number, using names such as `flood` for reserved ports."""
     return _PORTS.get(port, str(port))
+
+
+def port_config_text(bits: int) -> str:
+    """Name the configuration bits of a port, as in `no_flood no_fwd`."""
+    return " ".join(name for bit, name in enumerate(_PORT_CONFIG) if bits >> bit & 1) or "default"
 
 
 def match_text(match: Match) -> str:

@@ -68,6 +68,10 @@ class Malformed(ValueError):
         self.code = code
 
 
+class NotSimulated(Malformed):
+    """A valid request that real switches carry out, but the simulated one cannot."""
+
+
 class Message(NamedTuple):
     """A raw OpenFlow message: its type, its transaction id and its bytes, including the header."""
 

@@ -101,6 +101,8 @@ class Failures:
                 0, {port: up and port not in down for port, up in now.ports.items()}
             )
             changed.tables, changed.groups = now.tables, now.groups
+            changed.config = now.config
+            changed.is_1_0 = now.is_1_0
             self._changed[name, down] = changed
         return changed.process(headers)
 
