@@ -182,7 +182,7 @@ def _profile(config: Config) -> Profile:
     topology = find_topology(config["topology"])
     service = config["service"]
     datagrams = config["coordination"] != "none"
-    known = known_inputs(topology, service, datagrams)
+    known = known_inputs(topology, service, datagrams, has_real_hosts(config))
     inputs = read_inputs(drawn_inputs(config, known), known, topology.name)
     count, spacing = (config["count"],) * 2, (0, config["spacing"])
     plain = profile(topology, inputs, count, spacing, service, datagrams)

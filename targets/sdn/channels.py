@@ -251,7 +251,8 @@ class Channels(Reading):
         function = trouble.where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
         said = text.strip() if known else trouble.text
         if trouble.kind == "exception" and self.traffic.is_real:
-            said += " (to search beyond it, pass --exceptions log)"
+            caller = f"called from {trouble.caller}" if trouble.caller else ""
+            said = "; ".join(filter(None, (said, caller, "--exceptions log searches beyond it")))
         if trouble.remedy:
             said = f"{said}; {trouble.remedy}"
         return Failure(self.names[node], error, trouble.where, said, function, trouble.line)

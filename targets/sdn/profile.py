@@ -98,8 +98,8 @@ _NEEDS = {
     "agent": "this input needs --coordination scl or rsm",
     "lose": "this input needs --coordination scl or rsm",
     "send": "it needs two hosts",
-    "ping": "it needs two hosts",
-    "connect": "it needs two hosts",
+    "ping": "it needs two hosts, and --hosts real",
+    "connect": "it needs two hosts, and --hosts real",
     "arp": "it needs two hosts",
     "migrate": "this input needs at least one host and two switches",
 }
@@ -127,9 +127,12 @@ def read_inputs(text: str, known: Sequence[str], network: str) -> dict[str, floa
     return inputs
 
 
-def known_inputs(topology: Topology, service: str = "", datagrams: bool = False) -> list[str]:
+def known_inputs(
+    topology: Topology, service: str = "", datagrams: bool = False, real_hosts: bool = False
+) -> list[str]:
     """Return the names of all inputs that can be generated for this network."""
-    return list(_makers(topology, service, datagrams))
+    names = _makers(topology, service, datagrams)
+    return [name for name in names if real_hosts or name not in ("ping", "connect")]
 
 
 Maker = Callable[[Draw, Sequence[str], int], Sequence[External]]

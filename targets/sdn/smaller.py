@@ -14,6 +14,7 @@ from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import find_topology, without
 from demi.targets.sdn.profile import drawn_inputs, known_inputs
 from demi.targets.sdn.scl.coordination import NOBODY
+from demi.targets.sdn.settings import has_real_hosts
 from demi.targets.sdn.world import NetworkWorld
 
 
@@ -28,7 +29,8 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
     whole = find_topology(config["topology"])
     left = without(whole, gone)
     policy = find_policy(config["policy"], whole)
-    known = known_inputs(left, config["service"], config["coordination"] != "none")
+    datagrams = config["coordination"] != "none"
+    known = known_inputs(left, config["service"], datagrams, has_real_hosts(config))
     drawn = [
         word for word in drawn_inputs(config, known).split() if word.partition(":")[0] in known
     ]
@@ -36,11 +38,13 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
     domains = [
         [name for name in word.split(",") if name in switches] for word in config["domains"].split()
     ]
+    # Among real hosts, an empty policy demands more than none.
+    rules = _policy(policy, frozenset(left.hosts), switches)
     return {
         **config,
         "topology": left.name,
         "domains": " ".join(",".join(domain) or NOBODY for domain in domains),
-        "policy": _policy(policy, frozenset(left.hosts), frozenset(left.switches)),
+        "policy": rules or ("{}" if config["policy"] and has_real_hosts(config) else ""),
         "inputs": " ".join(drawn),
     }
 

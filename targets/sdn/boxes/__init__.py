@@ -44,6 +44,9 @@ DEFAULTS: dict[str, object] = {
 _WHAT = ("topology", "defect", "without")
 INPUTS = ("send", "cut", "sever", "wait", "drop")
 
+_CONTROLLER = {"hub_kill": True, "hosts": "plain", "exceptions": "fail"}
+"""The settings of `sdn` that a controller needs, and that this target does not offer."""
+
 
 def _plan(config: Config) -> Plan:
     """Load the network and policy that the configuration names."""
@@ -61,7 +64,7 @@ def _make(config: Config) -> World:
     plan, store = _plan(config), Store()
     routed = config["app"] == ROUTES and not config["command"]
     controllers: list[Controller] = (
-        [Routes("c1", plan.topology)] if routed else chosen({**config, "hub_kill": True}, store)
+        [Routes("c1", plan.topology)] if routed else chosen({**config, **_CONTROLLER}, store)
     )
     return BoxWorld(
         plan, controllers, settle=config["settle"], announce=config["announce"], store=store

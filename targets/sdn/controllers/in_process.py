@@ -10,6 +10,8 @@ import types
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from errno import EPIPE
+from pathlib import Path
+from traceback import walk_tb
 from typing import Any
 
 from demi.core.errors import TargetError
@@ -369,7 +371,9 @@ class InProcess:
             kind = "stuck" if failure.error == "StuckError" else "exception"
             remedy = _BLOCKS if kind == "stuck" else ""
             text = failure.message if kind == "stuck" else f"{failure.error}: {failure.message}"
-            self._noted.append(Trouble(kind, text, failure.where, remedy, failure.line))
+            self._noted.append(
+                Trouble(kind, text, failure.where, remedy, failure.line, self._caller(error))
+            )
         kernel.failures.clear()
         if self._logs_errors and (logged := self._host.logged_error) is not None:
             self._host.logged_error = None
@@ -398,6 +402,12 @@ class InProcess:
             text = f"it ended itself: {how}" if how else "its last thread ended"
             self._noted.append(Trouble("died", text))
             self.crash()
+
+    def _caller(self, error: BaseException) -> str:
+        """Return the application's innermost line in a traceback, or "" if that has raised the error."""
+        frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        own = [one for one in frames if str(Path(one[0]).parent) in self._image.program.path]
+        return f"{Path(own[-1][0]).name}:{own[-1][1]}" if own and own[-1] != frames[-1] else ""
 
     def errors(self) -> list[Trouble]:
         """Return the errors recorded since the last call."""

@@ -27,6 +27,7 @@ class Trouble:
         where: The function and line, or "" if unknown.
         remedy: What the user can do about it.
         line: As in `Failure`.
+        caller: The application's own line, if the exception was raised inside a library.
     """
 
     kind: str
@@ -34,6 +35,7 @@ class Trouble:
     where: str = ""
     remedy: str = ""
     line: str = ""
+    caller: str = ""
 
 
 class Between(NamedTuple):

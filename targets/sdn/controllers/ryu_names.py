@@ -12,6 +12,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 _REPLACED = {
+    "ryu.app": "demi.targets.sdn.controllers.ryu_apps",
     "ryu.app.wsgi": "demi.targets.sdn.controllers.ryu_apps.wsgi",
     "ryu.app.simple_switch_13": "demi.targets.sdn.controllers.ryu_apps.simple_switch_13",
 }

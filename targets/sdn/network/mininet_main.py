@@ -9,7 +9,9 @@ hooks still refuse that. The script's commands are skipped.
 from __future__ import annotations
 
 import ast
+import builtins
 import contextlib
+import io
 import json
 import os
 import runpy
@@ -50,18 +52,27 @@ def _refuse_changes(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 def _skip_commands() -> None:
-    """Replace what runs commands, waits or asks the user."""
+    """Replace what runs commands, writes files, waits or asks the user."""
 
     def skipping(result: object) -> Callable[..., object]:
         """Return a function that records a command and returns `result`."""
         return lambda *words, **options: recorder.skip_command(*words[:1]) or result
 
-    vars(os).update(system=skipping(0), popen=skipping(Anything()), geteuid=lambda: 0)
+    vars(os).update(
+        system=skipping(0), popen=skipping(Anything()), geteuid=lambda: 0, getuid=lambda: 0
+    )
     vars(subprocess).update(dict.fromkeys(("call", "check_call"), skipping(0)))
     vars(subprocess).update(dict.fromkeys(("run", "Popen"), skipping(Anything())))
     vars(subprocess).update(check_output=skipping(b""), getoutput=skipping(""))
     vars(time)["sleep"] = _sleep
-    vars(sys.modules["builtins"])["input"] = recorder.finish
+    vars(os).update(mkdir=lambda *args, **options: None)
+    vars(builtins).update(input=recorder.finish, open=_open_without_writing)
+
+
+def _open_without_writing(file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
+    """Open a file. What a script writes, such as its log, is thrown away."""
+    writes = not isinstance(file, int) and set(mode) & set("wax+")
+    return io.open(os.devnull if writes else file, mode, *args, **options)  # noqa: UP020
 
 
 def _sleep(seconds: float) -> None:
