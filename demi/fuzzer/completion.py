@@ -19,6 +19,8 @@ from demi.scheduler.strategies.deviate import Deviate
 
 MIN_PROBE_STEPS = 300
 """The default step limit, which even a search with a far lower one can afford for a single run."""
+EXAMPLES = ("raft", "sdn")
+"""The built-in targets whose plain command runs corrected code."""
 
 
 def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
@@ -39,11 +41,27 @@ def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exerc
     ):
         reason = "only some of the runs have it, so make more"
         record.left_out = {**record.left_out, "preemption between statements": reason}
+    if hint := _suggest_bug(subject):
+        record.left_out = {**record.left_out, "its known bugs": hint}
     if record.step_limit and plan.profile.program is None:
         usual = subject.target.profile(subject.config).steps
         record.usual_steps = usual if plan.steps < usual else 0
         record.steps_to_end = _steps_to_missed_end(subject, plan, record)
     return record
+
+
+def _suggest_bug(subject: Subject) -> str:
+    """Say how to switch on a bug of an example in which no setting of any bug is changed, or return ""."""
+    target = subject.target
+    if target.name not in EXAMPLES or not target.bugs:
+        return ""
+    settings = {*target.programs, *(name for bug in target.bugs.values() for name in bug.config)}
+    if any(subject.config.get(name) != target.defaults.get(name) for name in settings):
+        return ""
+    return (
+        f"this was the corrected code; try demi fuzz {target.name} --bug {next(iter(target.bugs))},"
+        f" or another bug that demi targets {target.name} lists"
+    )
 
 
 def _steps_to_missed_end(subject: Subject, plan: FuzzPlan, record: Exercise) -> int:

@@ -205,8 +205,9 @@ class NetworkWorld(Channels):
             answered = any(link in self.open and link in self._rest for link in links)
             if controller.alive and not answered and not self.parted.issuperset(links):
                 log = [f" ({line})" for line in self.current.log if " hangs up: " in line]
+                versions = "1.0 or 1.3" if self.model > 1 else "1.3"
                 self.notices.add(
-                    f"{controller.name} answers no switch: does it speak OpenFlow 1.0 or 1.3?"
+                    f"{controller.name} answers no switch: does it speak OpenFlow {versions}?"
                     f"{''.join(log[:1])}"
                 )
 

@@ -174,7 +174,9 @@ class Switch:
         """Execute a packet-out message."""
         out = messages.decode_packet_out(message)
         if out.buffer != NO_BUFFER:
-            raise Malformed("the simulated switch has no packet buffers", (1, 8))  # BUFFER_UNKNOWN
+            raise Malformed("it names a buffer that holds no packet", (1, 8))  # BUFFER_UNKNOWN
+        if self.is_complete and len(out.data) < 14:
+            raise Malformed("it has neither a packet nor a buffer", (1, 12))  # BAD_PACKET
         self._check_actions(out.actions)
         packet = parse(out.data)
         result = self.forwarding.execute(entering(packet, out.in_port), out.actions)

@@ -2,7 +2,8 @@
 
 The translation happens at the controller's end of a connection, so traces show every message in its 1.3
 form. What a 1.0 switch does differently, such as asking the controller when no entry matches, is
-switched on by the message `AS_1_0`. Sections are those of specification 1.0.0.
+switched on by the message `AS_1_0`. The packet buffers are here too, since applications for 1.0 rely on
+them and the model has none. Sections are those of specification 1.0.0.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ from demi.targets.sdn.openflow import messages, oxm
 from demi.targets.sdn.openflow import v1_0_structures as old
 from demi.targets.sdn.openflow.actions import Instructions, decode_instructions
 from demi.targets.sdn.openflow.messages import AS_1_0, FlowMod, PacketOut
-from demi.targets.sdn.openflow.wire import HEADER, Malformed, Port, Type, pack
+from demi.targets.sdn.openflow.wire import HEADER, NO_BUFFER, Malformed, Port, Type, pack
 
 VERSION = 1
 EXACT_PRIORITY = 0xFFFF
 REQUESTS_KEPT = 1000
+BUFFERS = 4096
 _PORT_MOD, _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = range(15, 20)
 _QUEUES_REQUEST, _QUEUES_REPLY = 20, 21
 _DESCRIPTION, _FLOWS, _AGGREGATE, _TABLES, _PORTS, _QUEUES = range(6)
@@ -30,8 +32,8 @@ _ACTIONS = 0xFFF
 _EMERGENCY = 4
 _UNCHANGED = (Type.ERROR, Type.ECHO_REQUEST, Type.ECHO_REPLY, Type.GET_CONFIG_REQUEST)
 _BAD_VERSION = 1, 0
-_ERRORS = {(5, 1): (3, 0), (5, 3): (3, 1), (7, 0): (4, 0), (7, 1): (4, 1)}
-"""The errors of the switch model that have other numbers in 1.0: those of flow-mods and port-mods."""
+_ERRORS = {(5, 1): (3, 0), (5, 3): (3, 1), (7, 0): (4, 0), (7, 1): (4, 1), (1, 12): (1, 6)}
+"""The errors of the switch model that have other numbers in 1.0."""
 
 
 def _pack(kind: int, body: bytes, xid: int) -> bytes:
@@ -49,6 +51,9 @@ class Translator:
         self._statistics: deque[bytes] = deque()
         """The requests for statistics that are not answered yet. A switch answers in order."""
         self._problems: deque[tuple[tuple[int, int], bytes]] = deque()
+        self._buffers: dict[int, tuple[int, bytes]] = {}
+        """The ingress port and the bytes of each buffered packet, oldest first."""
+        self._next_buffer = 1
         self._ports = b""
         self._configuration = struct.pack("!HH", 0, 128)
 
@@ -68,10 +73,11 @@ class Translator:
         except Malformed as problem:
             self._problems.append((problem.code, data))
             return [_pack(0xFF, data[8:64], int.from_bytes(data[4:8]))], str(problem)
-        key = translated[-1][1], int.from_bytes(data[4:8])
-        self._requests.pop(key, None)
-        self._requests[key] = data
-        if len(self._requests) > REQUESTS_KEPT:
+        for message in translated:
+            key = message[1], int.from_bytes(data[4:8])
+            self._requests.pop(key, None)
+            self._requests[key] = data
+        while len(self._requests) > REQUESTS_KEPT:
             del self._requests[next(iter(self._requests))]
         return translated, ""
 
@@ -91,9 +97,9 @@ class Translator:
             yield pack(Type.MULTIPART_REQUEST, struct.pack("!H6x", _PORT_DESCRIPTIONS), xid)
             yield pack(kind, b"", xid)
         elif kind == Type.FLOW_MOD:
-            yield messages.encode_flow_mod(_decode_flow_mod(data), xid)
+            yield from self._flow_mod(_decode_flow_mod(data), xid)
         elif kind == Type.PACKET_OUT:
-            yield messages.encode_packet_out(_decode_packet_out(data), xid)
+            yield messages.encode_packet_out(self._unbuffer(_decode_packet_out(data)), xid)
         elif kind == _PORT_MOD:
             port, *rest = struct.unpack_from("!H6sIII4x", data, 8)
             body = struct.pack("!I4x6s2xIII4x", old.widen_port(port), *rest)
@@ -108,7 +114,30 @@ class Translator:
         else:
             raise Malformed(f"the switch does not accept messages of type {kind}", (1, 1))
 
+    def _flow_mod(self, mod: FlowMod, xid: int) -> Iterator[bytes]:
+        """Yield a flow-mod, and a packet-out that applies its actions to the buffer that it names."""
+        yield messages.encode_flow_mod(mod._replace(buffer=NO_BUFFER), xid)
+        if mod.buffer != NO_BUFFER and mod.command < messages.DELETE:
+            port, _ = self._buffers.get(mod.buffer, (Port.ANY, b""))
+            out = PacketOut(port, mod.instructions.apply, b"", mod.buffer)
+            yield messages.encode_packet_out(self._unbuffer(out), xid)
+
+    def _unbuffer(self, out: PacketOut) -> PacketOut:
+        """Put a buffered packet into a packet-out. An unknown buffer is left for the switch to refuse."""
+        if out.buffer not in self._buffers:
+            return out
+        return out._replace(data=self._buffers.pop(out.buffer)[1], buffer=NO_BUFFER)
+
     # ---- to the controller
+
+    def _packet_in(self, body: bytes) -> bytes:
+        """Buffer the packet of a packet-in, and return the message's body, which has all its bytes."""
+        match, end = oxm.decode_match(body, 16)
+        port, packet, number = match[0][1], body[end + 2 :], self._next_buffer
+        self._next_buffer += 1
+        self._buffers[number] = port, packet
+        self._buffers.pop(number - BUFFERS, None)
+        return struct.pack("!IHHBx", number, len(packet), old.narrow_port(port), body[6]) + packet
 
     def to_controller(self, data: bytes) -> bytes:
         """Return the 1.0 form of a message of the switch, which is empty if it is part of a later one."""
@@ -119,13 +148,13 @@ class Translator:
         if kind == Type.ERROR:
             body = self._error(body, xid)
         elif kind == Type.FEATURES_REPLY:
-            body = body[:8] + struct.pack("!IB3xII", 0, 1, _CAPABILITIES, _ACTIONS) + self._ports
+            body = (
+                body[:8] + struct.pack("!IB3xII", BUFFERS, 1, _CAPABILITIES, _ACTIONS) + self._ports
+            )
         elif kind == Type.GET_CONFIG_REPLY:
             body = self._configuration
         elif kind == Type.PACKET_IN:
-            match, end = oxm.decode_match(body, 16)
-            port = old.narrow_port(match[0][1])
-            body = body[:6] + struct.pack("!HBx", port, body[6]) + body[end + 2 :]
+            body = self._packet_in(body)
         elif kind == Type.FLOW_REMOVED:
             match, _ = oxm.decode_match(body, 40)
             # Compared with 1.3, the table and the hard timeout are padding.

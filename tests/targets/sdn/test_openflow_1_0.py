@@ -66,7 +66,7 @@ def out(port):
 
 def test_the_features_list_the_ports():
     (reply,) = Connection().send(make.OFPFeaturesRequest(PATH))
-    assert (reply.datapath_id, reply.xid, reply.n_buffers, [*reply.ports]) == (5, 9, 0, [1, 2, 3])
+    assert (reply.datapath_id, reply.xid, [*reply.ports]) == (5, 9, [1, 2, 3])
     assert reply.ports[2].name == b"s5-2"
 
 
@@ -209,3 +209,13 @@ def test_a_full_table_and_an_overlap_have_the_codes_of_1_0():
         (of.OFPET_FLOW_MOD_FAILED, of.OFPFMFC_ALL_TABLES_FULL),
         (of.OFPET_FLOW_MOD_FAILED, of.OFPFMFC_OVERLAP),
     ]
+
+
+def test_a_buffered_packet_is_sent_once_by_a_packet_out_or_a_flow_mod():
+    it = Connection()
+    first, second = (it.receive(port=port)[0].buffer_id for port in (1, 2))
+    assert not it.send(make.OFPPacketOut(PATH, first, 1, [out(3)]))
+    assert it.frames[3].data == DATAGRAM
+    assert not it.add(out(of.OFPP_FLOOD), buffer_id=second) and [*it.frames] == [1, 3]
+    (error,) = it.send(make.OFPPacketOut(PATH, first, 1, [out(3)]))
+    assert error.type == of.OFPET_BAD_REQUEST and not it.frames

@@ -130,3 +130,11 @@ def test_an_exception_is_reported_and_can_be_passed_to_find_a_ping_that_fails_la
 def test_an_obstacle_is_named(fuzz, old, new, code, word):
     found, output = fuzz(HUB.replace(old, new).replace("HABIT", "pass"), "--exceptions", "log")
     assert found == code and word in output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["raft", "sdn"])
+def test_the_plain_example_suggests_a_bug(tmp_path, name):
+    command = [sys.executable, "-m", "demi", "--json", "fuzz", name, "-n", "2", "--seed", "1"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=600, check=False)
+    assert f"demi fuzz {name} --bug" in str(activity(done.stdout.decode())["left_out"])
