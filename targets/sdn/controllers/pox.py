@@ -19,7 +19,7 @@ from demi.targets.sdn.controllers.in_process import InProcess
 from demi.targets.sdn.controllers.sources import check_python_3
 
 PORT = 6633
-_MAIN = "demi.targets.sdn.controllers.pox_main"
+_MAIN = Path(__file__).with_name("pox_main.py")
 _KEPT = ("pox.lib.addresses", "pox.lib.packet", "pox.lib.util")
 """The modules that are slow to import and hold nothing of a run."""
 
@@ -88,7 +88,7 @@ def in_process(name: str, launcher: Path, arguments: Sequence[str]) -> InProcess
         inspect.modulesbyfile.setdefault(f"<frozen {module}>", module)
     program = Program(
         f"{_MAIN}:main",
-        packages=(_MAIN, "pox", *components),
+        packages=("pox", *components),
         imports=_KEPT,
         path=tuple(map(str, folders)),
         environ={"DEMI_POX_ARGUMENTS": json.dumps(list(arguments))},
