@@ -23,8 +23,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from demi.confinement.child import confine
-from demi.confinement.policy import Policy
+from demi.interpose.python.confined import confine_to_reading
 from demi.targets.sdn.network import mininet_recorder as recorder
 from demi.targets.sdn.network.mininet_recorder import Anything, Finished, Mininet, Topo
 
@@ -137,7 +136,7 @@ def _describe(path: Path, choice: str) -> dict[str, object]:
 def main() -> None:
     """Describe the file that the command line names."""
     path, choice = Path(sys.argv[1]), sys.argv[2]
-    confine(Policy())
+    confine_to_reading()
     result = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # What the script prints is no part of the result.
     sys.argv = [str(path)]
