@@ -155,7 +155,7 @@ def verdict_lines(plan: FuzzPlan, result: HuntResult, uses_seed: bool = True) ->
         text += f", {count(result.lost)} of which ended in an error of the program"
         text += f"; stopped, because the last {REFUSED_MAX} runs all did" if result.gave_up else ""
         lines = [Line("result", f"{text}.", "bad")]
-    elif verdict is HuntVerdict.NOTHING_RAN:
+    elif verdict is HuntVerdict.NOTHING_RAN and eligible_runs(result) <= 0:
         name = plan.wanted or ", ".join(plan.only)
         text = f"{name} could not be tested, because every run ended in another violation first"
         lines = [Line("result", text, "bad")]

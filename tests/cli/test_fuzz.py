@@ -46,7 +46,8 @@ def test_a_running_hunt_says_where_it_runs() -> None:
 
 
 def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
-    plan, result = FuzzPlan(Profile(weights={}), "random", seed=7), replace(NOTHING, runs=2)
+    plan = FuzzPlan(Profile(weights={}), "random", seed=7)
+    result = replace(NOTHING, runs=2, activity=Exercise(2))
     stats = ProgressStats(1.0, counts={"runs": 2, "steps": 9})
     for uses_seed in (True, False):
         texts = [

@@ -58,9 +58,9 @@ def test_general_options_may_stand_anywhere() -> None:
 
 def test_colour_is_asked_for_and_never_the_only_sign(demi: Demi) -> None:
     words = ("fuzz", "toy.py", "--bug", "forgetful", "--seed", 1, "--no-minimize")
-    plain = demi(*words)
+    plain = demi(*words, DEMI_STORE="none")
     assert "\x1b" not in plain.text
-    painted = demi(*words, "--color", "always")
+    painted = demi(*words, "--color", "always", DEMI_STORE="none")
     assert "\x1b[1;31mVIOLATED\x1b[0m" in painted.out
     assert re.sub(r"\x1b\[[0-9;]*m", "", painted.out) == plain.out
 
