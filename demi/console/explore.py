@@ -18,7 +18,7 @@ from demi.core.formatting import count, pace, plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import DEFAULT_SECONDS, ExplorationJob, ParallelProgress
-from demi.engine.hunt import HuntVerdict
+from demi.engine.verdict import HuntVerdict, completed_runs, decide
 from demi.engine.status import ProgressStats
 
 if TYPE_CHECKING:
@@ -152,15 +152,18 @@ class ExplorationSummary:
     def exit_code(self) -> ExitCode:
         """The exit code of the command."""
         result = self.result
-        if self.has_failure:
-            return ExitCode.VIOLATION
-        if result.ended is SearchEnd.INTERRUPTED:
-            return ExitCode.INTERRUPTED
-        if result.ended is SearchEnd.GONE:
-            return ExitCode.USAGE
-        is_incomplete = self.require_complete and not result.complete
-        is_empty = not result.depth or self.has_no_run or self.record.inconclusive is not None
-        return ExitCode.NOTHING if is_empty or is_incomplete else ExitCode.OK
+        has_runs = result.depth and not self.has_no_run
+        evidence = completed_runs(1 if has_runs else 0)
+        if (gap := self.record.inconclusive) is not None:
+            evidence.unchecked["the target"] = gap.why
+        if self.require_complete and not result.complete:
+            evidence.unchecked["some orders"] = "a limit has ended the exploration"
+        return decide(
+            result.violations if self.has_failure else (),
+            evidence,
+            is_interrupted=result.ended is SearchEnd.INTERRUPTED and not self.has_failure,
+            has_errors=result.ended is SearchEnd.GONE,
+        ).exit_code
 
     def message(self) -> Message:
         """Return the summary, which always says whether the exploration was complete."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.core.errors import ExitCode
+from demi.engine.verdict import completed_runs, decide
 from demi.core.invariant import Verdict, Violation
 from demi.core.target import Target
 from demi.trace.model import Trace
@@ -151,8 +151,8 @@ class Exploration:
     @property
     def exit_code(self) -> int:
         """0 if something was tested and held, 1 for a violation, and 5 if the result is inconclusive."""
-        without_violation = ExitCode.NOTHING if self.blind else ExitCode.OK
-        return int(ExitCode.VIOLATION if self.violations else without_violation)
+        unchecked = {"the target": self.blind} if self.blind else {}
+        return int(decide(self.violations, completed_runs(1, unchecked)).exit_code)
 
     def __bool__(self) -> bool:
         """Return whether a violation was found."""

@@ -80,6 +80,21 @@ COLUMNS = {
         rename=('"read"', '"get"'),
         line="self.added += 1",
     ),
+    "sdn": Column(
+        "openflow",
+        "fuzz my_openflow.py --seed 1 -j 1",
+        "fuzz ./my_openflow.py --seed 1 -j 1 --no-minimize",
+        "my_openflow_program.py",
+        ("if cfg.CONF.forgets", "if True"),
+    ),
+    "cluster": Column(
+        "cluster",
+        "fuzz my_cluster.py --seed 1 -j 1",
+        "fuzz ./my_cluster.py --seed 1 -j 1 --no-minimize",
+        "my_cluster_program.py",
+        ('"resend" in sys.argv', "True"),
+        needs=("ptrace",),
+    ),
     "test-python": Column(
         PROJECTS / "python",
         "test --seed 1 -j 1 -n 60 --no-delays -- pytest",

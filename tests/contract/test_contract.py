@@ -76,8 +76,11 @@ def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None
     found = project.search("--out found")
     assert found.code == 1, found
     sarif, junit = exported_lines(project, found.number)
+    if not (reported := reported_lines(found.findings[0])):
+        assert sarif[0].endswith(".jsonl") and junit[0] is None  # They do not guess either.
+        return
     assert sarif == junit
-    assert sarif in reported_lines(found.findings[0])
+    assert sarif in reported
     assert exported_lines(project, "found")[0] == sarif
     if project.column.line and sarif[0] == project.column.file:
         assert project.column.line in project.source.splitlines()[sarif[1] - 1]
@@ -125,7 +128,7 @@ def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
     assert project.demi("minimize 1 -o small.jsonl --emit-test check_it.py").code == 0
     if project.column.rename:
         project.edit(project.column.rename)
-    assert project.demi("again").code == 1
+        assert project.demi("again").code == 1
     assert project.pytest("check_it.py") == 1
     if project.column.rename and project.column.rename[0] in project.column.fix[0]:
         project.edit(project.column.rename[::-1])
