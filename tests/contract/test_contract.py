@@ -154,7 +154,7 @@ def test_a_setting_is_obeyed_or_named_and_shards_make_a_whole(project: Project) 
     given = {key: values.get(key, "7") for key in KEYS if key not in ("out", "store", "strict")}
     late = project.search(**{f"DEMI_{key.upper()}": value for key, value in given.items()})
     assert (late.code, late.findings) == (5, []), late
-    (text,) = [one["text"] for one in late.of("notice") if "does not use" in one["text"]]
+    (text,) = [one["text"] for one in late.of("note") if "does not use" in one["text"]]
     named = text.partition("settings ")[2].partition(";")[0].split(", ")
     assert {*named} == given.keys() - USED_SETTINGS[command]
     codes = [project.search(f"--shard {part}/2 --out part{part}").code for part in (1, 2)]

@@ -322,7 +322,7 @@ def test_an_environment_that_is_named_and_lacks_demi_is_not_replaced(tmp_path, m
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PYTHONPATH", raising=False)
     with pytest.raises(UsageError) as raised:
-        make_runnable(with_races([str(folder / runner[0]), *runner[1:]], [], []))
+        make_runnable(with_races([str(folder / runner[0]), *runner[1:]], []))
     assert raised.value.where == str(folder / "python")
     assert f"install --python {folder / 'python'} " in raised.value.remedy
 
@@ -331,7 +331,7 @@ def test_the_plugin_is_named_only_where_pytest_would_not_load_it(tmp_path, monke
     monkeypatch.chdir(tmp_path)
     for name in ("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "PYTEST_ADDOPTS"):
         monkeypatch.delenv(name, raising=False)
-    words = with_races([sys.executable, "-m", "pytest"], [], [])
+    words = with_races([sys.executable, "-m", "pytest"], [])
     assert make_runnable(words) == (words, "")
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --disable-plugin-autoload\n")
     assert make_runnable(words)[0][3:5] == ["-p", "demi.pytest_plugin"]

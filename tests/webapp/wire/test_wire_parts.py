@@ -23,8 +23,8 @@ from demi.webapp.wire.variables import guess_sql_server, make_variables
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
-        ("pytest -q", "pytest --demi-races -x -y -q"),
-        ("uv run pytest -- a.py", "uv run pytest --demi-races -x -y -- a.py"),
+        ("pytest -q", "pytest --demi-races -x -q"),
+        ("uv run pytest -- a.py", "uv run pytest --demi-races -x -- a.py"),
         (
             "python src/manage.py test shop",
             f"python src/manage.py test --testrunner {DJANGO_RUNNER} -x shop",
@@ -34,7 +34,7 @@ from demi.webapp.wire.variables import guess_sql_server, make_variables
     ],
 )
 def test_python_runners_are_recognized(command, expected):
-    assert with_races(command.split(), ["-x"], ["-y"]) == (expected and expected.split())
+    assert with_races(command.split(), ["-x"]) == (expected and expected.split())
 
 
 @pytest.mark.parametrize(
