@@ -57,7 +57,13 @@ LIBRARY_USERS = {
 """The only packages that may import each of these libraries."""
 RUNTIMES = {"actors", "asyncio", "threads", "processes", "black_box"}
 LIBRARIES_UNDER_TEST = {("shop", "uvicorn"), ("market", "uvicorn")}
-PROGRAMS_UNDER_TEST = ("targets/sdn/apps/", "targets/shop/")  # demi intercepts their clock
+PROGRAMS_UNDER_TEST = (
+    "targets/sdn/apps/",
+    "targets/shop/",
+    "targets/maelstrom/services.py",
+    "targets/maelstrom/steady_client.py",
+)
+"""They run on the simulated machine, which gives them their time and their random numbers."""
 COMMANDS = {"targets/sdn/resilience/command.py"}
 """Modules that entry points add to the command line. They may import what `cli` may."""
 WALL_CLOCK = {"time.time", "time.time_ns"} | {
