@@ -361,6 +361,8 @@ def _violation_with_story(minimized: Trace) -> Violation | None:
 def describe_reduction(before: int, report: Report) -> str:
     """Say how many steps the minimized trace has, and how many of them `demi view` will show."""
     from demi.render.outline import count_shown
+    from demi.render.sequence import describe_size
+    from demi.trace.sequence import sequence_of
 
     trace = report.trace
     if not len(trace):
@@ -373,8 +375,12 @@ def describe_reduction(before: int, report: Report) -> str:
     )
     if essential < len(trace):
         text += f"; {count(len(trace) - essential)} of the events only follow the default schedule"
-    if (shown := count_shown(trace)) < len(trace):
+    if (sequence := sequence_of(trace)) is not None:
+        text += f"; the causal sequence has {describe_size(sequence)}"
+    elif (shown := count_shown(trace)) < len(trace):
         text += f"; the view shows {count(shown)}"
+    if trace.has_replaced_faults:
+        text += "; faults were replaced by simpler ones, and the original run is kept"
     if report.interrupted:
         return text + "; interrupted, so this is the smallest so far"
     if report.exhausted:

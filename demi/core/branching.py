@@ -89,6 +89,12 @@ def mark_branch_point(world: World) -> None:
         world.mark_branch_point()
 
 
+def leave_shared_path(world: World) -> None:
+    """Announce that no run will repeat the rest of this one, which a world then need not remember."""
+    if supports(world, SupportsBranching) and hasattr(type(world), "leave_shared_path"):
+        world.leave_shared_path()  # type: ignore[attr-defined]
+
+
 def recall_runs(world: World, is_allowed: bool) -> None:
     """Let a world with checkpoints answer repeated runs from memory, or make it execute them again."""
     if supports(world, SupportsBranching):

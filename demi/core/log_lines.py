@@ -8,6 +8,20 @@ LINES_MAX = 1000
 _NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
 NUMBERS = re.compile(r"\w*\d\w*")
 """A word with a digit, such as a time, an address, an id or the name of a node."""
+CITED_CHARACTERS_MIN = 6
+"""A shorter word with a digit is the name of a node or a count, and would match by chance."""
+_LOG_PREFIX = re.compile(r"^.*?(?:\[[A-Za-z]{3,7}\]:?|\b[A-Z]>) +|^(?:\S*\d\S* +)+")
+"""What comes before the text of a line: all up to its level, or else the times and ids."""
+
+
+def without_prefix(line: str) -> str:
+    """Return the text of a log line without its time, its level and the ids before it."""
+    return _LOG_PREFIX.sub("", line.strip()) or line
+
+
+def distinctive_values(text: str) -> set[str]:
+    """Return the words of a text that identify something, such as a written value or a hash."""
+    return {word for word in NUMBERS.findall(text) if len(word) >= CITED_CHARACTERS_MIN}
 
 
 def kind_of_line(line: str) -> str:

@@ -39,7 +39,7 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
     if step.violates:
         args["violation"] = violation_line(source.trace)
     return {
-        "name": step.words,
+        "name": step.note or step.words,
         "cat": "violation" if step.violates else step.kind.name.lower(),
         "ph": "X",
         "ts": (step.number - 1) * STEP_US,

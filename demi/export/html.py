@@ -23,9 +23,11 @@ from demi.export.steps import (
     ExportedStep,
     Source,
     lanes,
+    legend,
     picture,
     reversals,
     steps,
+    telling_steps,
     title,
     violation_line,
 )
@@ -108,6 +110,8 @@ def _head(source: Source) -> str:
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
     if cause := "\n".join(markup(text) for text, _ in explanation_lines(source.trace, CAUSE_WIDTH)):
         verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
+    if marks := legend(source.trace):
+        verdict += f'<p class="facts">{"<br>".join(map(markup, marks))}</p>'
     whole, settings = map(markup, facts(source.trace))
     if not settings:
         return f'{verdict}<p class="facts">{whole}</p>'
@@ -239,10 +243,10 @@ def _event(
     if step.sender:
         sent = 0 if step.sent is None else step.sent + 1
         start = column[nodes.get(sent, step.sender)]  # a step may send in another node's name
-        above = row.get(sent, TOP - 8 if sent else y)
+        above = row.get(sent, TOP - 8 if sent and not step.note else y)
         lost = " lost" if step.trouble.startswith("lost:") else ""
         flight = f'<path class="flight{lost}" d="M{start} {above} L{x} {y}"/>'
-    label = step.label or step.words
+    label = f"{step.note[:1]} {step.label or step.words}".strip()
     label = label if len(label) <= LABEL_MAX else label[: LABEL_MAX - 1] + "…"
     kind = "bad" if step.violates else step.kind.name.lower()
     says = f"{step.number}. {step.text}"
@@ -284,7 +288,7 @@ svg { background: #fff; font-family: sans-serif; }
 
 def write_svg(source: Source) -> str:
     """Return the last `SVG_MAX` events of a run as an SVG document."""
-    shown = steps(source.trace)[-SVG_MAX:]
+    shown = telling_steps(steps(source.trace))[-SVG_MAX:]
     drawn = diagram(shown, lanes(source.trace), source.trace)
     head, rest = drawn.split(">", 1)
     return f'{head} xmlns="http://www.w3.org/2000/svg">\n{_STYLE}{rest}\n'

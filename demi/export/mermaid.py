@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from demi.core.events import Kind
 from demi.core.quoting import mermaid
-from demi.export.steps import ExportedStep, Source, lanes, steps, title, violation_line
+from demi.export.steps import (
+    ExportedStep,
+    Source,
+    lanes,
+    legend,
+    steps,
+    telling_steps,
+    title,
+    violation_line,
+)
 
 MERMAID_MAX = 150  # renderers refuse or freeze beyond some hundred arrows
 
@@ -14,7 +23,7 @@ TEXT_MAX = 120  # characters beside an arrow
 def write_mermaid(source: Source) -> str:
     """Return a Mermaid sequence diagram, with the violation as a note under the failing step."""
     trace = source.trace
-    shown = steps(trace)
+    shown = telling_steps(steps(trace))
     hidden = max(0, len(shown) - MERMAID_MAX)
     names = lanes(trace)
     column = {name: f"p{index}" for index, name in enumerate(names)}
@@ -36,6 +45,7 @@ def write_mermaid(source: Source) -> str:
             f"        Note over {ends}: {_mermaid_text(violation_line(trace))}",
             "    end",
         ]
+    rows += [f"    Note over {across}: {_mermaid_text(line)}" for line in legend(trace)]
     return "\n".join(rows) + "\n"
 
 
@@ -45,9 +55,9 @@ def _row(step: ExportedStep, column: dict[str, str]) -> str:
     detail = "; ".join(step.changes)
     if step.kind == Kind.DELIVER:
         arrow = "--x" if step.trouble.startswith("lost:") else "->>"
-        said = f"{step.label} {detail or step.payload}".strip()
+        said = step.note or f"{step.label} {detail or step.payload}".strip()
         return f"{column[step.sender]}{arrow}{here}: {step.number}. {_mermaid_text(said)}"
-    said = " ".join(part for part in (step.words, detail, step.trouble) if part)
+    said = step.note or " ".join(part for part in (step.words, detail, step.trouble) if part)
     return f"Note over {here}: {step.number}. {_mermaid_text(said)}"
 
 

@@ -84,6 +84,7 @@ def _step(
         "demi.fell": entry.fell,
         "demi.trouble": step.trouble,
         "demi.why": step.why,
+        "demi.sequence": step.note,
     }
     causes = {*step.causes, *(() if step.sent is None else (step.sent,))}
     span: Span = {

@@ -85,7 +85,8 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "cuts": list(cuts.all(len(shown))),
         "drawing": drawing(trace),
         "essential": sorted(step - 1 for step in telling.steps),
-        "repeated": {step - 1: text for step, text in telling.repeated.items()},
+        "repeated": {step - 1: text for step, text in telling.repeated.items()}
+        | {step.number - 1: step.note for step in shown if step.note},
         "calls": _calls(trace),
         **({"opening": telling.opening - 1} if telling.opening else {}),
     }

@@ -251,6 +251,15 @@ def _races(trace: Trace) -> list[str]:
 
 def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
     """Return the table of steps, with notes on those that are left out."""
+    if lines.sequence:
+        told = [
+            (str(step.number), markdown(step.id), markdown(step.note))
+            for step in shown
+            if step.note
+        ]
+        marks = "\n".join(f"- {markdown(line)}" for line in lines.legend)
+        size = f"The causal sequence of these {len(shown)} steps has {lines.sequence}."
+        return [size, _table(("step", "event", "what happens"), told), marks]
     hidden, repeated = max(0, len(shown) - STEPS_MAX), lines.repeated
     shortened = repeated or lines.connections
     rows = [

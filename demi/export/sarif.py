@@ -7,7 +7,7 @@ from urllib.parse import quote
 import msgspec
 
 from demi.core.invariant import Severity
-from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, steps, violation_line
+from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, legend, steps, telling_steps, violation_line
 from demi.render.cause import describe_pattern, find_cause, project_lines
 from demi.render.cells import safe
 
@@ -56,8 +56,10 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
     # Services demand a line, so the trace file stands in where no line of the project is known.
     trace_file = _place(source.path or source.name, 1)
     events = steps(trace)
-    flow = [_event(step, trace_file) for step in events[-FLOW_STEPS_MAX:]]
+    flow = [_event(step, trace_file) for step in telling_steps(events)[-FLOW_STEPS_MAX:]]
     shown = f" (the flow shows the last {len(flow)})" if len(flow) < len(events) else ""
+    if marks := legend(trace):
+        shown = f" (the flow shows {'; '.join(marks)})"
     lines = [
         {**_place(frame.file, frame.line), "message": {"text": text}}
         for frame, text in project_lines(trace)

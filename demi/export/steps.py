@@ -20,11 +20,13 @@ from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import describe_changes
 from demi.render.lanes import render
+from demi.render.sequence import describe_marks, describe_rows, describe_size
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
 from demi.trace.codec import digest, load, stem
 from demi.trace.masking import mask_trace
 from demi.trace.model import Entry, Trace
+from demi.trace.sequence import sequence_of
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
 OUTSIDE = "outside"  # where an event that names no node is drawn
@@ -102,11 +104,19 @@ class ExportedStep:
     violates: bool
     locations: tuple[str, ...] = ()
     """Where the step resumes, preempts or cancels a thread or task."""
+    note: str = ""
+    """What the causal sequence says about the step, beginning with its mark, if it is one of the rows."""
 
     @property
     def text(self) -> str:
         """The step's description, changes, payload, locations and errors in one line."""
-        parts = (self.words, *self.changes, self.payload, *self.locations, self.trouble)
+        parts = (
+            self.note or self.words,
+            *self.changes,
+            self.payload,
+            *self.locations,
+            self.trouble,
+        )
         return "  ".join(part for part in parts if part)
 
 
@@ -129,6 +139,8 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     order = causality or Causality(trace)
     last = trace.violation.step if trace.violation else -1
     nowhere = outside_lane_name(trace)
+    sequence = sequence_of(trace)
+    notes = describe_rows(trace, sequence) if sequence else {}
     found: list[ExportedStep] = []
     for index, (entry, name, diff) in enumerate(story_of(trace)):
         changes = describe_changes(diff.changes, UNICODE, False)
@@ -152,9 +164,24 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 causes=order.edges[index],
                 violates=index == last,
                 locations=tuple(map(safe, [*describe_locations(entry), *describe_sender(entry)])),
+                note=safe("; ".join(line.strip() for line in notes.get(index + 1, ()))),
             )
         )
     return found
+
+
+def telling_steps(described: list[ExportedStep]) -> list[ExportedStep]:
+    """Return the rows of the causal sequence if the run has one, and otherwise all its steps."""
+    return [step for step in described if step.note] or described
+
+
+def legend(trace: Trace) -> list[str]:
+    """Return the sizes of a trace's causal sequence and what its marks mean, or [] if it has none."""
+    sequence = sequence_of(trace)
+    if sequence is None:
+        return []
+    size = f"the causal sequence of {len(trace)} events: {describe_size(sequence)}"
+    return [size, *map(safe, describe_marks(trace, sequence))]
 
 
 def _describe_event(entry: Entry, name: EventName, label: str) -> str:

@@ -8,6 +8,8 @@ before anybody leads. An episode is drawn while the run goes on:
 - Usually only one or two faults are in force at once, so that the rest of the cluster moves on.
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
+A share of the runs follows a plain script instead (`plain_scripts`).
+
 `episode_draws` chooses what happens. Afterwards all faults are repaired, and the next episode waits until
 the target's obligations are met. Messages and timers always follow the default schedule.
 """
@@ -18,8 +20,9 @@ from collections import Counter
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import replace
 from itertools import count, islice
+from math import inf
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, number
+from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
 from demi.core.exercise import ANY_INPUT
 from demi.core.log_lines import kind_of_line
 from demi.core.target import EPISODES, Profile, Target
@@ -34,6 +37,7 @@ from demi.core.world import (
 from demi.fuzzer.episode_draws import Action, Episode, EpisodeDraws
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_open_obligation, is_hang_check
+from demi.fuzzer.plain_scripts import Blow, choose_plain_script
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
 from demi.scheduler.run_log import is_repair
@@ -41,12 +45,14 @@ from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import OrdinaryOrder
+from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault, find_long_faults
 from demi.scheduler.strategies.roles import RECENT_SENDS, RecentSenders
 
 OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
 FAULTLESS_SECONDS = 20.0
 """How long steady clients work in a target without inputs and faults."""
+SETTLING_SECONDS = 2.0
 CALM_SECONDS = 1.0, 5.0
 """The least time between two episodes, and the most that is spent waiting for enough traffic."""
 STEP_SECONDS = 0.001
@@ -80,6 +86,7 @@ class Episodes:
     ) -> None:
         self._warm_up_items = warm_up_items
         self._session, self._target, self._profile = session, target, profile
+        self._blows: list[Blow] = []
         self._has_stalls = any(choice.name == STALL for choice in profile.choices)
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -92,9 +99,19 @@ class Episodes:
         self._works_alone = ANY_INPUT not in goals_of(self._profile, world.names)
         choices = self._profile.choices
         self._episodes = EpisodeDraws(world, choices, self._draws, has_outages=self._works_alone)
+        # A cluster whose target waits for it keeps working, and shows its roles only after a while.
+        has_settled = any(isinstance(item, Wait) for item in self._profile.prefix[-1:])
+        self._works_steadily = self._works_alone and has_settled and not self._profile.scripts
+        self._long_faults = find_long_faults(choices, world.names) if self._works_steadily else {}
+        self._blows = choose_plain_script(self._long_faults, self._session.seed)
         self._group_count = 0
         self._events = self._run()
         return True
+
+    @property
+    def has_script_left(self) -> bool:
+        """Whether the run follows a plain script, and has not reached its end."""
+        return bool(self._blows)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Note the last step's messages and rare log lines, and return the next event, or None when the
@@ -126,23 +143,65 @@ class Episodes:
         self._stem_counts.update(item.stem for item in fixed if isinstance(item, External))
         yield from self._follow(fixed[self._warm_up_items : len(profile.prefix)])
         # Without inputs, the programs do their work by themselves, and may be done once all is calm.
-        if self._works_alone and self._draws.below(CALM_START_INTERVAL):
+        may_finish = self._works_alone and not self._works_steadily
+        if may_finish and self._draws.below(CALM_START_INTERVAL):
             yield from self._enter_work()
         else:
             yield from self._recover()
         if not profile.choices:
             yield from self._work(FAULTLESS_SECONDS if profile.steady_clients else 0.0)
             yield from self._recover()
-        for episode in count(1) if profile.choices else ():
+        elif self._blows:
+            yield from self._run_plain_script()
+        else:
+            yield from self._run_episodes()
+        if profile.postfix:
+            yield from self._follow(fixed[len(profile.prefix) :])
+            yield from iter(self._next_in_order, None)
+
+    def _run_episodes(self) -> Iterator[Event]:
+        """Yield random episodes, each with its recovery, while the step limit leaves room."""
+        profile = self._profile
+        for episode in count(1):
             steps_before, busiest = self._session.steps, self._senders.busiest(self._world.names)
             yield from self._act(self._episodes.draw_episode(busiest))
             yield from self._recover()
             has_room = steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps
             if not has_room or episode == profile.max_episodes:
-                break
-        if profile.postfix:
-            yield from self._follow(fixed[len(profile.prefix) :])
-            yield from iter(self._next_in_order, None)
+                return
+
+    def _run_plain_script(self) -> Iterator[Event]:
+        """Yield long faults one after the other, each with its recovery."""
+        profile, session = self._profile, self._session
+        # A step limit that nobody has chosen gives way to the script.
+        limit = inf if profile.has_default_steps else profile.steps
+        while self._blows and session.steps < LAST_EPISODE_AT * limit:
+            fault = self._aim(self._blows[0])
+            least, most = LONG_SECONDS
+            end = self._now() + least + self._draws.unit() * (most - least)
+            repairs = yield from self._begin_action([*fault.begin, *fault.repair])
+            # Before the step limit everything is repaired, because a hang is only judged without faults.
+            while self._now() < end and session.steps + 2 * len(repairs) + 8 < limit:
+                if (event := self._next_in_order()) is None:
+                    break
+                yield event
+            for repair in repairs:
+                yield from self._take(repair)
+            # The clients must get to see what the fault has done before the recovery is judged.
+            yield from self._work(SETTLING_SECONDS)
+            del self._blows[0]
+            yield from self._recover()
+        self._blows.clear()
+
+    def _aim(self, blow: Blow) -> LongFault:
+        """Return the fault of a plain script on a node that has its role now."""
+        servers = [name for name, faults in self._long_faults.items() if faults]
+        ranked = self._senders.rank(self._world.names)
+        node = next((name for name in ranked if name in servers), servers[0])
+        if not blow.hits_busiest:
+            node = self._draws.choice([name for name in servers if name != node] or servers)
+        faults = self._long_faults[node]
+        return faults[blow.fault % len(faults)]
 
     def _follow(self, items: Sequence[Item]) -> Iterator[Event]:
         """Offer the fixed items of a run, and take each external event as soon as it is possible."""

@@ -485,11 +485,13 @@ def execute_recipe(
     """Execute the run that `prepare_run` has described."""
     plan, seed, program = terrain.plan, recipe.seed, recipe.program
     session, start = session_with_hang_limit(subject, seed), start_of(subject)
+    episodes = None
     if recipe.is_episode:
         from demi.fuzzer.episodes import Episodes  # Only clusters need it.
 
         profile = replace(plan.profile, steps=plan.steps + start.found_steps)
-        strategy: Strategy = Episodes(session, subject.target, profile, start.prefix_items)
+        episodes = Episodes(session, subject.target, profile, start.prefix_items)
+        strategy: Strategy = episodes
     else:
         if start.prefix_items:
             plan = replace(plan, profile=start.after_warm_up(plan.profile))
@@ -502,10 +504,12 @@ def execute_recipe(
     awaits_scripts = ends_with_scripts(subject, plan.profile)
     if awaits_scripts:
         strategy = ScriptAwaiter(strategy, plan.profile.scripts)
-    in_episodes = recipe.is_episode  # Only they repair all faults in the end.
-    overtime = overtime_for(
-        subject.world, plan, program, lambda: in_episodes and has_open_obligation(session)
-    )
+
+    def is_unfinished() -> bool:
+        # Only episodes repair all faults in the end.
+        return episodes is not None and (episodes.has_script_left or has_open_obligation(session))
+
+    overtime = overtime_for(subject.world, plan, program, is_unfinished)
     watching = _combine_observers(observer, overtime)
     outcome = execute_from_start(
         subject,

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from demi.core.branching import SupportsBranching, share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
+from demi.core.target import EPISODES
 from demi.core.world import supports
 from demi.minimizer.certificate import (
     EXPLANATION,
@@ -17,17 +19,20 @@ from demi.minimizer.certificate import (
     build_explanation,
 )
 from demi.minimizer.engine import Engine, Pass
+from demi.minimizer.episodes.rebuild import is_scripted, profile_of
+from demi.minimizer.episodes.selection import select_sequence
+from demi.minimizer.episodes.steps import Findings, StepTester
 from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
-from demi.minimizer.telltales import mark_telltales
 from demi.scheduler.candidate import CandidateRecorder
 from demi.scheduler.execute import Subject, execute, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import differences, versions_of
 from demi.trace.codec import digest
-from demi.trace.model import CHOSEN, Trace
+from demi.trace.model import CHOSEN, REPLACED, Trace
+from demi.trace.sequence import with_sequence
 
 ROUNDS_MAX = 12  # each round must shrink the run; four are typical
 
@@ -37,6 +42,8 @@ VERIFYING = "verify"  # what progress is told when the search is over
 
 VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondeterministic target
 NO_LUCK_EVENTS = 1000  # so many do not repeat by luck, and each replay of them takes seconds
+
+SHRINKING_SHARE = 0.65  # of the budget for a run in episodes; the rest is for testing its steps
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,19 +123,31 @@ def minimize(
     stages: list[Stage] = []
     interrupted = exhausted = False
     whys: Sequence[RemovalResult | None] = ()
+    findings = Findings()
     try:
-        whys = _shrink_and_certify(engine, chosen, stages)
+        if profile_of(problem).strategy == EPISODES:
+            problem.limit_spending(SHRINKING_SHARE)
+        try:
+            whys = _shrink_and_certify(engine, chosen, stages)
+        except BudgetSpent:
+            exhausted = True
+        finally:
+            engine.close()
+        problem.limit_spending(1.0)
+        if is_scripted(problem):
+            run_timed_pass(engine, "steps", partial(_test_steps, findings), stages)
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
         interrupted = True
-    finally:
-        engine.close()
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
     verified = 1 if is_once_enough else VERIFICATIONS
-    minimal = _verify(problem, recorder.best(), whys, verified)
+    recorded = recorder.best()
+    if is_scripted(problem):
+        recorded = with_sequence(recorded, select_sequence(recorded, findings))
+    minimal = _verify(problem, recorded, whys, verified)
     problem.subject = problem.home
     others = {
         name: _record_result(problem, run, trace) for name, run in sorted(problem.others.items())
@@ -147,6 +166,11 @@ def minimize(
         problem.accepted,
         _count_events_early(trace, first),
     )
+
+
+def _test_steps(findings: Findings, problem: Problem, run: ShorterRun) -> ShorterRun:
+    StepTester(problem, findings).test()
+    return run
 
 
 def _count_events_early(trace: Trace, first: ShorterRun) -> int:
@@ -273,7 +297,7 @@ def _verify(
     problem: Problem, recorded: Trace, whys: Sequence[RemovalResult | None], times: int
 ) -> Trace:
     """Add the certificate to the best run's trace, and replay it strictly `times` times."""
-    minimal = add_certificate(mark_telltales(recorded, problem.harmless_lines), whys, problem.bound)
+    minimal = add_certificate(recorded, whys, problem.bound)
     if whys and minimal.footer is not None:
         homes = homes_of(problem.subject.world.names, problem.best.plan)
         text = build_explanation(problem.best, homes, problem.races, minimal.entries)
@@ -297,8 +321,10 @@ def _record_result(
     trace = record(problem.subject, choices, problem.seed, strategy="minimized", locate=locate)
     if run.chosen is not None and trace.footer is not None:
         chosen = [trace.entries[position].id for position in run.chosen]
-        footer = replace(trace.footer, extra={**trace.footer.extra, CHOSEN: chosen})
-        trace = replace(trace, footer=footer)
+        extra = {**trace.footer.extra, CHOSEN: chosen}
+        if problem.known.is_replaced or original.has_replaced_faults:
+            extra[REPLACED] = True
+        trace = replace(trace, footer=replace(trace.footer, extra=extra))
     return link_to_original(trace, original)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from demi.core.errors import ContractError, DemiError, TargetError, raised_by_user
@@ -44,6 +44,7 @@ class ShorterRun:
         chosen: The positions of the requested events, if all others happen in the default order (see
             `scheduler/strategies/deviate.py`). None if every event was requested.
         moments: The requested events at those positions.
+        course: The episodes of a run that has followed a script (see `episodes/script.py`).
     """
 
     plan: Candidate
@@ -51,6 +52,7 @@ class ShorterRun:
     causes: tuple[int, ...] = ()
     chosen: tuple[int, ...] | None = None
     moments: tuple[Any, ...] = ()
+    course: Any = field(default=None, compare=False)
 
     @property
     def size(self) -> tuple[int, int]:
@@ -147,6 +149,8 @@ class KnownRun:
         far: The number of long searches so far.
         far_events: The length of the run at the last long search.
         seconds_to_fail: The virtual time from the original's last input or fault to its violation.
+        is_replaced: The best run has faults that the original did not have.
+        is_replacing: The candidates that are being tried have such faults.
     """
 
     plain: bool = False
@@ -158,6 +162,8 @@ class KnownRun:
     far: int = 0
     far_events: int = 0
     seconds_to_fail: float = 0.0
+    is_replaced: bool = False
+    is_replacing: bool = False
 
 
 Problem_contra = TypeVar("Problem_contra", contravariant=True)
@@ -194,6 +200,8 @@ class Spending:
 
     def __init__(self, budget: Budget) -> None:
         self.replays = 0
+        self.usable_share = 1.0
+        """The part of the budget that may be spent now. The rest is kept for later work."""
         self._budget = budget
         self._started = time.monotonic()
 
@@ -204,14 +212,14 @@ class Spending:
     def replay(self) -> None:
         """Count a replay that is about to start. Raises BudgetSpent if the budget does not allow it."""
         budget = self._budget
-        if budget.replays and self.replays >= budget.replays:
+        if budget.replays and self.replays >= self.usable_share * budget.replays:
             raise BudgetSpent
         self.check_time()
         self.replays += 1
 
     def check_time(self) -> None:
         """Raise BudgetSpent if the time limit has been reached."""
-        if self._budget.seconds and self.elapsed() >= self._budget.seconds:
+        if self._budget.seconds and self.elapsed() >= self.usable_share * self._budget.seconds:
             raise BudgetSpent
 
     def clock(self) -> TimeLimitObserver | None:
@@ -296,14 +304,12 @@ class ReplayAnswer(NamedTuple):
         fields: The attributes of the strategy after the replay.
         refusal: Why the target could not run the plan.
         states: The final state of each node.
-        logged: The kinds of lines that the servers of a cluster have logged.
     """
 
     run: ShorterRun | None
     fields: dict[str, object]
     refusal: str
     states: States
-    logged: frozenset[str] = frozenset()
 
 
 class CandidateCache:

@@ -11,7 +11,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from demi.core.invariant import Violation
 from demi.core.world import World
+from demi.minimizer.episodes.script import Directed
 from demi.minimizer.model import (
     Bound,
     Budget,
@@ -32,10 +34,10 @@ from demi.minimizer.model import (
     is_rejection,
     reason,
 )
-from demi.minimizer.telltales import find_logged_kinds
 from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.lenient import Lenient
+from demi.scheduler.outcome import Observers
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.record import changes
 from demi.trace.model import Trace
@@ -81,7 +83,6 @@ class Problem:
         keep: A function that receives every better run.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
-        harmless_lines: The kinds of lines that a cluster has logged in replays without a violation.
         notes: Free storage for the passes and oracles of plug-ins.
     """
 
@@ -104,7 +105,6 @@ class Problem:
         self.known = KnownRun()
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
-        self.harmless_lines: set[str] = set()
         self.others: dict[str, ShorterRun] = {}
         self.bound: Bound | None = None
         self.prove = 0
@@ -210,9 +210,32 @@ class Problem:
             self._progress(self.stage, len(self.best.plan), self.replays)
         return trial
 
+    def experiment(self, strategy: Directed) -> Violation | None:
+        """Follow a script in this process, and return its violation. The best run stays what it is.
+
+        Raises BudgetSpent.
+        """
+        self._spending.replay()
+        strategy.session = session = self.subject.session(self.seed)
+        clock = self._spending.clock()
+        try:
+            outcome = execute(self.subject, strategy, self.seed, observer=clock, session=session)
+        except Exception as error:
+            if not is_rejection(error):
+                raise
+            return None
+        if self._progress:
+            self._progress(self.stage, len(self.best.plan), self.replays)
+        return outcome.violation
+
+    def limit_spending(self, share: float) -> None:
+        """Let only this share of the whole budget be used, until the next call."""
+        self._spending.usable_share = share
+
     def better(self, run: ShorterRun) -> None:
         """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
+        self.known.is_replaced |= self.known.is_replacing
         self._answers.forget_ends()
         if self.keep is not None:
             self.keep(run)
@@ -258,7 +281,6 @@ class Problem:
             if answer.refusal:
                 return self._refuse(answer.refusal)
             run = answer.run
-            self.harmless_lines |= answer.logged
         else:
             self._states = None
             here = self.subject.world.capabilities.how == "in process"
@@ -276,8 +298,6 @@ class Problem:
                 return self._refuse(reason(error))
             if self.elsewhere is not None:
                 self.elsewhere.record_duration(clock() - began)
-            if run is None:
-                self.harmless_lines |= find_logged_kinds(self.subject)
         self._refused = 0
         found = None if run is None else run.violation
         if run is not None and run.violation.fingerprint != self.fingerprint:
@@ -329,11 +349,18 @@ def failing_run(
 ) -> ShorterRun | None:
     """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
-    found = prefixes.execute(subject, strategy, seed, planner, clock).violation
+    course = None
+    if isinstance(strategy, Directed):  # It asks the session whether the cluster has recovered.
+        strategy.session = session = subject.session(seed)
+        observer = Observers(planner, clock) if clock else planner
+        found = execute(subject, strategy, seed, observer=observer, session=session).violation
+        course = strategy.course if found else None
+    else:
+        found = prefixes.execute(subject, strategy, seed, planner, clock).violation
     if found is None:
         return None
     plan, causes = tuple(planner.plan), tuple(planner.causes)
-    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken))
+    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken), course)
 
 
 def observed_states(world: World) -> States:

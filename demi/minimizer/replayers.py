@@ -18,7 +18,6 @@ from demi.core.branching import shared_start_of
 from demi.core.errors import DemiError
 from demi.minimizer.model import ReplayAnswer, is_rejection, reason
 from demi.minimizer.problem import Problem, failing_run, observed_states
-from demi.minimizer.telltales import find_logged_kinds
 from demi.scheduler.execute import Subject
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.prefix_cache import Prefixes
@@ -150,8 +149,7 @@ class Replayers:
                     raise
                 return ReplayAnswer(None, {}, reason(error), {})
             results = {name: vars(strategy)[name] for name in strategy.results}
-            logged = find_logged_kinds(subject) if run is None else frozenset()
-            return ReplayAnswer(run, results, "", states, logged)
+            return ReplayAnswer(run, results, "", states)
 
         return work
 

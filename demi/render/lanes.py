@@ -103,6 +103,7 @@ def rows(
         *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
         painter.titles(),
         *_lanes(painter, trace, first, last, shown),
+        *(Row(line) for text in shown.legend for line in wrap(safe(text, ascii), cells)),
         *ending(
             trace,
             cells,

@@ -4,7 +4,8 @@ Timers that fire repeatedly without any effect, and threads that start one after
 line. In a minimized run, steps that only open or close a connection are hidden. If more than a screen
 remains, the view keeps the minimizer's chosen events, the accesses to shared data that conflict, the
 changes that the violation mentions, and the messages that led to them. Of a cluster's long run, it keeps
-the turning points instead. A run that fits on two screens loses only its polls without an effect.
+the causal sequence that the minimizer has stored, or else the turning points.
+A run that fits on two screens loses only its polls without an effect.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cause import racing_statements
 from demi.render.cells import safe
 from demi.render.conflicts import Conversations, unrelated_statements
+from demi.render.sequence import describe_marks, describe_rows, describe_size
 from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.render.turning_points import find_turning_points
 from demi.render.value_story import has_value_story
 from demi.trace.locations import locations_in
 from demi.trace.model import STORY, Entry, Trace
+from demi.trace.sequence import sequence_of
 
 SHOWN_MAX = 40
 """The steps that fit on one screen."""
@@ -74,6 +77,8 @@ class Outline(NamedTuple):
             steps.
         notes: For each turning point of a cluster's long run, the lines that say what happens there.
         opening: The step at which a viewer opens, or 0 for that of the violation.
+        sequence: The size of the causal sequence in words, if the steps are its rows.
+        legend: What the marks in the notes of such a sequence mean.
     """
 
     steps: frozenset[int] = frozenset()
@@ -82,6 +87,8 @@ class Outline(NamedTuple):
     by_conflict: bool = False
     notes: Mapping[int, Sequence[str]] = {}
     opening: int = 0
+    sequence: str = ""
+    legend: Sequence[str] = ()
 
     @property
     def description(self) -> str:
@@ -90,6 +97,8 @@ class Outline(NamedTuple):
         phrases += ["repetitions are folded"] * bool(self.repeated)
         if phrases:
             return ", ".join(phrases)
+        if self.sequence:
+            return f"showing the causal sequence: {self.sequence}"
         if self.notes:
             return f"showing {len(self.steps)}: inputs, faults, rare log lines and new values"
         if self.by_conflict:
@@ -100,6 +109,12 @@ class Outline(NamedTuple):
 
 def outline(trace: Trace) -> Outline:
     """Return the steps that a view shows at first."""
+    if (sequence := sequence_of(trace)) is not None:
+        notes = describe_rows(trace, sequence)
+        legend = describe_marks(trace, sequence)
+        return Outline(
+            frozenset(notes), notes=notes, sequence=describe_size(sequence), legend=legend
+        )
     shown = (
         _fold_repeated_steps(trace)
         if trace.chosen is None

@@ -9,28 +9,25 @@ from collections.abc import Iterator
 from demi.core.events import REST, Kind
 from demi.core.invariant import AVAILABLE
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import NUMBERS
+from demi.core.log_lines import distinctive_values, without_prefix
 from demi.machine.disk import CRASHES
 from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.render.client_story import describe_fault
-from demi.trace.model import TELLTALE, UNSYNCED, Entry, Trace
+from demi.trace.model import UNSYNCED, Entry, Trace
+from demi.trace.sequence import sequence_of
 
-CITED_CHARACTERS_MIN = 6
-"""A shorter word with a digit is the name of a node or a count, and would match by chance."""
 LINES_PER_NODE = 2
 """For the writer of a value, those are the request and its acknowledgement."""
-FAULTS_MAX, ELECTIONS_MAX, TELLTALES_MAX = 8, 4, 5
-TELLTALES_PER_STEP, POWER_LOSSES_MAX = 2, 3
+FAULTS_MAX = 8
+ELECTIONS_MAX = 4
+POWER_LOSSES_MAX = 3
 _LEADER = r"\b(?:leader|primary|master)\b"
 _ELECTION = re.compile(rf"(?i)\b(?:new|became|becoming|elected|entering)\b.{{0,40}}{_LEADER}")
-_LOG_PREFIX = re.compile(r"^.*?(?:\[[A-Za-z]{3,7}\]:?|\b[A-Z]>) +|^(?:\S*\d\S* +)+")
-"""What comes before the text of a line: all up to its level, or else the times and ids."""
 
 
 def cited_values(trace: Trace) -> set[str]:
     """Return the distinctive values in the text of the violation, such as a written value or a hash."""
-    words = NUMBERS.findall(trace.violation.detail.text) if trace.violation else []
-    return {word for word in words if len(word) >= CITED_CHARACTERS_MIN}
+    return distinctive_values(trace.violation.detail.text) if trace.violation else set()
 
 
 def has_value_story(trace: Trace) -> bool:
@@ -76,8 +73,8 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     """Return the steps that explain a lost write, a stale read or an outage, each with one sentence.
 
     Those are the faults, the acknowledgement of each cited value, its arrival at each server, the
-    changes of leader, the lines that only the failing run logs, and the servers that the affected one no
-    longer hears from. The list is empty for any other violation.
+    changes of leader, and the servers that the affected one no longer hears from.
+    The list is empty for any other violation.
     """
     violation, entries = trace.violation, trace.entries
     is_outage = violation is not None and violation.invariant == AVAILABLE and violation.detail.rows
@@ -87,15 +84,13 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     faults = [(step, text) for step in steps if (text := describe_fault(entries, step))]
     if (earlier := len(faults) - FAULTS_MAX) > 1:
         faults[:earlier] = [(faults[0][0], f"{earlier} faults that are not listed here begin")]
-    elections = _find_elections(trace, faults[0][0]) if faults else []
-    telltales = _find_telltales(trace, faults[0][0]) if faults else []
-    told = {step for step, _ in telltales}
-    elections = [one for one in elections if one[0] not in told][-ELECTIONS_MAX:]
+    # A causal sequence shows the elections that matter, so there is no need to guess.
+    guesses = faults and sequence_of(trace) is None
+    elections = _find_elections(trace, faults[0][0])[-ELECTIONS_MAX:] if guesses else []
     story = [
         *faults,
         *_find_unsynced(trace),
         *elections,
-        *telltales,
         *_trace_values(trace),
         *_find_silences(trace),
     ]
@@ -113,20 +108,6 @@ def _find_unsynced(trace: Trace) -> list[tuple[int, str]]:
         for step, entry in enumerate(trace, 1)
         if isinstance(lost := entry.extra.get(UNSYNCED), list)
     ][-POWER_LOSSES_MAX:]
-
-
-def _find_telltales(trace: Trace, first_step: int) -> list[tuple[int, str]]:
-    """Return the first lines of servers, from a step on, whose kind no passing replay has logged."""
-    found = []
-    for step, entry in enumerate(trace.entries[first_step - 1 :], first_step):
-        positions = entry.extra.get(TELLTALE)
-        if isinstance(positions, list) and entry.name.node != WORKLOAD_CLIENT:
-            lines = [line for position, line in enumerate(entry.log) if position in positions]
-            found += [
-                (step, f"{entry.name.node} logs, unlike in runs that pass: {_without_prefix(line)}")
-                for line in lines[:TELLTALES_PER_STEP]
-            ]
-    return found[:TELLTALES_MAX]
 
 
 def _find_silences(trace: Trace) -> Iterator[tuple[int, str]]:
@@ -164,10 +145,6 @@ def _has_half_open_connection(trace: Trace, node: str, peer: str) -> bool:
     return is_half_open
 
 
-def _without_prefix(line: str) -> str:
-    return _LOG_PREFIX.sub("", line.strip()) or line
-
-
 def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
     """Yield the outcome of the write of each cited value, and its first arrival at each server."""
     writer = find_writer(trace)
@@ -202,7 +179,7 @@ def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:
         if role := re.search(f"(?i){_LEADER}", str(entry.delta.get("role", ""))):
             observed.append((step, f"{node} becomes {role[0].lower()}"))
         for line in filter(_ELECTION.search, entry.log):
-            if (text := _without_prefix(line)) != previous:  # Each follower may repeat it.
+            if (text := without_prefix(line)) != previous:  # Each follower may repeat it.
                 logged.append((step, f"{node} logs: {text}"))
             previous = text
     return observed or logged

@@ -142,8 +142,8 @@ STORY = "story"
 CHOSEN = "chosen"
 """The footer key for the events that made the run fail, if all others follow the default schedule."""
 
-TELLTALE = "telltale"
-"""The entry key for the positions of its log lines whose kind no passing replay has logged."""
+REPLACED = "replaced"
+"""The footer key that says that the minimizer has put other faults in the place of the original's."""
 
 UNSYNCED = "unsynced"
 """The entry key for what a power loss has taken from the disk, each item in a few words."""
@@ -273,6 +273,11 @@ class Trace:
         """The ids of the events that made the run fail, if all others follow the default schedule."""
         found = self.footer.extra.get(CHOSEN) if self.footer else None
         return tuple(map(str, found)) if isinstance(found, list) else None
+
+    @property
+    def has_replaced_faults(self) -> bool:
+        """Whether it has faults that the run from which it was minimized did not have."""
+        return self.footer is not None and bool(self.footer.extra.get(REPLACED))
 
     @property
     def deliveries(self) -> int:

@@ -307,7 +307,8 @@ class ViewerModel:
             return
         self.filter = OUTLINE
         self.show(FilteredRows(self.base, [step - 1 for step in sorted(self._shown.steps)]))
-        self.note = f"{self._shown.description}; z: all {self.steps}"
+        marks = " (! and * are tested)" if self._shown.sequence else ""
+        self.note = f"{self._shown.description}{marks}; z: all {self.steps}"
 
     def describe_repetition(self, step: int) -> str:
         """Return what the outline says about a step, such as the repeated ones that it stands for."""

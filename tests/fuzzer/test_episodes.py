@@ -10,16 +10,14 @@ import pytest
 
 import demi
 from demi.core.errors import UsageError
-from demi.core.events import Kind
 from demi.core.exercise import EXCHANGE
 from demi.fuzzer.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
 from demi.interpose.processes.launch import missing
-from demi.minimizer.passes.episodes import episodes_of, interchangeable_nodes
+from demi.minimizer.episodes.roles import find_replicas
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.deviate import Chosen
 from demi.scheduler.strategies.roles import rename_nodes
 from demi.trace.codec import digest
 
@@ -83,8 +81,7 @@ def test_a_long_run_is_reduced_to_the_inputs_that_matter(program):
 
 
 def test_only_nodes_with_the_same_inputs_and_faults_are_exchanged(program):
-    peers = interchangeable_nodes(cluster(program).profile({}), (*NODES, "client"))
-    assert peers == {**{node: [*NODES] for node in NODES}, "client": ["client"]}
+    assert find_replicas(cluster(program).profile({}), (*NODES, "client")) == NODES
 
 
 def test_renaming_reaches_arguments_and_keeps_links_in_order():
@@ -93,22 +90,6 @@ def test_renaming_reaches_arguments_and_keeps_links_in_order():
     assert (renamed.nodes, renamed.args) == (("n3",), {"to": "n1", "count": 3})
     assert rename_nodes(demi.cut("n1", "n2"), names).nodes == ("n2", "n3")
     assert rename_nodes(demi.cut("n1", "n2", one_way=True), names).nodes == ("n3", "n2")
-
-
-def test_a_pause_ends_an_episode_only_when_no_fault_is_in_force():
-    def at(seconds, kind, group=""):
-        external = demi.External(
-            kind, ("n1",), "poke" * (kind is Kind.INJECT), nth=seconds, group=group
-        )
-        return Chosen(external.id, external, (float(seconds), 0))
-
-    events = [
-        at(1, Kind.CRASH, "a"),
-        at(4, Kind.INJECT),
-        at(6, Kind.RESTART, "a"),
-        at(9, Kind.INJECT),
-    ]
-    assert [len(episode) for episode in episodes_of(events)] == [2, 1]
 
 
 def test_a_world_without_a_shared_clock_is_refused():

@@ -47,20 +47,19 @@ def test_nothing_is_claimed_about_messages_that_encode_the_value():
     ) == [(3, "the client logs: n1 add(700001) ok")]
 
 
-def test_lines_that_no_passing_run_logs_and_silent_servers_are_told():
+def test_unsynced_files_and_silent_servers_are_told():
     lines = "12:00:01 [WARN] lost a peer", "12:00:01 [WARN] entering orphan mode"
     assert story(
         Entry("n1>n3:append#1"),
         Entry("n3>n1:connect#1"),
         Entry("ext:power_loss(n1)#1", extra={"unsynced": ["the file log"]}),
-        Entry("client!clock#1", log=("n1 add(700001) begins",), extra={"telltale": [0]}),
-        Entry("n3!clock#1", log=lines, extra={"telltale": [1]}),
+        Entry("client!clock#1", log=("n1 add(700001) begins",)),
+        Entry("n3!clock#1", log=lines),
         Entry("n2>n3:append#2"),
         Entry("n1>n3:reset#1"),
     ) == [
         (3, "n1 loses power"),
         (3, "n1 had not synced the file log"),
-        (5, "n3 logs, unlike in runs that pass: entering orphan mode"),
         (7, "n3 has got no data from n1 since step 1"),
         (7, "n3 has opened no new connection to n1, whose power loss closed none"),
     ]

@@ -22,6 +22,7 @@ from demi.console.writer import Line, Message
 from demi.core.errors import StoreError
 from demi.core.invariant import Severity
 from demi.engine.ledger import Ledger, current_commit, timestamp
+from demi.engine.originals import recheck_with_original
 from demi.engine.prepare import worker_count
 from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding, without_known_races
 from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
@@ -164,17 +165,21 @@ def _recheck(
     finding, root, seconds, discovery = check
     if not finding.trace.is_file():
         return Reproduction(UNCLEAR, TRACE_LOST)
-    return recheck_finding(
-        finding.trace.resolve(),
-        finding.fingerprint,
-        finding_target_options(finding, root, root),
-        root,
-        os.environ,
-        seconds=seconds,
-        discovery=discovery,
-        on_replay=on_replay,
-        on_tick=on_tick,
-    )
+
+    def replay(trace: Path) -> Reproduction:
+        return recheck_finding(
+            trace,
+            finding.fingerprint,
+            finding_target_options(finding, root, root),
+            root,
+            os.environ,
+            seconds=seconds,
+            discovery=discovery,
+            on_replay=on_replay,
+            on_tick=on_tick,
+        )
+
+    return recheck_with_original(finding.trace.resolve(), replay)
 
 
 def _check(session: CommandSession, check: _Check) -> Reproduction:

@@ -9,9 +9,9 @@ Deviations, for systems that need most of their events. A cluster that boots, el
 heartbeats breaks if one message is left out, but almost all messages arrive in the default order
 (`strategies/deviate.py`). The events that deviate from that order are removed, then inputs, by ddmin;
 the rest keep their times. If many deviate, inputs and faults have a turn before them, too.
-Then interruptions are removed and waits shortened. Finally each
-chosen event is removed alone for the certificate, and the footer's `chosen` key lists them. This
-follows delay-bounded scheduling (Emmi, Qadeer and Rakamaric, POPL 2011).
+Then interruptions are removed and waits shortened. A run in episodes is rebuilt instead (`episodes/`).
+Finally each chosen event is removed alone for the certificate, and the footer's `chosen` key lists them.
+This follows delay-bounded scheduling (Emmi, Qadeer and Rakamaric, POPL 2011).
 
 Inputs or deviations, for systems that are checked at quiescence but never stop sending: the first
 pipeline if the plain schedule shows the bug, and otherwise the second.
@@ -30,6 +30,7 @@ from demi.core.events import (
     FIRST_EXTERNAL,
     INTERRUPT,
     NEXT_TURN,
+    REST,
     TIME_PASSES,
     Event,
     Kind,
@@ -49,15 +50,14 @@ from demi.minimizer.engine import (
     propose_single_removals,
     smaller_than,
 )
+from demi.minimizer.episodes.groups import Group, groups_of
+from demi.minimizer.episodes.rebuild import is_scripted, rebuild_episodes
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
-from demi.minimizer.passes.episodes import Group, groups_of, remove_episodes
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
 from demi.minimizer.passes.internals import remove_chunks
-from demi.minimizer.passes.operations import is_rest, leave_out_operations
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
-from demi.minimizer.recovery import UntilRecovered, find_obligations
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.lenient import Lenient
@@ -430,12 +430,6 @@ def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
     ]
 
 
-def remove_operations(problem: Problem, run: ShorterRun) -> Asking:
-    """Remove operations of the target's steady clients, if it has any."""
-    yield from leave_out_operations(problem, _scheduled(problem))
-    return problem.best
-
-
 def certify_chosen(problem: Problem) -> Questioning[Whys]:
     """Return a `RemovalResult` for each chosen event of the best run, and None for the other events."""
     while True:
@@ -446,12 +440,12 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
-    best, events, follow = problem.best, problem.best.moments, _scheduled(problem, is_exact=True)
+    best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
     whole = problem.ended(problem.attempt(follow(events)))
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
         return ()
-    groups = groups_of([one for one in events if not is_rest(one)])
+    groups = groups_of([one for one in events if not (one.external and one.external.label == REST)])
     ends: dict[int, End] = {}
     plans = enumerate([one for one in events if one not in group] for group in groups)
     if (yield Plans(plans, fits=smaller_than(problem.best), follow=follow, ends=ends)):
@@ -473,29 +467,29 @@ def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
     return sorted(events, key=lambda one: one.moment)
 
 
-def _scheduled(problem: Problem, is_exact: bool = False) -> Callable[[Sequence[Chosen]], Scheduled]:
-    """Return a function that builds the strategy for replaying a list of chosen events. Unless
-    `is_exact`, a long run ends when it has recovered.
-    """
+def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
+    """Return a function that builds the strategy for replaying a list of chosen events."""
     steps = len(problem.first.plan)
     if steps > LONG_RUN_STEPS:
         steps = int(LONG_RUN_SLACK * len(problem.best.plan)) + LONG_RUN_STEPS // 2
-        if not is_exact and (is_owed := find_obligations(problem)):
-            return lambda events: UntilRecovered(events, steps, is_owed)
     return lambda events: Scheduled(events, steps)
+
+
+def _unless_scripted(work: Pass) -> Pass:
+    """Wrap a pass so that it leaves out the runs that `rebuild_episodes` has dealt with."""
+    return lambda problem, run: run if is_scripted(problem) else work(problem, run)
 
 
 DEVIATIONS = Pipeline(
     "minimizes the inputs and the deviations from the default order; for clusters of processes",
     once={
         "deviations": read_deviations,
-        "episodes": remove_episodes,
-        "faults": remove_faults_first,
+        "episodes": rebuild_episodes,
+        "faults": _unless_scripted(remove_faults_first),
         "turns": remove_deviations,
-        "inputs": remove_inputs,
+        "inputs": _unless_scripted(remove_inputs),
         "interruptions": remove_interruptions,
-        "waits": shorten_waits,
-        "operations": remove_operations,
+        "waits": _unless_scripted(shorten_waits),
     },
     certificate=certify_chosen,
 )

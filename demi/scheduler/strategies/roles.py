@@ -32,6 +32,10 @@ class RecentSenders:
             self._senders.append(step.event[1])
             self.count += 1
 
+    def rank(self, names: Sequence[str]) -> list[str]:
+        """Return the names of the nodes that have lately sent, the busiest first."""
+        return [names[node] for node, _ in Counter(self._senders).most_common()]
+
     def busiest(self, names: Sequence[str]) -> str:
         """Return the name of the node that has lately sent most often, or "" if none has sent."""
         return names[Counter(self._senders).most_common(1)[0][0]] if self._senders else ""

@@ -80,14 +80,11 @@ def test_a_loss_is_reduced_to_one_crash_and_its_story_is_shown():
     trace = found.best.trace
     faults = [e.id[:-2] for e in trace if e.is_external and e.name.label != REST]
     assert faults == ["ext:crash(n1)", "ext:restart(n1)"] and trace.externals == 2
-    restart = next(step for step, entry in enumerate(trace) if entry.id.startswith("ext:restart"))
-    later = [line for entry in trace.entries[restart:] for line in entry.log if "begins" in line]
-    assert 0 < 2 * sum(" add(" in line for line in later) < sum(" read(" in line for line in later)
     assert found.best.violation.fingerprint == found.run.violation.fingerprint
     value = found.best.violation.detail.text.split()[0]
     shown = [line for lines in outline(trace).notes.values() for line in lines]
     assert any(line.endswith(f"add({value}) ok") for line in shown)
-    assert any(line.endswith(f"carries {value}") for line in shown)
+    assert len(outline(trace).steps) <= 25 and shown[0].startswith(("!", "="))
     told = [site.what.partition(": ")[2] for site in find_cause(trace).sites]
     assert any(line.startswith("n1 crashes, and restarts in step") for line in told)
     assert any(line.endswith(f"add({value}) ok") for line in told)

@@ -196,6 +196,12 @@ class BranchingWorld:
             self._catch_up()
             self._take_checkpoint(here, is_required=True)
 
+    def leave_shared_path(self) -> None:
+        """Run the rest of this run without remembering its steps, which is faster."""
+        self._catch_up()
+        self._stop_recording()
+        self._enabled = None
+
     def take_over(self) -> None:
         """Checkpoint the current state, then run the rest of this run directly on the wrapped
         `ProcessWorld`, without further checkpoints.

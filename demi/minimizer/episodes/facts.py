@@ -1,0 +1,111 @@
+"""Compare what the servers log in the experiments on one failure.
+
+A *fact* is a kind of line that the healthy cluster does not log, in one episode, or a line with a value that
+the violation cites. Which node logs it does not matter, since roles change. Every experiment that still
+fails refutes the facts that it lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from demi.core.events import FIRST_EXTERNAL
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import distinctive_values, kind_of_line, without_prefix
+from demi.minimizer.episodes.script import Taken
+
+KIND_WORDS = 8
+"""Later words of a line are mostly its arguments."""
+CITED = -1
+"""In place of an episode: the line has a value that the violation cites."""
+
+
+class Fact(NamedTuple):
+    episode: int
+    kind: str
+
+
+class Sighting(NamedTuple):
+    """A line in which a run shows a fact."""
+
+    fact: Fact
+    position: int
+    """Of the step in the run."""
+    line: int
+    """Of the line in the step's log."""
+
+
+@lru_cache(maxsize=4096)
+def short_kind(line: str) -> str:
+    """Return the first words of a line, without its time, level and numbers."""
+    words = "".join(c if c.isalpha() else " " for c in kind_of_line(without_prefix(line))).split()
+    return " ".join(words[:KIND_WORDS])
+
+
+class Facts:
+    """The facts of a failing run, and what other runs say about them.
+
+    Attributes:
+        routine: The kinds of lines that the healthy cluster logs.
+        failing_runs: The number of failing runs that have been compared.
+    """
+
+    def __init__(self, names: Sequence[str], log: Sequence[Taken], violation: str) -> None:
+        self._names, self._log, self._violation = names, log, violation
+        self.routine: set[str] = set()
+        self.failing_runs = 1
+        self._unrefuted = {sighting.fact for sighting in self._read(log, violation)}
+        self._passing: list[set[Fact]] = []
+
+    def note_healthy(self, log: Sequence[Taken]) -> None:
+        """Learn the routine from steps of a cluster that has started and had no fault."""
+        self.routine |= {short_kind(line) for step in log for line in step.log}
+
+    def note_failing(self, log: Sequence[Taken], violation: str) -> None:
+        """Refute the facts that another failing run lacks. `violation` is its text."""
+        facts = {sighting.fact for sighting in self._read(log, violation)}
+        # A step that was withheld comes late, and a freeze may join two episodes or add one.
+        kinds = {fact.kind for fact in facts if fact.episode != CITED}
+        has_same_episodes = log[-1].episode == self._log[-1].episode
+        self._unrefuted = {
+            fact
+            for fact in self._unrefuted
+            if fact in facts
+            or (fact.episode != CITED and not has_same_episodes and fact.kind in kinds)
+        }
+        self.failing_runs += 1
+
+    def note_passing(self, log: Sequence[Taken]) -> None:
+        self._passing.append({sighting.fact for sighting in self._read(log, "")})
+
+    def find_unrefuted(self) -> list[Sighting]:
+        """Return where the run first shows each fact that all failing runs have, on each node."""
+        sightings = self._read(self._log, self._violation)
+        return [sighting for sighting in sightings if sighting.fact in self._unrefuted]
+
+    def passing_share(self, fact: Fact) -> float:
+        """Return the share of the passing runs that have a fact too."""
+        return sum(fact in facts for facts in self._passing) / (len(self._passing) or 1)
+
+    def _read(self, log: Sequence[Taken], violation: str) -> list[Sighting]:
+        cited = distinctive_values(violation)
+        found: dict[tuple[int, Fact], Sighting] = {}
+        for position, step in enumerate(log):
+            node = step.event[1]
+            # What a server prints when it starts is no news.
+            for number, line in enumerate(step.log if step.event[0] < FIRST_EXTERNAL else ()):
+                kind = short_kind(line)
+                if any(value in line for value in cited):
+                    fact = Fact(CITED, kind)
+                elif (
+                    step.episode
+                    and self._names[node] != WORKLOAD_CLIENT
+                    and kind not in self.routine
+                ):
+                    fact = Fact(step.episode, kind)
+                else:
+                    continue
+                found.setdefault((node, fact), Sighting(fact, position, number))
+        return [*found.values()]

@@ -1,0 +1,79 @@
+"""Group the inputs and faults of a run into the parts that are removed together."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from demi.core.events import External, Kind
+from demi.interpose.network.faults import PAUSE, RESUME
+from demi.machine.disk import CRASHES
+from demi.scheduler.run_log import is_fault, is_repair
+from demi.scheduler.strategies.deviate import Chosen
+
+Group = tuple[Chosen, ...]
+"""Events that are removed together: a fault and its repair, or one event alone."""
+
+
+def groups_of(events: Sequence[Chosen]) -> list[Group]:
+    """Partition events into their atomic groups, such as a fault and its repair, ordered by each group's
+    first event.
+    """
+    groups: dict[str, list[Chosen]] = {}
+    for event in events:
+        group = event.external.group if event.external is not None else ""
+        groups.setdefault(group or event.name, []).append(event)
+    return [tuple(group) for group in groups.values()]
+
+
+def pair_faults(events: Sequence[Chosen]) -> list[Group]:
+    """Partition events so that each fault is with its own repair alone, as one link of a partition is."""
+    pairs: list[list[Chosen]] = []
+    in_force: dict[tuple[object, ...], list[Chosen]] = {}
+    for event in events:
+        external = event.external
+        assert external is not None
+        place = external.nodes, external.one_way
+        if is_repair(external) and (begun := in_force.pop((_family(external), place), None)):
+            begun.append(event)
+        else:
+            pairs.append([event])
+            if is_fault(external) and not is_repair(external):
+                in_force[_family(external), place] = pairs[-1]
+    return [tuple(pair) for pair in pairs]
+
+
+def _family(external: External) -> str:
+    """Return what a fault has in common with the repair that ends it."""
+    if external.kind in (Kind.CUT, Kind.HEAL):
+        return "link"
+    if external.kind in (Kind.CRASH, Kind.RESTART) or external.label in CRASHES:
+        return "node"
+    return PAUSE if external.label in (PAUSE, RESUME) else "other"
+
+
+def group_repeats(events: Sequence[Chosen]) -> list[Group]:
+    """Partition events so that all repeats of one action are together."""
+    repeats: dict[str, list[Chosen]] = {}
+    for group in groups_of(events):
+        action = [(event.external.stem, event.external.args) for event in group if event.external]
+        repeats.setdefault(repr(action), []).extend(group)
+    return [tuple(group) for group in repeats.values()]
+
+
+def join_repeats(events: Sequence[Chosen]) -> list[Chosen]:
+    """Return the events with each fault held from its first beginning to its last repair."""
+    joined: list[Chosen] = []
+    repeats: dict[str, list[Chosen]] = {}
+    for pair in pair_faults(events):
+        if len(pair) == 1:
+            joined += pair
+        else:
+            repeats.setdefault(pair[0].name.rpartition("#")[0], []).extend(pair)
+    for fault, *_, repair in repeats.values():
+        assert fault.external is not None and repair.external is not None
+        joined += (
+            fault,
+            replace(repair, choice=replace(repair.external, group=fault.external.group)),
+        )
+    return joined

@@ -1,0 +1,135 @@
+"""Choose the rows of a causal sequence: what was tested, and the unrefuted facts that lead up to it."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+
+from demi.core.events import REST, Kind
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.machine.tcp import ACCEPTED, CONNECT, RESET
+from demi.minimizer.episodes.facts import CITED, Facts, Sighting, short_kind
+from demi.minimizer.episodes.steps import Findings
+from demi.trace.model import Entry, Trace
+from demi.trace.sequence import CausalSequence, Evidence, SequenceRow
+
+MAX_ROWS = 25
+"""Rows that nothing has tested are added up to this number."""
+LINES_PER_ROW = 2
+RARE_IN_PASSING_RUNS = 0.25
+MIN_LOOP_LINES, MAX_LOOPS = 6, 2
+"""A line that is repeated so often after the last row shows what the cluster is stuck in."""
+_STALL_NOTE = re.compile(r"a \w+ waits \S+ s before ")
+_PLUMBING = CONNECT, ACCEPTED, RESET, "refused", "fin"
+
+
+def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
+    """Return the causal sequence of the trace on which the experiments were made."""
+    evidence: dict[int, Evidence] = {
+        at: "untested"
+        for at, entry in enumerate(trace)
+        if entry.is_external and entry.name.label != REST
+    }
+    evidence |= findings.evidence
+    evidence.setdefault(len(trace) - 1, "common")
+    lines: dict[int, tuple[int, ...]] = {}
+    repeats: dict[int, int] = {}
+    if findings.facts is not None:
+        selector = _Selector(trace, findings, findings.facts)
+        ranked = selector.rank_facts()
+        for at, sightings in ranked.items():
+            if at in evidence or len(evidence) < MAX_ROWS - MAX_LOOPS:
+                evidence.setdefault(at, "common")
+                lines[at] = tuple(sorted(sighting.line for sighting in sightings))
+        last = max((at for at in evidence if at < len(trace) - 1), default=0)
+        for sighting, count in selector.find_loops(last):
+            evidence.setdefault(sighting.position, "common")
+            lines[sighting.position], repeats[sighting.position] = (sighting.line,), count
+    # A step's time is that at which the next one begins.
+    times = [step.moment[0] for step in (*findings.log[1:], *findings.log[-1:])]
+    first = min(evidence)
+    rows = tuple(
+        SequenceRow(
+            at + 1,
+            evidence[at],
+            round(times[at] - times[first], 3) if times else 0.0,
+            lines.get(at, ()),
+            repeats.get(at, 0),
+        )
+        for at in sorted(evidence)
+    )
+    failing_runs = findings.facts.failing_runs if findings.facts else 1
+    return CausalSequence(rows, failing_runs, findings.untested)
+
+
+def _is_plumbing(entry: Entry) -> bool:
+    return entry.name.kind == Kind.DELIVER and entry.name.label in _PLUMBING
+
+
+class _Selector:
+    """Tells the facts that are part of the mechanism from those that are only its symptoms."""
+
+    def __init__(self, trace: Trace, findings: Findings, facts: Facts) -> None:
+        self._entries, self._findings, self._facts = trace.entries, findings, facts
+        positions = {entry.id: at for at, entry in enumerate(trace)}
+        self._effective: set[int] = set()
+        """The steps that have sent data which arrived."""
+        self._roots: list[int] = []
+        """For each step, the timer or fault that set off its chain of messages."""
+        for at, entry in enumerate(trace):
+            cause = positions.get(entry.cause) if entry.name.kind == Kind.DELIVER else None
+            self._roots.append(at if cause is None else self._roots[cause])
+            if cause is not None and not _is_plumbing(entry):
+                self._effective.add(cause)
+        self._effect_votes = Counter[str]()
+        """Negative for a kind of line that mostly comes without any effect."""
+        for at, entry in enumerate(trace):
+            for line in entry.log:
+                self._effect_votes[short_kind(line)] += 1 if at in self._effective else -1
+        self._deciding = [at for at in findings.evidence if not trace.entries[at].is_external]
+
+    def rank_facts(self) -> dict[int, list[Sighting]]:
+        """Return the lines that are worth a row by their step, the most telling step first."""
+        by_step: defaultdict[int, list[tuple[float, Sighting]]] = defaultdict(list)
+        seen = Counter[object]()
+        for sighting in self._facts.find_unrefuted():
+            if (rank := self._rank(sighting)) is not None:
+                # The same news from a further node comes after all other news.
+                by_step[sighting.position].append((rank + seen[sighting.fact], sighting))
+                seen[sighting.fact] += 1
+        return {
+            at: [sighting for _, sighting in sorted(ranked)[:LINES_PER_ROW]]
+            for at, ranked in sorted(by_step.items(), key=lambda item: min(item[1])[0])
+        }
+
+    def _rank(self, sighting: Sighting) -> float | None:
+        """Return a lower number for a more telling line, and None for a symptom."""
+        at, fact = sighting.position, sighting.fact
+        entry, share = self._entries[at], self._facts.passing_share(fact)
+        if fact.episode == CITED:
+            return None if fact.kind.endswith("begins") else -2.0
+        if _STALL_NOTE.match(entry.log[sighting.line]):
+            return -2.0  # demi's own note says that a stall has caught a thread.
+        is_symptom = self._effect_votes[fact.kind] < 0
+        if at in self._deciding:
+            return share - 1 + is_symptom
+        if at in self._effective and not _is_plumbing(entry):
+            if any(self._roots[at] == self._roots[other] for other in self._deciding):
+                return share - 0.5
+            if at < max(self._deciding, default=0) and not is_symptom:
+                return share
+        is_telling = at not in self._findings.idle and share < RARE_IN_PASSING_RUNS
+        return share if is_telling else None
+
+    def find_loops(self, after: int) -> Iterator[tuple[Sighting, int]]:
+        """Yield the first and the number of each unrefuted line that a server repeats after a step."""
+        kinds = {sighting.fact.kind: sighting.fact for sighting in self._facts.find_unrefuted()}
+        loops: defaultdict[tuple[str, str], list[Sighting]] = defaultdict(list)
+        for at, entry in enumerate(self._entries[after + 1 :], after + 1):
+            for number, line in enumerate(entry.log if entry.name.node != WORKLOAD_CLIENT else ()):
+                if (kind := short_kind(line)) in kinds:
+                    loops[entry.name.node, kind].append(Sighting(kinds[kind], at, number))
+        for loop in sorted(loops.values(), key=len, reverse=True)[:MAX_LOOPS]:
+            if len(loop) >= MIN_LOOP_LINES:
+                yield loop[0], len(loop)

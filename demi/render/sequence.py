@@ -1,0 +1,125 @@
+"""Put the causal sequence of a minimized run into words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from demi.core.events import Kind
+from demi.core.formatting import plural
+from demi.core.log_lines import without_prefix
+from demi.render.client_story import describe_fault, describe_message
+from demi.trace.model import Entry, Trace
+from demi.trace.sequence import CausalSequence, Evidence, SequenceRow
+
+MARKS: dict[Evidence, str] = {
+    "needed": "!",
+    "deciding": "*",
+    "delicate": "~",
+    "common": "=",
+    "untested": "?",
+}
+MAX_CONTENT_CHARACTERS = 70
+MAX_LINE_CHARACTERS = 160
+MAX_MESSAGES = 2
+_REPAIRS = {
+    "restart": "{} restarts",
+    "resume": "{} resumes",
+    "heal": "the link between {} and {} heals",
+}
+
+
+def describe_size(sequence: CausalSequence) -> str:
+    """Return `12 rows, 7 of them tested`."""
+    return f"{plural(len(sequence.rows), 'row')}, {sequence.tested} of them tested"
+
+
+def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
+    """Return what the marks of a sequence mean, and the limits of its experiments."""
+    runs = sequence.failing_runs
+    meanings: dict[Evidence, str] = {
+        "needed": "tested: the failure needs this input or fault",
+        "deciding": "tested: passes if the node is frozen before this step, fails if after it",
+        "delicate": "like *, but the briefest delay passes too, so it may be chance",
+        "common": f"not tested: occurs in all {runs} failing runs" if runs > 1 else "not tested",
+        "untested": "an input or fault that was not shown to be needed",
+    }
+    used = {row.evidence for row in sequence.rows}
+    lines = [f"{MARKS[name]} {meaning}" for name, meaning in meanings.items() if name in used]
+    if sequence.untested:
+        lines.append(sequence.untested)
+    if trace.has_replaced_faults:
+        lines.append(
+            "faults were replaced by simpler ones, so the original run may have another cause"
+        )
+    return lines
+
+
+def describe_rows(trace: Trace, sequence: CausalSequence) -> dict[int, list[str]]:
+    """Return the lines of each row by its step. The first begins with the row's mark and time."""
+    has_times = any(row.seconds for row in sequence.rows)
+    described = {}
+    for row in sequence.rows:
+        first, *others = _describe(trace, row)
+        time = f" {row.seconds:.1f}s" if has_times else ""
+        described[row.step] = [f"{MARKS[row.evidence]}{time} {first}", *(f"  {o}" for o in others)]
+    return described
+
+
+def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:
+    entry = trace.entries[row.step - 1]
+    node = entry.name.node
+    if entry.is_external:
+        yield _describe_external(trace, row.step)
+        return
+    lines = [line for number, line in enumerate(entry.log) if number in row.lines]
+    if row.evidence != "common" or not lines:
+        yield _describe_event(entry)
+        lines = lines or [*entry.log[:1]]
+    for line in lines:
+        repeats = f" ({row.repeats} times from here on)" if row.repeats else ""
+        yield f"{node}: {_shorten(without_prefix(line).strip(), MAX_LINE_CHARACTERS)}{repeats}"
+
+
+def _describe_external(trace: Trace, step: int) -> str:
+    entry = trace.entries[step - 1]
+    name = entry.name
+    word = name.label or name.kind.name.lower()
+    if word in _REPAIRS:
+        return _REPAIRS[word].format(*name.nodes)
+    arguments = _summarize(entry.msg)
+    return (
+        describe_fault(trace.entries, step)
+        or f"{word}({', '.join(name.nodes)}) {arguments}".strip()
+    )
+
+
+def _describe_event(entry: Entry) -> str:
+    name = entry.name
+    if name.kind == Kind.DELIVER:
+        content = _summarize(entry.msg)
+        what = f"{name.label} ({content})" if content and content != name.label else name.label
+        text = f"{name.node} gets {what} from {name.peer}"
+    else:
+        text = f"a timer of {name.node} fires"
+    sent = [*dict.fromkeys(map(describe_message, entry.out))][:MAX_MESSAGES]
+    return f"{text}; it sends {', '.join(sent)}" if sent else text
+
+
+def _summarize(message: object) -> str:
+    """Return the start of a text, or the fields of a structured message that are set."""
+    parts = [part for part in (message if isinstance(message, list) else [message]) if part]
+    fields = {
+        str(field): value
+        for part in parts
+        if isinstance(part, Mapping)
+        for field, value in part.items()
+        if value and isinstance(value, int | float | str)
+    }
+    # Numbers come first, since terms and indices say more than addresses do.
+    ordered = sorted(fields.items(), key=lambda item: isinstance(item[1], str))
+    text = " ".join(f"{field}={value}" for field, value in ordered) or " ".join(map(str, parts))
+    return _shorten(" ".join(text.split()), MAX_CONTENT_CHARACTERS)
+
+
+def _shorten(text: str, characters: int) -> str:
+    return text if len(text) <= characters else f"{text[: characters - 3]}..."

@@ -1,0 +1,75 @@
+"""List the faults of a target that can be held on one node for as long as one likes.
+
+Most of what a storm of faults does to a cluster is also done by one long fault on the right node. The
+search enumerates such faults, and the minimizer puts them in the place of storms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from demi.core.events import External
+from demi.core.target import Choice, offer
+from demi.scheduler.run_log import is_fault, is_repair
+from demi.scheduler.strategies.base import Draws
+
+SAMPLES_PER_CHOICE = 64
+LONG_SECONDS = 4.0, 12.0
+"""A long fault outlasts the usual timeouts of heartbeats and elections."""
+
+
+class LongFault(NamedTuple):
+    """The events that begin a fault, and those that repair it."""
+
+    kind: str
+    """The name under which the target declares it."""
+    begin: tuple[External, ...]
+    repair: tuple[External, ...]
+
+    @property
+    def size(self) -> tuple[int, int]:
+        """The number of its events and of the nodes that they name. Smaller faults are tried first."""
+        nodes = {node for event in self.begin for node in event.nodes}
+        return len(self.begin) + len(self.repair), len(nodes)
+
+
+def find_long_faults(choices: Sequence[Choice], names: Sequence[str]) -> dict[str, list[LongFault]]:
+    """Return for each node the declared faults that concentrate on it, the smallest first.
+
+    Each kind is listed once, or once for each direction if it has one.
+    """
+    below = Draws(0).below
+    found: dict[str, list[LongFault]] = {name: [] for name in names}
+    for choice in choices:
+        actions = (offer(choice, below, names, 0) for _ in range(SAMPLES_PER_CHOICE))
+        faults = [fault for action in actions if (fault := _split(choice.name, action))]
+        for node in names:
+            found[node] += _aimed_at(node, faults)
+    return {node: sorted(faults, key=lambda one: one.size) for node, faults in found.items()}
+
+
+def _split(kind: str, action: Sequence[External]) -> LongFault | None:
+    """Return an action as a long fault, or None if it is anything but faults and their repairs."""
+    events = [replace(event, among=()) for event in action]
+    begin = tuple(event for event in events if not is_repair(event))
+    repair = tuple(event for event in events if is_repair(event))
+    if not (begin and repair and all(map(is_fault, begin))) or is_repair(events[0]):
+        return None
+    return LongFault(kind, begin, repair)
+
+
+def _aimed_at(node: str, faults: Sequence[LongFault]) -> list[LongFault]:
+    """Return those faults of one kind whose events name a node most often, one for each direction."""
+
+    def count_hits(fault: LongFault) -> int:
+        return sum(node in event.nodes for event in fault.begin)
+
+    most = max(map(count_hits, faults), default=0)
+    by_direction: dict[bool, LongFault] = {}
+    for fault in faults:
+        if count_hits(fault) == most > 0:
+            first = fault.begin[0]
+            by_direction.setdefault(first.one_way and first.nodes[0] != node, fault)
+    return [by_direction[is_inbound] for is_inbound in sorted(by_direction)]

@@ -1,0 +1,76 @@
+"""Define the causal sequence of a long run: the few steps that experiments have singled out."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Literal
+
+import msgspec
+
+from demi.trace.model import Trace
+
+SEQUENCE = "sequence"
+"""The footer key for the causal sequence."""
+
+Evidence = Literal["needed", "deciding", "delicate", "common", "untested"]
+"""Why a step is in the sequence.
+
+- `needed`: the run passes without this input or fault.
+- `deciding`: the run passes if the node is frozen before this step, and fails if it is frozen after it.
+- `delicate`: the same, but the briefest delay of the step also passes, so this may be chance.
+- `common`: all failing runs had such a step. Nothing has tested it.
+- `untested`: an input or fault that no experiment has shown to be needed.
+"""
+TESTED: tuple[Evidence, ...] = "needed", "deciding"
+
+
+class SequenceRow(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One step of the sequence."""
+
+    step: int
+    """Counted from 1."""
+    evidence: Evidence
+    seconds: float = 0.0
+    """The virtual time since the first row."""
+    lines: tuple[int, ...] = ()
+    """The positions of the telling lines in the step's log."""
+    repeats: int = 0
+    """How often the node logs such a line from here on, if it does so until the end."""
+
+
+class CausalSequence(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The result of the experiments on a minimized run."""
+
+    rows: tuple[SequenceRow, ...]
+    failing_runs: int = 1
+    """The number of failing runs that the `common` rows have in common."""
+    untested: str = ""
+    """What the experiments have left out, and why."""
+
+    @property
+    def tested(self) -> int:
+        """The number of rows that an experiment has shown to matter."""
+        return sum(row.evidence in TESTED for row in self.rows)
+
+
+def sequence_of(trace: Trace) -> CausalSequence | None:
+    """Return the causal sequence of a trace, or None if it has none that fits its steps."""
+    stored = trace.footer.extra.get(SEQUENCE) if trace.footer else None
+    if stored is None:
+        return None
+    try:
+        sequence = msgspec.convert(stored, CausalSequence)
+    except (
+        msgspec.ValidationError
+    ):  # A later version has written it, and the steps can still be shown.
+        return None
+    fits = sequence.rows and all(0 < row.step <= len(trace) for row in sequence.rows)
+    return sequence if fits else None
+
+
+def with_sequence(trace: Trace, sequence: CausalSequence) -> Trace:
+    """Return a finished trace with a causal sequence."""
+    assert trace.footer is not None
+    stored = msgspec.json.decode(msgspec.json.encode(sequence))  # As it will be read, with lists.
+    extra = {**trace.footer.extra, SEQUENCE: stored}
+    return replace(trace, footer=replace(trace.footer, extra=extra))

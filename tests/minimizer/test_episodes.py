@@ -1,0 +1,150 @@
+"""Runs in episodes are reduced to a few faults, and experiments find the steps that matter."""
+
+from collections import Counter
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.core.target import configure_recorded
+from demi.engine.api import _load_trace_and_target
+from demi.engine.originals import keep_original, recheck_with_original
+from demi.engine.recheck import Reproduction
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
+from demi.fuzzer import plain_scripts
+from demi.minimizer.driver import minimize
+from demi.minimizer.episodes import steps
+from demi.minimizer.episodes.groups import join_repeats
+from demi.minimizer.episodes.roles import find_renamings
+from demi.render.outline import outline
+from demi.scheduler.execute import Subject
+from demi.scheduler.strategies.deviate import Chosen
+from demi.store.findings import GONE, STILL, UNCLEAR
+from demi.trace.codec import load, save
+from demi.trace.sequence import SEQUENCE, sequence_of
+
+TARGETS = Path(__file__).parent / "clusters" / "targets.py"
+on_processes = pytest.mark.needs("ptrace")
+
+
+def find(name, **options):
+    (found,) = demi.fuzz(f"{TARGETS}:{name}", seed=1, runs=20, **options).violations
+    return found
+
+
+@pytest.fixture(scope="module")
+def silent():
+    return find("silent_step")
+
+
+@pytest.fixture(scope="module")
+def storm():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(plain_scripts, "RUN_WEIGHTS", {False: 1})
+        return find("second_term")
+
+
+def minimize_again(found, tmp_path, **options):
+    save(found.run.trace, tmp_path / "run.jsonl")
+    trace, target = _load_trace_and_target(tmp_path / "run.jsonl", f"{TARGETS}:silent_step")
+    with Subject(target, configure_recorded(target, trace.header.config)) as subject:
+        return minimize(subject, trace, **options)
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_storm_of_cuts_is_replaced_by_pauses(storm):
+    def kinds(run):
+        return {entry.id[4:].partition("(")[0] for entry in run.trace if entry.is_external}
+
+    assert kinds(storm.run) == {"cut", "heal"} and storm.run.trace.externals > 10
+    assert kinds(storm.best) == {"pause", "resume"} and storm.best.trace.externals <= 4
+    assert storm.best.trace.has_replaced_faults
+    assert any("faults were replaced" in line for line in outline(storm.best.trace).legend)
+    assert demi.replay(storm.best, f"{TARGETS}:second_term").violation == storm.best.violation
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_finding_with_replaced_faults_is_gone_only_if_its_original_is(storm, tmp_path):
+    stored = tmp_path / "finding.jsonl"
+    save(storm.best.trace, stored)
+
+    def verdict(of_original):
+        def check(path):
+            return Reproduction(GONE if load(path).has_replaced_faults else of_original, "")
+
+        return recheck_with_original(stored, check).verdict
+
+    assert verdict(GONE) == UNCLEAR
+    keep_original(stored, storm.run.trace)
+    assert (verdict(STILL), verdict(GONE)) == (STILL, GONE)
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_step_that_nobody_logs_is_found(silent):
+    trace = silent.best.trace
+    rows = sequence_of(trace).rows
+    deciding = [trace.entries[row.step - 1] for row in rows if row.evidence == "deciding"]
+    (purge,) = [entry for entry in deciding if "purge" in str(entry.msg)]
+    assert purge.cause in [entry.id for entry in deciding] and not purge.log
+    assert [row.evidence for row in rows].count("needed") == trace.externals == 2
+    assert outline(trace).steps == {row.step for row in rows} and len(rows) <= 10
+
+
+@pytest.mark.slow
+@on_processes
+@pytest.mark.parametrize("name", sorted(FORMATS.keys() - {"svg"}))
+def test_every_export_marks_the_tested_step(silent, name):
+    assert "store gets datagram (purge" in FORMATS[name].write(Source(silent.best.trace))
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_sequence_that_cannot_be_read_leaves_the_trace_viewable(silent):
+    trace = silent.best.trace
+    for stored in ({"rows": [{"step": 10**6, "evidence": "needed"}]}, {"rows": "later"}):
+        footer = replace(trace.footer, extra={**trace.footer.extra, SEQUENCE: stored})
+        shown = outline(replace(trace, footer=footer))
+        assert shown.steps and not shown.sequence
+
+
+@pytest.mark.slow
+@on_processes
+def test_an_interrupted_minimizer_says_what_is_untested(silent, tmp_path):
+    def interrupt(stage, size, replays):
+        if stage == "steps":
+            raise KeyboardInterrupt
+
+    report = minimize_again(silent, tmp_path, progress=interrupt)
+    sequence = sequence_of(report.trace)
+    assert report.interrupted and report.trace.externals == 2
+    assert not sequence.tested and "stopped before" in sequence.untested
+
+
+@pytest.mark.slow
+@on_processes
+def test_nothing_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monkeypatch):
+    monkeypatch.setattr(steps, "exactly", lambda acts: [])
+    monkeypatch.setattr("demi.minimizer.episodes.rebuild.EXTRA_STEPS", 0)
+    sequence = sequence_of(minimize_again(silent, tmp_path).trace)
+    assert not sequence.tested and "did not fail in the same way" in sequence.untested
+
+
+def test_roles_follow_the_traffic():
+    def led_by(leader):
+        return Counter({(leader, other, "beat"): 10 for other in "abc" if other != leader})
+
+    renamings = find_renamings("abc", led_by("a"), led_by("c"), {})
+    assert [names["a"] for names in renamings] == ["c", "c"]
+    assert renamings[0]["b"] == "b"
+
+
+def test_repeats_of_a_fault_are_joined_into_one():
+    faults = demi.crash("a"), demi.restart("a"), demi.crash("a"), demi.restart("a")
+    numbered = [replace(one, nth=at // 2 + 1, group=f"g{at // 2}") for at, one in enumerate(faults)]
+    joined = join_repeats([Chosen(one.id, one, (at, 0)) for at, one in enumerate(numbered)])
+    assert [(act.moment[0], act.external.group) for act in joined] == [(0, "g0"), (3, "g0")]
