@@ -101,6 +101,10 @@ def process_violation(
     # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
     retry = not already_minimal and finding.violation.severity.fails()
     match = store.record(finding.trace, trace.header.seed if retry else None, is_final)
+    if match is not None and finding.trace.has_replaced_faults:
+        from demi.engine.originals import keep_original
+
+        keep_original(match.finding.trace, trace)
     identity = identify(finding.violation)
     store.ledger.enter(identity)
     finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))

@@ -7,7 +7,15 @@ from urllib.parse import quote
 import msgspec
 
 from demi.core.invariant import Severity
-from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, legend, steps, telling_steps, violation_line
+from demi.export.steps import (
+    KNOWN_TEXT,
+    ExportedStep,
+    Source,
+    legend,
+    steps,
+    telling_steps,
+    violation_line,
+)
 from demi.render.cause import describe_pattern, find_cause, project_lines
 from demi.render.cells import safe
 

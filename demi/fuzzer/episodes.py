@@ -8,7 +8,8 @@ before anybody leads. An episode is drawn while the run goes on:
 - Usually only one or two faults are in force at once, so that the rest of the cluster moves on.
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
-A share of the runs follows a plain script instead (`plain_scripts`).
+If the target has a steady workload of its own, a share of the runs follows a plain script instead
+(`plain_scripts`).
 
 `episode_draws` chooses what happens. Afterwards all faults are repaired, and the next episode waits until
 the target's obligations are met. Messages and timers always follow the default schedule.
@@ -34,6 +35,7 @@ from demi.core.world import (
     now_of,
     supports,
 )
+from demi.fuzzer.deck import deal
 from demi.fuzzer.episode_draws import Action, Episode, EpisodeDraws
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_open_obligation, is_hang_check
@@ -52,7 +54,10 @@ OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
 FAULTLESS_SECONDS = 20.0
 """How long steady clients work in a target without inputs and faults."""
+OUTAGE_RUN_WEIGHTS = {False: 3, True: 1}
+"""The shares of a steady cluster's runs without and with faults that last for minutes."""
 SETTLING_SECONDS = 2.0
+"""So long after a long fault, the clients have seen what it has done."""
 CALM_SECONDS = 1.0, 5.0
 """The least time between two episodes, and the most that is spent waiting for enough traffic."""
 STEP_SECONDS = 0.001
@@ -98,12 +103,16 @@ class Episodes:
         self._last_step = boot
         self._works_alone = ANY_INPUT not in goals_of(self._profile, world.names)
         choices = self._profile.choices
-        self._episodes = EpisodeDraws(world, choices, self._draws, has_outages=self._works_alone)
         # A cluster whose target waits for it keeps working, and shows its roles only after a while.
         has_settled = any(isinstance(item, Wait) for item in self._profile.prefix[-1:])
-        self._works_steadily = self._works_alone and has_settled and not self._profile.scripts
+        has_own_workload = not self._profile.scripts and self._profile.steady_clients is None
+        self._works_steadily = self._works_alone and has_settled and has_own_workload
         self._long_faults = find_long_faults(choices, world.names) if self._works_steadily else {}
         self._blows = choose_plain_script(self._long_faults, self._session.seed)
+        # An outage takes the steps of a whole run, in which a steady cluster could have had several episodes.
+        is_outage_run, _ = deal("outages", OUTAGE_RUN_WEIGHTS, self._session.seed, opens=True)
+        has_outages = self._works_alone and (is_outage_run or not self._works_steadily)
+        self._episodes = EpisodeDraws(world, choices, self._draws, has_outages)
         self._group_count = 0
         self._events = self._run()
         return True
@@ -187,7 +196,6 @@ class Episodes:
                 yield event
             for repair in repairs:
                 yield from self._take(repair)
-            # The clients must get to see what the fault has done before the recovery is judged.
             yield from self._work(SETTLING_SECONDS)
             del self._blows[0]
             yield from self._recover()

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from demi.fuzzer.deck import deal, pick_in_turn
 from demi.scheduler.strategies.long_faults import LongFault
 
-RUN_WEIGHTS = {False: 1, True: 1}
+RUN_WEIGHTS = {False: 3, True: 1}
 """The shares of the runs with random episodes and with a plain script."""
 TIER_WEIGHTS = {"smallest": 2, "busiest": 1, "all": 1}
 """The shares of three lists, each of which includes the one before: the smallest faults on the busiest

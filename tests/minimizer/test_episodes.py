@@ -59,7 +59,7 @@ def test_a_storm_of_cuts_is_replaced_by_pauses(storm):
     def kinds(run):
         return {entry.id[4:].partition("(")[0] for entry in run.trace if entry.is_external}
 
-    assert kinds(storm.run) == {"cut", "heal"} and storm.run.trace.externals > 10
+    assert "cut" in kinds(storm.run) and storm.run.trace.externals > 10
     assert kinds(storm.best) == {"pause", "resume"} and storm.best.trace.externals <= 4
     assert storm.best.trace.has_replaced_faults
     assert any("faults were replaced" in line for line in outline(storm.best.trace).legend)
