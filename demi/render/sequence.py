@@ -8,6 +8,7 @@ from demi.core.events import Kind
 from demi.core.formatting import plural
 from demi.core.log_lines import without_prefix
 from demi.render.client_story import describe_fault, describe_message
+from demi.render.value_story import cited_values
 from demi.trace.model import Entry, Trace
 from demi.trace.sequence import CausalSequence, Evidence, SequenceRow
 
@@ -77,7 +78,14 @@ def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:
         lines = lines or [*entry.log[:1]]
     for line in lines:
         repeats = f" ({row.repeats} times from here on)" if row.repeats else ""
-        yield f"{node}: {_shorten(without_prefix(line).strip(), MAX_LINE_CHARACTERS)}{repeats}"
+        yield f"{node}: {_shorten(_text_of(line, trace), MAX_LINE_CHARACTERS)}{repeats}"
+
+
+def _text_of(line: str, trace: Trace) -> str:
+    """Return a log line without its time and level, unless a cited value would go with them."""
+    text = without_prefix(line).strip()
+    loses_value = any(value in line and value not in text for value in cited_values(trace))
+    return line.strip() if loses_value else text
 
 
 def _describe_external(trace: Trace, step: int) -> str:
