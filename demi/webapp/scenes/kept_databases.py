@@ -2,29 +2,27 @@
 
 from __future__ import annotations
 
-import sys
-from importlib import import_module
 from typing import Any
 from unittest import mock
+
+CREATION_MODULE = "django.db.backends.base.creation"
 
 
 class _DatabaseExists(Exception):
     """Raised in place of Django's question whether to remove an existing test database."""
 
 
-def protect_kept_databases() -> None:
+def protect_kept_databases(module: Any) -> None:
     """Make Django use a test database that exists already, and leave it in place.
 
     A trace does not say whether the project keeps its test database, and that may have changed since.
     Django finds out for each of its backends, and then asks the user. A database that the replay itself
     creates is removed as usual.
+
+    `module` is `CREATION_MODULE`, once the project has imported it. An import by demi would make the
+    workers of any project look for Django's settings.
     """
-    if "django" not in sys.modules and "pytest_django" not in sys.modules:
-        return
-    try:
-        creation_class = import_module("django.db.backends.base.creation").BaseDatabaseCreation
-    except ImportError:  # pytest-django can be installed without Django.
-        return
+    creation_class = module.BaseDatabaseCreation
     real_create = creation_class.create_test_db
     real_destroy = creation_class.destroy_test_db
     kept: set[str] = set()

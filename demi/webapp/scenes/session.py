@@ -21,7 +21,7 @@ from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.task_queues import QueueHooks
 from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
 from demi.webapp.scenes.handover import has_receiver
-from demi.webapp.scenes.kept_databases import protect_kept_databases
+from demi.webapp.scenes.kept_databases import CREATION_MODULE, protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
     WITH_EFFECTS,
@@ -54,6 +54,8 @@ def _install_hooks(recorder: Recorder, root: str) -> None:
     if recorder.version >= WITH_EFFECTS:
         hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module() | signers.by_module()
         hooks["django.core.mail.backends.locmem"] = hook_mail
+    if recorder.wanted is not None:
+        hooks[CREATION_MODULE] = protect_kept_databases
     ImportHooks(hooks).install()
 
 
@@ -76,7 +78,6 @@ class RaceSession:
         self.is_replay = bool(replay)
         self.recorder = Recorder(options)
         if replay:
-            protect_kept_databases()
             descriptor, wanted, self.recorder.version = json.loads(replay)
             os.set_inheritable(descriptor, False)
             self.recorder.scheduler = Channel(descriptor)
