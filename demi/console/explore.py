@@ -18,8 +18,8 @@ from demi.core.formatting import count, pace, plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import DEFAULT_SECONDS, ExplorationJob, ParallelProgress
-from demi.engine.verdict import HuntVerdict, completed_runs, decide
 from demi.engine.status import ProgressStats
+from demi.engine.verdict import HuntVerdict, completed_runs, decide
 
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.engine.verdict import completed_runs, decide
 from demi.core.invariant import Verdict, Violation
 from demi.core.target import Target
+from demi.engine.verdict import completed_runs, decide
 from demi.trace.model import Trace
 
 if TYPE_CHECKING:
