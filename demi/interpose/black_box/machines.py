@@ -201,6 +201,7 @@ class BoxMachines:
         """
         self.clock = RealTime()
         self.traps = 0  # No system call is intercepted.
+        self.calls_of_step: set[int] = set()
         self.core = _AllCores()
         self.hosts: list[Any] = [Computer(i, name, self.clock) for i, name in enumerate(names)]
         self.by_address = {key: host for host in self.hosts for key in (host.name, host.address)}
