@@ -112,6 +112,17 @@ def test_a_target_in_a_file_is_sent_with_the_modules_that_it_imports(
     assert answer(tmp_path, *words, "--on", address) == here
 
 
+@pytest.mark.skipif(find_spec("os_ken") is None, reason="os-ken is an extra")
+def test_the_files_that_settings_name_are_sent(tmp_path: Path, address: str) -> None:
+    (tmp_path / "base.py").write_text("from ryu.app.simple_switch_13 import SimpleSwitch13\n")
+    (tmp_path / "app.py").write_text("import base\nclass App(base.SimpleSwitch13): pass\n")
+    network = {"hosts": {"h1": "s1", "h2": "s2"}, "links": [["s1", "s2"]]}
+    (tmp_path / "net.json").write_text(json.dumps(network))
+    words = ("fuzz", "sdn", "--app", "app.py", "--topology", "net.json", "-n", "2")
+    last = answer(tmp_path, *words, "--seed", "1", "--no-minimize", "--on", address)
+    assert last["verdict"] == "violated", last
+
+
 DEADLY = """import os
 import demi
 

@@ -13,7 +13,7 @@ import os
 import platform
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -230,6 +230,7 @@ class Remote:
     judged: the names of the invariants to check, or None for all.
     versions: the versions that a worker must have.
     address: the cluster's address, for error messages.
+    has_setting_files: whether the configuration names files that are sent along.
     """
 
     name: str
@@ -238,6 +239,7 @@ class Remote:
     judged: tuple[str, ...] | None
     versions: dict[str, str]
     address: str
+    has_setting_files: bool = False
 
     def load(self, folder: Path) -> Callable[[], Subject]:
         """Import the target from `folder`, and return a function that builds its world."""
@@ -255,6 +257,8 @@ class Remote:
                 remedy=f"install the same versions on each machine; {status} shows all workers",
             )
         require(target.hash_seed)
+        if self.has_setting_files:
+            os.chdir(folder)  # This process serves one search.
         return lambda: make_subject(target, dict(self.config))
 
 
@@ -303,7 +307,7 @@ def hunt_on(
     sent = RemoteHunt(
         describe_target(address, loaded, config), replace(plan, profile=Profile(weights={})), keep
     )
-    return _cluster(address, sent.begin, loaded)
+    return _cluster(address, sent.begin, loaded, config)
 
 
 def explore_on(
@@ -314,6 +318,7 @@ def explore_on(
         address,
         RemoteExploration(describe_target(address, loaded, config), partition).begin,
         loaded,
+        config,
     )
 
 
@@ -325,7 +330,9 @@ def describe_target(address: str, loaded: LoadedTarget, config: dict[str, object
     if _is_file(place or attribute):
         name = Path(place or attribute).name
         code = f"{name}:{attribute}" if colon else name
-    return Remote(loaded.spec, code, dict(config), target.judged, _versions(target), address)
+    has_files = bool(files_in_settings(config))
+    versions = _versions(target)
+    return Remote(loaded.spec, code, dict(config), target.judged, versions, address, has_files)
 
 
 def _is_file(code: str) -> bool:
@@ -361,6 +368,27 @@ def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
     return found
 
 
+def files_in_settings(config: Mapping[str, object]) -> dict[str, bytes]:
+    """Return the files below the working directory that settings name, as in `--app mine.py`, with the
+    modules that they import and the files that they mention.
+    """
+    from demi.scheduler.sources import imported_by
+
+    here = Path.cwd().resolve()
+    texts = [value for value in config.values() if isinstance(value, str)]
+    words = [word for text in texts for word in re.findall(r"[\w./+-]+", text)]
+    named = {
+        Path(word).resolve() for word in words if not os.path.isabs(word) and os.path.isfile(word)
+    }
+    files = {*named, *imported_by(file for file in named if file.suffix == ".py")}
+    files = files.union(*(_mentioned_files(file, here) for file in files))
+    return {
+        str(file.relative_to(here)): file.read_bytes()
+        for file in sorted(files)
+        if file.is_relative_to(here)
+    }
+
+
 def _mentioned_files(source: Path, beside: Path) -> set[Path]:
     """Return the files beside the target that a source mentions, including those of quoted directories."""
     if not _is_file(source.name):
@@ -391,9 +419,12 @@ def _versions(target: Target) -> dict[str, str]:
     return {"demi": __version__, **versions_of(target)}
 
 
-def _cluster(address: str, begin: Begin, loaded: LoadedTarget) -> Cluster[Any, Any]:
+def _cluster(
+    address: str, begin: Begin, loaded: LoadedTarget, config: Mapping[str, object]
+) -> Cluster[Any, Any]:
     """Connect to a cluster, and send it the target's files."""
     require_dask()
     from demi.cluster.engine import Cluster
 
-    return Cluster(address, begin, files_of(loaded), loaded.target.hash_seed)
+    files = files_in_settings(config) | files_of(loaded)
+    return Cluster(address, begin, files, loaded.target.hash_seed)

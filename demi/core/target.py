@@ -362,6 +362,8 @@ class Target:
         shared_start: The rule by which a recorded run began like those of other seeds.
         earlier: Given the nodes of a trace, returns the earlier definition of this target that has
             recorded it, or None.
+        beyond: Given a violation, returns the settings under which runs go on past it, so that a
+            search can find what it hides. They are empty if there are none.
     """
 
     name: str
@@ -402,6 +404,7 @@ class Target:
     scope: Scope | None = None
     shared_start: SharedStart | None = None
     earlier: Callable[[Sequence[str]], Target | None] = lambda nodes: None
+    beyond: Callable[[Config, Violation], Config] = lambda config, violation: _EMPTY
 
     def pipeline_of(self, config: Config) -> str:
         """Return the name of the minimizer's pipeline for a configuration."""

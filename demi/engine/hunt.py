@@ -6,12 +6,14 @@ server start the command line as a process, and read the same events as JSON lin
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
+from demi.core.errors import DemiError
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.engine.budget import Budget, Limit
@@ -40,7 +42,16 @@ from demi.interpose.notices import take_notices
 if TYPE_CHECKING:
     from demi.fuzzer.results import HuntResult
 
-__all__ = ["HuntVerdict", "decide_result", "eligible_runs", "limit_of", "run_hunt", "verdict_of"]
+__all__ = [
+    "HuntVerdict",
+    "decide_result",
+    "eligible_runs",
+    "limit_of",
+    "run_beyond",
+    "run_hunt",
+    "settings_beyond",
+    "verdict_of",
+]
 
 MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
@@ -114,6 +125,40 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
+
+
+def settings_beyond(prepared: PreparedHunt, finished: HuntFinished) -> Mapping[str, object]:
+    """Return the target's settings for a second search, past the violation that has ended this one.
+
+    They are empty if there are none, or if the user has asked for that violation.
+    """
+    result = finished.result
+    if not finished.findings or finished.errors or result.interrupted or prepared.plan.wanted:
+        return {}
+    return prepared.loaded.target.beyond(prepared.config, finished.findings[0].violation)
+
+
+def run_beyond(prepared: PreparedHunt, first: HuntFinished, listener: Listener) -> HuntFinished:
+    """Run the second search in the time that the first has left, and add its findings to that one's."""
+    settings = prepared.settings
+    if settings.max_time:
+        settings = replace(settings, max_time=settings.max_time - first.seconds)
+    try:
+        second = run_hunt(replace(prepared, settings=settings), listener)
+    except DemiError as error:  # It must not hide what has been found.
+        listener(Notice(f"the search beyond the violation has failed: {error}", is_warning=True))
+        return first
+    if not second.findings:
+        text = f"nothing else was found in {plural(second.result.runs, 'run')}"
+        gap = decide_result(second.result).gap
+        listener(Notice(f"{text}, but {gap.why}" if gap else text, "beyond"))
+    return replace(
+        first,
+        result=replace(first.result, found=(*first.result.found, *second.result.found)),
+        seconds=first.seconds + second.seconds,
+        findings=(*first.findings, *second.findings),
+        errors=second.errors,
+    )
 
 
 def make_job(prepared: PreparedHunt) -> HuntJob:

@@ -41,6 +41,11 @@ def sources_of(target: Target, *more: Path) -> tuple[Path, ...]:
     return _scan_imports(_root_files(target, *map(str, more)))[1]
 
 
+def imported_by(files: Iterable[Path]) -> tuple[Path, ...]:
+    """Return some source files, and those that they import from outside installed distributions."""
+    return _scan_imports(tuple(sorted(map(str, files))))[1]
+
+
 def code_of(target: Target, file: str) -> str:
     """Return a digest of the target's sources and of the versions that they import.
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import TargetError
 from demi.core.events import External
-from demi.core.invariant import Invariant, Violation
+from demi.core.invariant import CRASH, Invariant, Violation
 from demi.core.target import MANY, Config, Parts, Profile, Target, configure
 from demi.core.world import World
 from demi.targets.sdn.bugs import BUGS
@@ -230,6 +230,17 @@ def _config_without_delay(config: Config) -> Config | None:
     return {**config, "after": 0} if config["after"] else None
 
 
+def _beyond(config: Config, violation: Violation) -> Config:
+    """Return the settings under which an exception of the user's controller no longer ends a run."""
+    from demi.targets.sdn.channels import FATAL
+
+    error = violation.fingerprint.split("/")[1] if violation.invariant == CRASH else ""
+    is_exception = error and error not in FATAL
+    if is_exception and has_real_hosts(config) and config["exceptions"] == "fail":
+        return {"exceptions": "log"}
+    return {}
+
+
 def _pipeline(config: Config) -> str:
     """Choose the minimization pipeline.
 
@@ -255,6 +266,7 @@ TARGET = Target(
     simpler=_simpler_inputs,
     sooner=_config_without_delay,
     drawing=_drawing,
+    beyond=_beyond,
 )
 
 

@@ -106,6 +106,7 @@ class Channels(Reading):
 
     def _drop_channel(self, node: int, switch: int) -> None:
         """Remove the switch's side of a control channel, with its messages in flight and its role."""
+        self.current.wide = True  # This changes the switch too, even if nothing is in flight.
         self.open.discard((node, switch))
         self.release(node, switch)
         self.lose(node, switch)
@@ -250,9 +251,8 @@ class Channels(Reading):
         error = kind if known else trouble.kind
         function = trouble.where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
         said = text.strip() if known else trouble.text
-        if trouble.kind == "exception" and self.traffic.is_real:
-            caller = f"called from {trouble.caller}" if trouble.caller else ""
-            said = "; ".join(filter(None, (said, caller, "--exceptions log searches beyond it")))
+        if trouble.caller and self.traffic.is_real:
+            said = "; ".join(filter(None, (said, f"called from {trouble.caller}")))
         if trouble.remedy:
             said = f"{said}; {trouble.remedy}"
         return Failure(self.names[node], error, trouble.where, said, function, trouble.line)

@@ -3,7 +3,7 @@
 Each input allows `settle` more seconds to pass, and a wait allows more. Timers fire in order up to that
 horizon, so a network with periodic timers still becomes quiescent. A controller has one timer, `clock`,
 for its next deadline; a switch has `expire`, for its next flow entry timeout; a host has `ping`, for the
-next attempt of a final ping.
+next attempt of a final ping, and `stream`, for the next ping of a series.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from demi.interpose.network.model import (
     timer_slot,
 )
 
-CLOCK, EXPIRE, PING = "clock", "expire", "ping"
-NAMES = {timer_slot(name): name for name in (CLOCK, EXPIRE, PING)}
+CLOCK, EXPIRE, PING, STREAM = "clock", "expire", "ping", "stream"
+NAMES = {timer_slot(name): name for name in (CLOCK, EXPIRE, PING, STREAM)}
 _START = int(Kind.START)
 
 

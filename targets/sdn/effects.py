@@ -33,6 +33,11 @@ def _ping(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     world.traffic.start(world.wiring.hosts[nodes[0]], ICMP, args["to"])
 
 
+def _stream(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host send a series of pings."""
+    world.traffic.begin_stream(world.wiring.hosts[nodes[0]], args["to"])
+
+
 def _connect(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Make a host begin a TCP connection."""
     world.traffic.start(world.wiring.hosts[nodes[0]], TCP, args["to"], args.get("port", TCP_PORT))
@@ -211,6 +216,7 @@ def _reload(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 DO: dict[str, Callable[[NetworkWorld, Nodes, Args], None]] = {
     "send": _send,
     "ping": _ping,
+    "stream": _stream,
     "connect": _connect,
     "verify": _verify,
     "arp": _arp,

@@ -6,6 +6,7 @@ repairs a link that was never cut.
     send(h1) {"to": "h3"}                     send a datagram
     send(h1) {"to": "10.0.0.99", "port": 80}  send one to a service address
     ping(h1) connect(h1) {"to": "h3"}         send a ping, or begin a TCP connection
+    stream(h1) {"to": "h3"}                   send a ping every few seconds for a while
     verify(h1) {"to": "h3"}                   in a quiescent network, ping until there is an answer
     arp(h1) {"to": "h3"}                      send an ARP request
     migrate(h1) {"to": "s3"}                  move a host to another switch
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from demi.targets.sdn.world import NetworkWorld
 
 WAIT_MAX = 3600.0  # seconds of one wait: a trace is input from a stranger
-_HOSTS = ("send", "ping", "connect", "verify", "arp", "migrate")
+_HOSTS = ("send", "ping", "stream", "connect", "verify", "arp", "migrate")
 _SWITCHES = ("portdel", "portadd", "agent")
 _CHANNELS = ("disconnect", "reconnect", "reopen", "lapse")
 _LINKS = ("block", "unblock")
@@ -130,7 +131,7 @@ class Inputs:
             raise TargetError(f"{word} is for {ends}", where=external.id)
         if word in ("crash", "restart") and world.kind(external.nodes[0]) not in "sc":
             raise TargetError("only switches and controllers can crash", where=external.id)
-        if word in ("ping", "connect", "verify") and not world.traffic.is_real:
+        if word in ("ping", "stream", "connect", "verify") and not world.traffic.is_real:
             remedy = "pass --hosts real"
             raise TargetError(f"plain hosts cannot {word}", where=external.id, remedy=remedy)
         _check_args(world, external, word)
@@ -152,7 +153,7 @@ def _args(external: External) -> Mapping[str, Any]:
 def _check_args(world: NetworkWorld, external: External, word: str) -> None:
     """Raise TargetError if an input's arguments are invalid for its kind `word`."""
     args = _args(external)
-    shape = {"ping": "send", "connect": "send", "verify": "arp"}.get(word, word)
+    shape = {"ping": "send", "stream": "send", "connect": "send", "verify": "arp"}.get(word, word)
     want: dict[str, Callable[[], bool]] = {
         "send": lambda: (
             (args.get("to") in world.wiring.hosts or is_address(args.get("to")))
@@ -268,6 +269,7 @@ def _has_port(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
 _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "send": _may_send,
     "ping": _may_send,
+    "stream": _may_send,
     "connect": _may_send,
     "verify": _may_verify,
     "arp": _may_send,

@@ -20,7 +20,7 @@ Draw = Callable[[int], int]
 USUAL = "usual"
 _OURS = "send:6 migrate:1"
 _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive its next connection
-_REAL = "send:2 ping:4 connect:2 flow:2 migrate:1 cut:1"
+_REAL = "send:2 ping:2 stream:2 connect:2 flow:2 migrate:1 cut:1"
 STEPS = 6000
 STEPS_PER_PING, STEPS_PER_LINK = 300, 600
 """What the final pings and the discovery of links add to the step limit."""
@@ -99,6 +99,7 @@ _NEEDS = {
     "lose": "this input needs --coordination scl or rsm",
     "send": "it needs two hosts",
     "ping": "it needs two hosts, and --hosts real",
+    "stream": "it needs two hosts, and --hosts real",
     "connect": "it needs two hosts, and --hosts real",
     "arp": "it needs two hosts",
     "migrate": "this input needs at least one host and two switches",
@@ -132,7 +133,7 @@ def known_inputs(
 ) -> list[str]:
     """Return the names of all inputs that can be generated for this network."""
     names = _makers(topology, service, datagrams)
-    return [name for name in names if real_hosts or name not in ("ping", "connect")]
+    return [name for name in names if real_hosts or name not in ("ping", "stream", "connect")]
 
 
 Maker = Callable[[Draw, Sequence[str], int], Sequence[External]]
@@ -255,7 +256,7 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
     if hosts and service:
         makers["flow"] = flow
     if len(hosts) > 1:
-        makers |= {word: traffic(word) for word in ("send", "arp", "ping", "connect")}
+        makers |= {word: traffic(word) for word in ("send", "arp", "ping", "stream", "connect")}
     if len(switches) > 1 and hosts:
         makers["migrate"] = migrate
     if links:

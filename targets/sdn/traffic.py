@@ -14,7 +14,7 @@ from ipaddress import IPv4Address
 from typing import TYPE_CHECKING
 
 from demi.targets.sdn import packets
-from demi.targets.sdn.clock import PING
+from demi.targets.sdn.clock import PING, STREAM
 from demi.targets.sdn.network.wiring import Host
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.packets import ARP, ARP_REPLY, ARP_REQUEST, ICMP, TCP, UDP, Packet
@@ -29,6 +29,8 @@ PAYLOAD = b"demi"
 UDP_PORT, TCP_PORT, CLIENT_PORT = 7, 80, 40000
 PING_PATIENCE = (0.0, 1.0, 2.0, 4.0)
 """The seconds for which each attempt of a final ping waits, once nothing is in flight."""
+STREAM_PINGS, STREAM_SECONDS = 5, 4.0
+"""A stream keeps entries with the usual idle timeouts in use for longer than the network has to settle."""
 WAITING_MAX = 3  # packets that a host keeps for an unresolved address
 
 
@@ -62,6 +64,9 @@ class HostTraffic:
         self.answered: set[tuple[str, str]] = set()
         self.failed: FinalPing | None = None
         self._final: FinalPing | None = None
+        self._streams: dict[
+            str, tuple[str, int]
+        ] = {}  # by source: the destination and the pings left
         self._under_way: Counter[tuple[int, int]] = Counter()  # by protocol and source address
         hosts = world.wiring.hosts.values()
         for host in hosts if world.topology.has_static_arp else ():
@@ -85,6 +90,20 @@ class HostTraffic:
         else:
             mac = dst.mac if dst is not None else 0x0200 << 32 | ip
             self._world.host_sends(src, builders[protocol](src.ends, (mac, ip)))
+
+    def begin_stream(self, src: Host, to: str) -> None:
+        """Ping a host every few seconds for a while. This ends the source's earlier stream."""
+        self._streams[src.name] = to, STREAM_PINGS
+        self.continue_stream(src)
+
+    def continue_stream(self, src: Host) -> None:
+        """Send the next ping of a host's stream, and set the timer for the one after it."""
+        to, left = self._streams[src.name]
+        self._streams[src.name] = to, left - 1
+        self.start(src, ICMP, to)
+        world = self._world
+        deadline = world.clock.now + STREAM_SECONDS if left > 1 else None
+        world.clock.set(world.index[src.name], STREAM, deadline, world.current)
 
     def _route(self, host: Host, ip: int, build: Build) -> None:
         """Send a packet, or keep it and ask for the address of its next hop."""

@@ -15,7 +15,7 @@ from demi.core.world import Capabilities, RunDiagnostics, Step, Traffic
 from demi.interpose.network.model import TIMER, Fifo, parse_policy, timer_slot
 from demi.interpose.notices import Notices
 from demi.targets.sdn.channels import Channels
-from demi.targets.sdn.clock import EXPIRE, Clock
+from demi.targets.sdn.clock import EXPIRE, STREAM, Clock
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks
 from demi.targets.sdn.flight import DELIVER, Frame, Item
 from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch, ToWire
@@ -249,7 +249,7 @@ class NetworkWorld(Channels):
             item: Item = self.network.take(event, [])
             self._last = (event, item)
             self._deliver(node, peer, item)
-            step.wide = self._shared and node < len(self.controllers)
+            step.wide |= self._shared and node < len(self.controllers)
         elif kind == TIMER:
             self._fire(node, event)
             step.wide = True  # time is one for all
@@ -265,8 +265,12 @@ class NetworkWorld(Channels):
         return step
 
     def is_contained(self, step: Step) -> bool:
-        """Return whether a step that is not `wide` shared nothing; a delivery takes no virtual time."""
-        return step.event[0] == DELIVER and not self.in_band
+        """Return whether a step that is not `wide` shared nothing.
+
+        The network's time stands still while anything can be delivered, so deliveries see the same time in
+        every order. A controller that reads the clock advances only its own, unless it runs in real time.
+        """
+        return step.event[0] == DELIVER and self.capabilities.exact and not self.in_band
 
     def observe(self) -> NetworkView:
         """Return the read-only view of the network for invariants."""
@@ -353,6 +357,9 @@ class NetworkWorld(Channels):
             self.run(node)
             return
         name = self.names[node]
+        if event[2] == timer_slot(STREAM):
+            self.traffic.continue_stream(self.wiring.hosts[name])
+            return
         if name in self.wiring.hosts:
             self.traffic.repeat_final_ping()
             return

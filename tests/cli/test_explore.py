@@ -381,3 +381,34 @@ def test_an_exploration_whose_inputs_fail_says_so(demi: Demi) -> None:
     assert "default schedule, an input raised ValueError: no such item" in " ".join(
         done.out.split()
     )
+
+
+def test_without_a_time_limit_one_set_of_inputs_is_explored(tmp_path: Path) -> None:
+    words = (
+        "explore",
+        LOCK,
+        "--items",
+        "2",
+        "--set",
+        "timers=ordered",
+        "--require-complete",
+        "--json",
+    )
+    unlimited = summary(demi(tmp_path, *words, "--max-time", "0"))
+    assert [one["seed"] for one in unlimited["input_sets"]] == [0]
+
+
+def test_a_further_set_of_inputs_that_runs_out_of_time_is_not_counted() -> None:
+    from types import SimpleNamespace
+
+    from demi.cli.commands.explore import _drop_unfinished_extra
+    from demi.dpor.tally import SearchEnd
+
+    def explored(*ends: SearchEnd) -> list:
+        results = [SimpleNamespace(ended=end, violations=()) for end in ends]
+        return [(SimpleNamespace(seed=seed), result, "") for seed, result in enumerate(results)]
+
+    both = explored(SearchEnd.DONE, SearchEnd.SECONDS)
+    assert "--seed 1" in _drop_unfinished_extra(both)[0] and len(both) == 1
+    for kept in (explored(SearchEnd.SECONDS), explored(SearchEnd.DONE, SearchEnd.INTERRUPTED)):
+        assert not _drop_unfinished_extra(kept)

@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 
 from demi.core.events import External, Kind
+from demi.targets.sdn.openflow.actions import Instructions
+from demi.targets.sdn.openflow.messages import ADD, FlowMod, encode_flow_mod
+from demi.targets.sdn.openflow.oxm import make_match
 
 from . import ordered_programs as programs
 
@@ -92,3 +95,30 @@ def test_nor_do_steps_that_share_a_file(tmp_path: Path) -> None:
     rules = {**FAN_OUT, "n2": {"a": [["write"]]}, "n3": {"a": [["read"]]}}
     reduced = programs.outcomes(programs.processes_world(tmp_path, rules), [], "source")
     assert len(reduced.outcomes) == 2
+
+
+def test_a_controller_that_hangs_up_races_with_what_it_has_sent() -> None:
+    from demi.targets.sdn.network.topology import find_topology
+    from demi.targets.sdn.world import NetworkWorld
+    from tests.targets.sdn.toy_controller import Toy
+
+    class Rude(Toy):
+        """Closes the connection to s2 when s1 reports a packet from h2, whose answer s2 may await."""
+
+        def closed(self) -> list[int]:
+            return [2] if 2 in self.macs.get(1, ()) and 2 in self.macs else []
+
+        def _packet_in(self, dpid: int, data: bytes) -> None:
+            super()._packet_in(dpid, data)
+            if dpid == 2:
+                self._say(
+                    2, encode_flow_mod(FlowMod(ADD, 0, 9, make_match(in_port=9), Instructions()))
+                )
+
+    def make() -> NetworkWorld:
+        return NetworkWorld(find_topology("line:2"), [Rude()], timers="ordered")
+
+    inputs = [External(Kind.INJECT, ("h2",), "send", {"to": "h1"})]
+    truth = programs.outcomes(make, inputs, "naive")
+    assert len(truth.outcomes) == 2  # s2 has the last entry, or that was lost with the connection.
+    assert programs.outcomes(make, inputs, "source").outcomes == truth.outcomes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -22,9 +23,10 @@ from demi.cli.options import (
     TargetName,
     parse_target_options,
 )
+from demi.console.messages import notice
 from demi.console.session import CommandSession
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
-from demi.engine.project import parse_sets
+from demi.engine.project import format_set, parse_sets, setting_options
 from demi.engine.settings import DEFAULTS, RANDOM
 
 
@@ -126,7 +128,7 @@ def fuzz(
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
     from demi.console.progress import report_slow_start
-    from demi.engine.hunt import run_hunt, verdict_of
+    from demi.engine.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
     from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
@@ -162,6 +164,22 @@ def fuzz(
         with prepared.subject:
             with HuntReporter(session, prepared, ui) as reporter:
                 finished = run_hunt(prepared, reporter)
+            beyond = settings_beyond(prepared, finished)
+            is_chosen = any(word.lstrip("-").startswith(tuple(beyond)) for word in prepared.options)
+            more = [] if is_chosen else [format_set(*item) for item in beyond.items()]
+            options = " ".join(setting_options("", more))
+            if more and 0 < prepared.settings.max_time <= finished.seconds:
+                text = f"the time is up; {options} searches for what this violation hides"
+                session.writer.note(notice("beyond", text))
+            elif more:
+                text = f"searching again with {options}, for what this violation hides"
+                session.writer.note(notice("beyond", text))
+                prepared.subject.world.close()  # Two controllers cannot share this process.
+                sets = [*(set_ or ()), *more]
+                anew = replace(mode, resume=False, retry_old_failures=False, began=None)
+                second = prepare_from_options(context, target, given, bug, sets, wanted, anew)
+                with second.subject, HuntReporter(session, second, ui) as reporter:
+                    finished = run_beyond(second, finished, reporter)
             finished.raise_error()
             session.writer.emit(summarize(prepared, finished))
             return int(verdict_of(finished).exit_code)

@@ -76,9 +76,10 @@ class ProcessClock:
         descriptor: The memfd of the page.
         page: The page as bytes. The space after the time is used by `own_answers.py`.
         words: The page as 64-bit words.
+        step_began: The time at which the running node began to run.
     """
 
-    __slots__ = ("_now", "address", "descriptor", "page", "words")
+    __slots__ = ("_now", "address", "descriptor", "page", "step_began", "words")
 
     def __init__(self) -> None:
         """Create and map the one-page memory file through which traced processes read the virtual time."""
@@ -89,6 +90,7 @@ class ProcessClock:
         self.words = memoryview(self.page).cast("Q")
         self.address = ctypes.addressof(ctypes.c_char.from_buffer(self.page))
         self._now = ctypes.c_ulonglong.from_address(self.address)
+        self.step_began = 0
 
     if TYPE_CHECKING:
 

@@ -27,6 +27,7 @@ from demi.machine.tcp import DATA, FIN, RESET
 from demi.targets.sdn.controllers.datagrams import Datagrams
 from demi.targets.sdn.controllers.held_memory import reachable
 from demi.targets.sdn.controllers.interface import Between, Trouble
+from demi.targets.sdn.controllers.sources import check_python_3_error
 
 PIECES_MAX = 200_000  # of threads between two rests
 WRITTEN_MAX = 4 << 20  # bytes between two rests
@@ -114,7 +115,12 @@ class InProcess:
         self._kernel = Kernel([name])
         self._host = self._kernel.hosts[0]
         self._reset_network()
-        self._image = Image(program, self._kernel, self._host, imported_in_runs)
+        try:
+            self._image = Image(program, self._kernel, self._host, imported_in_runs)
+        except TargetError as error:
+            check_python_3_error(error.what, error.where)
+            what = error.what.replace(program.main, "the controller")
+            raise TargetError(what, where=error.where, remedy=error.remedy) from error
         self._logs_errors = logs_errors
         self._channels: dict[int, ChannelEnd] = {}
         self._half_open: dict[int, list[ChannelEnd]] = {}
@@ -412,6 +418,8 @@ class InProcess:
     def errors(self) -> list[Trouble]:
         """Return the errors recorded since the last call."""
         found, self._noted = self._noted, []
+        for trouble in found:
+            check_python_3_error(trouble.text, trouble.where)
         return found
 
     def log(self) -> list[str]:

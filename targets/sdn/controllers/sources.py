@@ -14,6 +14,11 @@ _PYTHON_2 = re.compile(
     r"""^\s*(print\s+[^\s(=]|exec\s+["']|except\s+[\w.]+\s*,\s*\w+\s*:|raise\s+\w+\s*,)|: print\s+["']""",
     re.MULTILINE,
 )
+_PYTHON_2_ERROR = re.compile(
+    r"name '(xrange|unicode|unichr|basestring|long|raw_input|execfile|cmp)' is not defined"
+    r"|has no attribute '(iteritems|iterkeys|itervalues|has_key|maxint)'"
+    r"|No module named '(Queue|cPickle|StringIO|cStringIO|ConfigParser|urllib2|httplib|thread|sets)'"
+)
 
 
 def check_python_3(path: Path, remedy: str = "") -> None:
@@ -31,6 +36,16 @@ def check_python_3(path: Path, remedy: str = "") -> None:
                 remedy=remedy or f"convert it with 2to3 -w {path}, and indent it with spaces",
             ) from None
         raise TargetError(f"{path.name} is not valid Python: {error.msg}", where=where) from None
+
+
+def check_python_3_error(text: str, where: str) -> None:
+    """Raise TargetError if the text of an exception shows that code which parses is Python 2 all the same."""
+    if _PYTHON_2_ERROR.search(text):
+        raise TargetError(
+            f"the controller is written for Python 2, and demi runs Python 3: {text}",
+            where=where,
+            remedy="convert its files with 2to3 -w",
+        )
 
 
 def own_sources(paths: Iterable[Path]) -> dict[Path, str]:

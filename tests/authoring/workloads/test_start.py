@@ -66,3 +66,27 @@ def test_a_line_is_seen_when_it_is_printed(language, tmp_path):
         assert not world.reset(0).log
     finally:
         world.close()
+
+
+POLLS_CLOCK = """
+#include <time.h>
+#include <unistd.h>
+int main(void) {
+    for (time_t last = time(0);;)
+        if (time(0) > last + 1) { last = time(0); write(1, "tick\\n", 5); }
+}
+"""
+
+
+@pytest.mark.needs("cc")
+def test_a_server_that_polls_the_clock_is_named(tmp_path, monkeypatch):
+    for module in ("launch", "stops"):
+        monkeypatch.setattr(f"demi.interpose.processes.{module}.BUSY_SECONDS", 1)
+    server = str(tmp_path / "server")
+    subprocess.run(["gcc", "-xc", "-o", server, "-"], input=POLLS_CLOCK, text=True, check=True)
+    world = ProcessWorld({"n1": demi.Server([server])})
+    try:
+        with pytest.raises(demi.TargetError, match="reads the clock in a loop"):
+            world.reset(0)
+    finally:
+        world.close()

@@ -108,12 +108,13 @@ def test_a_firewall_is_a_violation_only_of_a_policy(fuzz):
 
 
 @pytest.mark.slow
-def test_an_exception_is_reported_and_can_be_passed_to_find_a_ping_that_fails_later(fuzz):
+def test_an_exception_does_not_hide_a_ping_that_fails_later(fuzz):
     source = HUB.replace("HABIT", "if self.is_broken: raise KeyError(1)")
     inputs = "--inputs", "ping:8 cut:1", "--topology", "line:2", "--count", "30"
-    assert "crash/KeyError" in fuzz(source, *inputs)[1]
-    code, output = fuzz(source, *inputs, "--exceptions", "log")
-    assert code == 1 and "Ping/no longer" in output
+    code, output = fuzz(source, *inputs)
+    assert code == 1 and output.index("crash/KeyError") < output.index("Ping/no longer")
+    code, output = fuzz(source, *inputs, "--exceptions", "fail")
+    assert code == 1 and "crash/KeyError" in output and "Ping/no longer" not in output
 
 
 @pytest.mark.slow
@@ -123,6 +124,8 @@ def test_an_exception_is_reported_and_can_be_passed_to_find_a_ping_that_fails_la
         ("v1_0", "v1_2", 2, "speaks OpenFlow 1.2"),
         ("v1_0", "v1_4", 2, "other versions"),
         ("HABIT", "print 'hello'", 2, "Python 2"),
+        ("HABIT", "xrange(2)", 2, "Python 2"),
+        ("from ryu.base", "import Queue\nfrom ryu.base", 2, "Python 2"),
         ("HABIT", "port = of.OFPP_NORMAL", 2, "NORMAL"),
         ("HABIT", "port = 0", 5, "with an error: output to port 0x0"),
     ],
