@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from demi.authoring.properties import PropertyInvariant
-from demi.core.errors import TargetError
+from demi.core.errors import NotReadyError, TargetError
 from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT
@@ -83,7 +83,7 @@ class Readiness(PropertyInvariant):
             set_phase(f"starting: {missing.text}")
             return False, None
         set_phase("")
-        raise TargetError(
+        raise NotReadyError(
             f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}"
             f"{quote_last_output(view)}",
             remedy="correct the commands, or allow more time for a system that is slow to start",

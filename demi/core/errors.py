@@ -146,6 +146,15 @@ class TargetError(DemiError):
     exit_code = ExitCode.USAGE
 
 
+class NotReadyError(TargetError):
+    """A system has not become ready in the time that its target allows."""
+
+    @property
+    def kind(self) -> str:
+        """The name that released versions print for this error."""
+        return TargetError.__name__
+
+
 class TargetLoadError(TargetError):
     """A target cannot be loaded. Subclasses tell the reasons apart, but JSON output does not."""
 

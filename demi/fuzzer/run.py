@@ -359,6 +359,7 @@ def fill_block(
     except _TimeUp:
         if block.activity and block.activity[-1][0] == block.done:
             block.unfinished = block.activity.pop()[1]
+        block.notices += [(block.done, text) for text in take_notices(subject.world)]
     except DemiError as error:
         block.error = error  # counts only if no run below it ends the hunt
         block.notices += [(block.done, text) for text in take_notices(subject.world)]

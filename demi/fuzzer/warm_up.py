@@ -35,7 +35,7 @@ from demi.core.branching import (
     share_start,
     shared_start_of,
 )
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, NotReadyError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
 from demi.core.exercise import ANY_INPUT
 from demi.core.phase import in_phase
@@ -128,6 +128,10 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
         with keeping_start_rule(subject.world), in_phase("measuring the start-up"):
             try:
                 _starts[subject.world] = _measure_start(subject, world, observer)
+            except NotReadyError as error:
+                # Another seed may get further. If none does, the time may be up before a run says so.
+                add_notice(world, f"in a trial run, {error.what}")
+                _starts[subject.world] = Start()
             except DemiError:
                 return Start()  # The search will meet the same error, and report it with its seed.
     start = _starts[subject.world]

@@ -39,6 +39,7 @@ def test_the_limit_on_the_start_holds_and_the_error_quotes_the_servers(tmp_path,
     assert "n1, n2: " in raised.value.what and "create_servr'" in raised.value.what
     assert any("add never succeeded on n1" in phase for phase in phases)
     assert len(phases) < 500 and not current_phase()
+    assert phases.count("") == 2  # The start has failed in one trial run, and in the first run.
 
 
 IN_C = """
