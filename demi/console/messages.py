@@ -292,7 +292,7 @@ def _cause_of(trace: Trace, violation: Violation) -> Message:
     from demi.trace.masking import mask_trace
 
     if trace.violation is None or trace.violation.invariant != violation.invariant:
-        return Message("cause", {"pattern": None, "fix": None, "sites": []})
+        return Message("cause", {"pattern": None, "fix": None, "sites": [], "deciding": None})
     masked = mask_trace(trace)
     lines: list[Line] = []
     for text, _ in cause_lines(masked):

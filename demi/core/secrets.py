@@ -57,6 +57,11 @@ _BY_POSITION = (
     ),
 )
 """Secrets that their place in any text gives away. The first group is what precedes the secret."""
+_SECRET_LITERAL = re.compile(
+    r"""((?:token|secret|passw(?:or)?d|secret_key|api_?key)["']?\]?\s*(?::\s*str\s*=|:=|=|:)\s*b?)"""
+    r"""(["'])(?:(?!\2).){4,}\2""",
+    re.I,
+)
 MARKERS = re.compile(r"token|secret|passw|api[_-]?key|signature|auth|cookie|://[^\s/@]*@", re.I)
 """Matches every text in which a secret can be recognized by its position, and many others."""
 
@@ -145,6 +150,11 @@ def mask_text(text: str) -> str:
     """Mask the secrets that are recognized without knowing a target, as any line of output needs."""
     masker = _masker_of_environment(secret_variables())
     return masker.text(text) if masker.may_change(text) else text
+
+
+def mask_literals(line: str) -> str:
+    """Mask the strings that a line of source code assigns to names such as `PASSWORD`."""
+    return _SECRET_LITERAL.sub(rf"\1\2{MASK}\2", line) if _is_enabled else line
 
 
 @lru_cache(maxsize=1)

@@ -23,9 +23,10 @@ import msgspec
 
 from demi.core.errors import is_user_file
 from demi.core.locations import CANCELLED, CHANGES, PREEMPTED, READS, CodePoint, Suspension
+from demi.debugger.step_lines import find_step_lines
 from demi.debugger.tracing import Tracing
 from demi.interpose.python.inspection import Inside, WithoutTasks, inside, program_stack, stack_from
-from demi.render.cause import find_cause
+from demi.render.cause import find_sites, racing_statements
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.scheduler.sources import is_installed
@@ -434,18 +435,33 @@ def _first_of_each(changes: Sequence[_Change], key: Callable[[_Change], Any]) ->
 
 def with_changing_lines(subject: Subject, trace: Trace) -> Trace:
     """Return a violating trace with locations for the lines that change what the violation depends on."""
-    nodes, names = inside(subject.world), trace.header.nodes
+    nodes = inside(subject.world)
     if nodes is None or trace.violation is None or not 0 < len(trace) <= STEPS_MAX:
         return trace
     if stops := _preempted_during(trace):
         findings = _changes_during_preemption(subject, trace, nodes, stops)
-    elif find_cause(trace).sites:
+    elif find_sites(trace).sites:
         return trace
     elif isinstance(nodes, WithoutTasks):
         findings = _changes_in_last_step(subject, trace, nodes)
     else:
         findings = _find_lost_update(subject, trace, nodes)
-    entries, files = [*trace.entries], SourceFiles()
+    return _with_findings(trace, findings)
+
+
+def with_step_lines(subject: Subject, trace: Trace) -> Trace:
+    """Return a violating trace with the line at which each step ends, and the stack of its exception."""
+    nodes = inside(subject.world)
+    if nodes is None or trace.violation is None or not 0 < len(trace) <= STEPS_MAX:
+        return trace
+    if racing_statements(trace):  # They say more, and tracing a web framework is slow.
+        return trace
+    return _with_findings(trace, map(_Finding._make, find_step_lines(subject, trace, nodes)))
+
+
+def _with_findings(trace: Trace, findings: Iterable[_Finding]) -> Trace:
+    """Return a trace with further locations."""
+    entries, files, names = [*trace.entries], SourceFiles(), trace.header.nodes
     for step, kind, name, stack in findings:
         entry = entries[step - 1]
         (location,) = files.encode(

@@ -12,7 +12,7 @@ from types import CodeType
 
 from demi.core.errors import UsageError, is_user_file, nearest
 from demi.core.target import Target
-from demi.interpose.python.inspection import Inside
+from demi.interpose.python.inspection import Inside, ObservedNodes
 from demi.scheduler.sources import is_installed, sources_of
 
 
@@ -43,6 +43,12 @@ class ProgramFiles:
         script = getattr(sys.modules.get("__main__"), "__file__", None)  # which has started demi
         if not is_user_file(file) or file == script:
             return False
+        nodes = self._nodes
+        if isinstance(nodes, ObservedNodes) and nodes.is_network:
+            is_bundled = "/demi/targets/" in file
+            return not nodes.is_simulator_file(file) and (
+                is_bundled or not is_installed(Path(file))
+            )
         file = os.path.realpath(file)
         if file.startswith(self._folders) or self._target.code:
             return file.startswith(self._folders)

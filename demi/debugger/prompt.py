@@ -152,6 +152,8 @@ class StepDebugger(pdb.Pdb):
         self._announced = ""
         self._here = os.getcwd() + os.sep
         self._wanted = 0
+        self._goal: tuple[str, int] | None = None
+        self._visits_left = 0
         self.lines = 0
         self.searching = False
         self.past: list[ExecutedLine] = []
@@ -179,6 +181,19 @@ class StepDebugger(pdb.Pdb):
             self.reset()
             self.set_step()
 
+    def aim_at(self, file: str, line: int, nth: int) -> None:
+        """Stop in this step when it reaches a line for the `nth` time, in place of the wanted one."""
+        self._goal, self._visits_left, self._wanted = (f"/{file}", line), nth, -1
+
+    def _count_visit(self, frame: FrameType) -> None:
+        """Make the line that is about to run the wanted one, if it is the awaited visit of the goal."""
+        assert self._goal is not None
+        file, line = self._goal
+        if frame.f_lineno == line and f"/{frame.f_code.co_filename}".endswith(file):
+            self._visits_left -= 1
+            if not self._visits_left:
+                self._goal, self._wanted = None, self.lines
+
     def trace_dispatch(self, frame: FrameType, event: str, arg: Any) -> Any:
         """Handle an event of `sys.settrace`. Only the program's own lines are counted and stepped through."""
         if not self._files.has(frame.f_code.co_filename) or not self._nodes.running():
@@ -194,6 +209,8 @@ class StepDebugger(pdb.Pdb):
                 self._leave_coroutine(frame)
         if event == "line":
             self.lines += 1
+            if self._goal is not None:
+                self._count_visit(frame)
             if self.searching:
                 self.past.append(
                     ExecutedLine(LinePlace(self._step, self.lines), *self._stack_of(frame))

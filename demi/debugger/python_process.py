@@ -23,8 +23,8 @@ from demi.core.locations import SENT
 from demi.debugger.program import require_code, split_breakpoint, split_line
 from demi.debugger.program_visit import VisitOver
 from demi.debugger.visiting import VisitEnd
-from demi.debugger.visits import Visit, title
-from demi.interpose.processes.agent.loading import DEBUGGER, with_agent
+from demi.debugger.visits import Start, Visit, title
+from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_site
 from demi.interpose.processes.holds.model import HOLD, parse_hold
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
@@ -42,6 +42,7 @@ REPLY_BYTES = 8192
 """The room that the agent leaves for a reply."""
 _SETPGID = NUMBERS["setpgid"]
 _LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
+_WITHOUT_SITE = re.compile(r"python[\d.]*(?: -\w+)*? -[A-Za-z]*S")
 _MOVES = re.compile(r"(c|cont|continue|n|next|s|step|r|return|unt|until|j|jump)\b(?!\s*=)")
 _HELP = """\
 Besides the commands of pdb (help pdb):
@@ -127,22 +128,23 @@ def goal_at_step(
     return Goal((visit.node,), visit.step) if may_run_python(world, visit.node) else None
 
 
-def default_goal(world: ProcessWorld, trace: Trace, visit: Visit) -> Goal | None:
-    """Return where to stop if the user has not said: at a hold, a crash, or the last racing statement."""
+def default_goal(world: ProcessWorld, trace: Trace, start: Start) -> Goal | None:
+    """Return where to stop if the user has not said: at a hold, a crash, or the line of the deciding step."""
     violation = trace.violation
     for step, entry in enumerate(trace.entries, 1):
         is_hold = entry.is_external and entry.name.label in (HOLD, INTERRUPT)
         if is_hold and isinstance(entry.msg, dict) and str(entry.msg.get("file")).endswith(".py"):
             hold = parse_hold(entry.external())
             return Goal((entry.name.node,), step, hold.file, hold.line, hold.visit or 1)
-    sites = [site for site in find_cause(trace).sites if site.statement and site.frames]
-    if sites and sites[-1].step:
-        step = sites[-1].step
-        return goal_at_step(world, trace, Visit(step, trace.entries[step - 1].name.node), False)
-    if violation is not None and violation.invariant == CRASH:
-        is_python = may_run_python(world, visit.node)
-        return Goal((visit.node,), visit.step, mode=Mode.EXCEPTION) if is_python else None
-    return goal_at_step(world, trace, visit, False)
+    deciding, line = find_cause(trace).deciding, start.line
+    is_exit = deciding is None or deciding.basis in ("raised", "stopped") or line is None
+    if violation is not None and violation.invariant == CRASH and is_exit:
+        node = trace.entries[violation.step].name.node
+        is_python = may_run_python(world, node)
+        return Goal((node,), violation.step + 1, mode=Mode.EXCEPTION) if is_python else None
+    if line is not None and line.file.endswith(".py"):
+        return Goal((start.node,), start.step, line.file, line.line, 1, Mode.STATEMENT)
+    return Goal((start.node,), start.step) if may_run_python(world, start.node) else None
 
 
 def read_from_terminal() -> str:
@@ -258,7 +260,10 @@ class PythonProcessDebugger:
         world = self._world
         environments = {node: world.environment_of_node(node) for node in self._goal.nodes}
         for node, environment in environments.items():
-            world.set_environment(node, with_agent(environment, DEBUGGER))
+            extended = with_agent(environment, DEBUGGER)
+            if _WITHOUT_SITE.search(" ".join(world.command_of_node(node))):
+                extended = without_site(extended)
+            world.set_environment(node, extended)
         # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
         setup = self, self._goal._replace(step=min(self._goal.step, 1))
         self._kernel.watch = self._handle_agent_syscall

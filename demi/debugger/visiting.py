@@ -59,6 +59,7 @@ class DebuggerVisit(msgspec.Struct, frozen=True, tag=True):
         history: The history of the prompt.
         out: The descriptor to print to.
         first: The moment and the node at which the first visit has stopped.
+        goal: The line of the step to stop at, if the step reaches it. Its file is named as in a trace.
     """
 
     step: int
@@ -72,6 +73,7 @@ class DebuggerVisit(msgspec.Struct, frozen=True, tag=True):
     history: tuple[str, ...] = ()
     out: int = 1
     first: tuple[LinePlace, str] | None = None
+    goal: Breakpoint | None = None
 
 
 class VisitEnd(msgspec.Struct, frozen=True, tag=True):
@@ -248,6 +250,8 @@ class _VisitRunner:
         self._debugger.enter(
             step, names.index(whose) if whose in names else -1, (here and visit.line) or 0
         )
+        if here and (goal := visit.goal) is not None:
+            self._debugger.aim_at(goal.file, goal.line, goal.nth)
         if self._debugger.armed:
             self._tracing.begin()
 
@@ -260,7 +264,9 @@ class _VisitRunner:
         visit = self._visit
         if step != visit.step or self._debugger.stopped or visit.line is None:
             return
-        if not visit.wide and not self._subject.target.code:
+        if visit.goal is not None:
+            self._end_visit(msgspec.structs.replace(visit, goal=None))
+        elif not visit.wide and not self._subject.target.code:
             self._end_visit(msgspec.structs.replace(visit, wide=True))
         else:  # nothing of the program runs in this step
             self._end_visit(msgspec.structs.replace(visit, line=0, wide=False))
@@ -288,6 +294,7 @@ class _VisitRunner:
                 line=place.line,
                 breakpoints=points,
                 before=before,
+                goal=None,
                 node=node or self._trace.entries[place.step - 1].name.node or self._visit.node,
                 first=self._first,
                 typed=None if given is None else tuple(given),

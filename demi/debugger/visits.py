@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import NamedTuple
 
 from demi.core.errors import UsageError, nearest
+from demi.core.locations import SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.quoting import decode_length_prefixed
-from demi.render.cause import racing_statements
+from demi.render.cause import find_cause
 from demi.render.cells import brief
-from demi.trace.locations import locations_in
+from demi.render.network import topology_of
+from demi.render.sites import location_of
+from demi.trace.locations import SourceLine, locations_in
 from demi.trace.model import Trace
 
 TEXT_MAX = 60  # cells of a message in the title of a step
@@ -50,19 +54,55 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
     return Visit(step, node or trace.entries[step - 1].name.node)
 
 
-def racing_write(trace: Trace) -> str:
-    """Return, as a string, the number of the first step that runs a write statement involved in a web
-    application's race condition, or "" if there is none.
+class Start(NamedTuple):
+    """Where a debugger opens: the `nth` time, from a step on, that a node reaches a line, if that is known."""
 
-    The violating step of such a run only belongs to demi's client, where there is nothing to debug.
-    """
-    writes = [site.frames[0] for site in racing_statements(trace) if site.is_write and site.frames]
-    lines = {(frame.file, frame.line) for frame in writes}
-    for step, entry in enumerate(trace.entries, 1):
-        frames = (location.frames[0] for location in locations_in(entry.extra))
-        if any((frame.file, frame.line) in lines for frame in frames):
-            return str(step)
-    return ""
+    step: int
+    node: str
+    line: SourceLine | None = None
+    nth: int = 1
+
+
+def starting_point(trace: Trace) -> Start:
+    """Return where the program decides a trace's violation, or else the last step of the program itself."""
+    deciding = find_cause(trace).deciding
+    if deciding is None or not deciding.step:
+        return _last_step_of_program(trace)
+    entry = trace.entries[deciding.step - 1]
+    node, line = deciding.node or entry.name.node, deciding.line
+    steps = {earlier.id: step for step, earlier in enumerate(trace.entries, 1)}
+    if node == entry.name.node or entry.cause not in steps:
+        return Start(deciding.step, node, line)
+    # The line has sent this step's message, perhaps after it has sent others in the same step.
+    sent = trace.entries[steps[entry.cause] - 1].out
+    earlier = (
+        trace.entries[steps[one] - 1] for one in takewhile(entry.id.__ne__, sent) if one in steps
+    )
+    senders = (location_of(one, SENT) for one in earlier)
+    nth = 1 + sum(sender is not None and line in sender.frames for sender in senders)
+    return Start(steps[entry.cause], node, line, nth)
+
+
+def _last_step_of_program(trace: Trace) -> Start:
+    """Return the last step up to the violation in which neither demi's client nor a switch runs."""
+    last = trace.violation.step + 1 if trace.violation else len(trace)
+    nodes = [entry.name.node for entry in trace.entries[:last]]
+    programs = set(trace.header.nodes)
+    if (topology := topology_of(trace)) is not None and topology.switches:
+        programs = set(takewhile(topology.switches[0].__ne__, trace.header.nodes))
+    elif trace.violation is not None and _has_workload(trace):
+        programs = (programs & {*trace.violation.detail.nodes}) - {WORKLOAD_CLIENT} or programs - {
+            WORKLOAD_CLIENT
+        }
+    step = max((step for step, node in enumerate(nodes, 1) if node in programs), default=last)
+    return Start(step, nodes[step - 1])
+
+
+def _has_workload(trace: Trace) -> bool:
+    """Return whether the run's client is one of demi's ready-made workloads."""
+    extras = [trace.footer.extra if trace.footer else {}, *(entry.extra for entry in trace.entries)]
+    locations = (location for extra in extras for location in locations_in(extra))
+    return any(frame.file == WORKLOAD_FILE for location in locations for frame in location.frames)
 
 
 def title(trace: Trace, step: int) -> str:

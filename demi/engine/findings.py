@@ -43,8 +43,10 @@ def violation_path(settings: Settings, trace: Trace) -> Path:
 
 def save_violation(settings: Settings, trace: Trace) -> Path:
     """Write a violating trace into the output directory, and return its path."""
+    from demi.render.cause import with_deciding_step
+
     path = violation_path(settings, trace)
-    save(trace, path)
+    save(with_deciding_step(trace), path)
     return path
 
 

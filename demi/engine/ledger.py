@@ -145,8 +145,10 @@ class Ledger:
             seed: The seed of the search.
             test: The test that has shown it.
         """
+        from demi.render.cause import with_deciding_step
         from demi.trace.codec import save
 
+        trace = with_deciding_step(trace)
         assert trace.violation is not None
         self.enter(identify(trace.violation), test)
         saved = None
@@ -201,9 +203,11 @@ def store_finding(
     is_reduced: bool = True,
 ) -> FindingMatch:
     """Add a trace to its finding, or to a new one. `store.findings.record` explains the arguments."""
+    from demi.render.cause import with_deciding_step
     from demi.store.findings import record
     from demi.trace.codec import digest
 
+    trace = with_deciding_step(trace)
     found, before = record(
         store, trace, search_id, seed, timestamp(), choosing, is_reduced=is_reduced
     )

@@ -227,6 +227,7 @@ def minimize_trace(
     from demi.fuzzer.record import expect_replays
     from demi.minimizer.driver import VERIFYING, minimize
     from demi.minimizer.oracles import REPEATS, minimize_repeated
+    from demi.render.cause import with_deciding_step
 
     expect_replays(subject.world, trace)
     file, rate = ResultFile(path) if path else None, None
@@ -264,9 +265,11 @@ def minimize_trace(
     if file is None:
         return Minimization(report, Path(), rate)
     if subject.world.capabilities.exact and not report.interrupted:
-        from demi.debugger.changes import with_changing_lines
+        from demi.debugger.changes import with_changing_lines, with_step_lines
 
-        report = replace(report, trace=with_changing_lines(subject, report.trace))
+        located = with_step_lines(subject, with_changing_lines(subject, report.trace))
+        report = replace(report, trace=located)
+    report = replace(report, trace=with_deciding_step(report.trace))
     written = file.finish(report.trace, not (report.interrupted or report.exhausted))
     if written != file.path and file.previous is not None:
         text = (

@@ -13,12 +13,12 @@ SLICE_US = 900  # a gap, so that neighbours can be told apart
 
 def write_chrome(source: Source) -> str:
     """Return a trace as Chrome trace event JSON, with one thread per node and 1 ms per step."""
-    names = lanes(source.trace)
+    names = lanes(source.drawn)
     thread = {name: index + 1 for index, name in enumerate(names)}
     process = f"{title(source)} (logical time: 1 ms is 1 step)"
     events: list[dict[str, object]] = [_meta("process_name", 0, process)]
     events += [_meta("thread_name", thread[name], name) for name in names]
-    shown = steps(source.trace)
+    shown = steps(source.drawn)
     for step in shown:
         events.append(_slice(step, thread, source))
         if step.sent is not None:
@@ -37,7 +37,7 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
     args = {"id": step.id, "changes": list(step.changes), "payload": step.payload}
     args.update({key: value for key in ("trouble", "why") if (value := getattr(step, key))})
     if step.violates:
-        args["violation"] = violation_line(source.trace)
+        args["violation"] = violation_line(source.drawn)
     return {
         "name": step.note or step.words,
         "cat": "violation" if step.violates else step.kind.name.lower(),

@@ -14,7 +14,7 @@ _SHAPES = {Kind.DELIVER: "box", Kind.TIMER: "ellipse", Kind.INJECT: "cds"}
 
 def write_dot(source: Source) -> str:
     """Return a trace's happens-before graph in DOT: one cluster per node, with dashed edges between nodes."""
-    trace = source.trace
+    trace = source.drawn
     order = Causality(trace)
     shown = steps(trace, order)
     edges = sorted((cause, index) for index, causes in enumerate(order.edges) for cause in causes)

@@ -19,6 +19,7 @@ from demi import __version__
 from demi.core.events import Kind
 from demi.core.quoting import markup
 from demi.export.page_data import DIFFERS, Data, lines, one_run, reversed_races, two_runs
+from demi.export.page_source import network_data, source_data
 from demi.export.steps import (
     ExportedStep,
     Source,
@@ -34,6 +35,7 @@ from demi.export.steps import (
 from demi.minimizer.certificate import minimality
 from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
+from demi.render.explanation import Explanation
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.trace.model import Trace
 
@@ -49,22 +51,25 @@ _LEGEND = (
     ("fault", "■", "fault, start or restart"),
     ("fault", "┆", "node down, or link cut"),
     ("bad", "●", "violation"),
+    ("bad", "★", "deciding step"),
 )
 
 
 def write(source: Source) -> str:
     """Return the HTML page for one run."""
-    trace = source.trace
+    trace = source.drawn
     shown = steps(trace)
+    explanation = Explanation(trace, source.trace)
     return _page(
         {
             "TITLE": markup(title(source)),
             "HEAD": _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
             "LEGEND": _legend(),
-            "MORE": _deciding_races_section(trace) + _certificate(source, shown),
+            "MORE": _deciding_races_section(trace)
+            + ("" if trace is not source.trace else _certificate(source, shown)),
         },
-        one_run(trace, shown),
+        one_run(trace, shown) | source_data(explanation, source.masker) | network_data(explanation),
     )
 
 
@@ -108,7 +113,16 @@ def _head(source: Source) -> str:
     """Return the HTML for a run's verdict, its cause, and what was run."""
     said = violation_line(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
-    if cause := "\n".join(markup(text) for text, _ in explanation_lines(source.trace, CAUSE_WIDTH)):
+    facts_of_cause = Explanation(source.drawn, source.trace).summary()[1:]
+    rows = "".join(
+        f'<dt>{fact.label}</dt><dd class="{fact.style}">{markup(safe(fact.text))}</dd>'
+        for fact in facts_of_cause
+    )
+    verdict += f'<dl class="summary">{rows}</dl>' if rows else ""
+    lines_of_cause = explanation_lines(source.trace, CAUSE_WIDTH, with_deciding=False)
+    if cause := "\n".join(
+        markup(text) for text, _ in lines_of_cause if source.drawn is source.trace
+    ):
         verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
     if marks := legend(source.trace):
         verdict += f'<p class="facts">{"<br>".join(map(markup, marks))}</p>'
@@ -288,8 +302,8 @@ svg { background: #fff; font-family: sans-serif; }
 
 def write_svg(source: Source) -> str:
     """Return the last `SVG_MAX` events of a run as an SVG document."""
-    shown = telling_steps(steps(source.trace))[-SVG_MAX:]
-    drawn = diagram(shown, lanes(source.trace), source.trace)
+    shown = telling_steps(steps(source.drawn))[-SVG_MAX:]
+    drawn = diagram(shown, lanes(source.drawn), source.drawn)
     head, rest = drawn.split(">", 1)
     return f'{head} xmlns="http://www.w3.org/2000/svg">\n{_STYLE}{rest}\n'
 

@@ -7,6 +7,7 @@ from demi.core.quoting import mermaid
 from demi.export.steps import (
     ExportedStep,
     Source,
+    cause_line,
     lanes,
     legend,
     steps,
@@ -17,12 +18,14 @@ from demi.export.steps import (
 
 MERMAID_MAX = 150  # renderers refuse or freeze beyond some hundred arrows
 
+EARLY_MAX = 20
+
 TEXT_MAX = 120  # characters beside an arrow
 
 
 def write_mermaid(source: Source) -> str:
     """Return a Mermaid sequence diagram, with the violation as a note under the failing step."""
-    trace = source.trace
+    trace = source.drawn
     shown = telling_steps(steps(trace))
     hidden = max(0, len(shown) - MERMAID_MAX)
     names = lanes(trace)
@@ -30,10 +33,18 @@ def write_mermaid(source: Source) -> str:
     rows = [f"%% {_mermaid_text(title(source))}", "sequenceDiagram"]
     rows += [f"    participant {column[name]} as {_mermaid_text(name)}" for name in names]
     across = ",".join(dict.fromkeys((column[names[0]], column[names[-1]]))) if names else ""
+    if any(step.decides for step in shown):
+        rows.append(f"    Note over {across}: cause: {mermaid(cause_line(trace))}")
+    # Of the early steps that do not fit, the cause stays, with the inputs and faults.
+    kept = [step for step in shown[:hidden] if step.id.startswith("ext:")][-EARLY_MAX:]
+    kept = [step for step in shown[:hidden] if step.decides or step in kept]
     if hidden:
-        rows.append(f"    Note over {across}: {hidden} earlier events are left out")
-    for step in shown[hidden:]:
+        rows.append(f"    Note over {across}: {hidden - len(kept)} earlier events are left out")
+    for step in (*kept, *shown[hidden:]):
         row = _row(step, column)
+        if step.decides and not step.violates:
+            rows += ["    rect rgb(255, 243, 191)", f"        {row}", "    end"]
+            continue
         if not step.violates:
             rows.append(f"    {row}")
             continue
@@ -57,13 +68,22 @@ def _row(step: ExportedStep, column: dict[str, str]) -> str:
         arrow = "--x" if step.trouble.startswith("lost:") else "->>"
         said = step.note or f"{step.label} {detail or step.payload}".strip()
         return f"{column[step.sender]}{arrow}{here}: {step.number}. {_mermaid_text(said)}"
-    said = step.note or " ".join(part for part in (step.words, detail, step.trouble) if part)
+    said = step.note or " ".join(
+        part
+        for part in (
+            step.words,
+            detail,
+            step.trouble,
+            *step.locations[: step.id.startswith("ext:")],
+        )
+        if part
+    )
     return f"Note over {here}: {step.number}. {_mermaid_text(said)}"
 
 
 def _violating_nodes(source: Source, column: dict[str, str]) -> list[str]:
     """Return the nodes named in the violation, in the order of their columns."""
-    found = source.trace.violation
+    found = source.drawn.violation
     named = found.detail.nodes if found else ()
     return sorted((n for n in named if n in column), key=lambda name: int(column[name][1:]))
 

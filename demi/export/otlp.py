@@ -35,7 +35,7 @@ Span = dict[str, Any]
 
 def write_otlp(source: Source) -> str:
     """Return a trace as one line of OTLP JSON (a TracesData object)."""
-    trace = source.trace
+    trace = source.drawn
     trace_id = _hash(digest(trace), 16)
     shown = steps(trace)
     spans: dict[str, list[Span]] = {node: [] for node in lanes(trace)}
@@ -101,7 +101,7 @@ def _step(
         ],
     }
     if step.violates:
-        text = violation_line(source.trace)
+        text = violation_line(source.drawn)
         span["events"] = [{"timeUnixNano": str(start + SLICE_NS), "name": text}]
         span["status"] = {"code": STATUS_ERROR, "message": text}
     return span

@@ -19,11 +19,12 @@ from demi.export.steps import ExportedStep, lanes, violation_line
 from demi.render.call_tree import CallPicture
 from demi.render.cells import AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
-from demi.render.outline import outline
+from demi.render.outline import least_folded, outline
 from demi.render.payloads import shorten_sql, sql_of
 from demi.render.summary import drawing
 from demi.render.timeline import Fold, story_of
 from demi.trace.model import Trace
+from demi.trace.threads import caption_of
 
 EXACT = 2**53  # larger whole numbers change in JavaScript, so they are written as text
 _KINDS = {
@@ -64,12 +65,16 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         )
         if sql := sql_of(entry.msg):
             row["said"] = "; ".join(filter(None, (safe(shorten_sql(sql)), row["said"])))
+        if fold.seconds:
+            row["time"] = fold.seconds
         if entry.decides:
             row["said"] = "; ".join(filter(None, (f"decides: {entry.decides} fail", row["said"])))
-        if step.kind == Kind.INJECT and entry.name.label in _FAULTS:
+        if step.kind == Kind.INJECT and entry.name.label in _FAULTS and not caption_of(entry.extra):
             between = " → ".join(safe(node) for node in entry.name.nodes[1:])
             label = f"{step.label} → {between}" if between else step.label
             row |= {"kind": _FAULT, "label": label, "words": f"fault {label}"}
+        if caption_of(entry.extra):
+            row["kind"] = _KINDS[Kind.DELIVER] if entry.name.label == "line" else _FAULT
         rows.append(row)
     bad = [step.number - 1 for step in shown if step.violates]
     telling = outline(trace)
@@ -88,6 +93,8 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "repeated": {step - 1: text for step, text in telling.repeated.items()}
         | {step.number - 1: step.note for step in shown if step.note},
         "calls": _calls(trace),
+        "leastFolded": least_folded(telling, len(trace)),
+        "deciding": next((step.number - 1 for step in shown if step.decides), -1),
         **({"opening": telling.opening - 1} if telling.opening else {}),
     }
 

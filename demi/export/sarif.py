@@ -11,12 +11,13 @@ from demi.export.steps import (
     KNOWN_TEXT,
     ExportedStep,
     Source,
+    cause_line,
     legend,
     steps,
     telling_steps,
     violation_line,
 )
-from demi.render.cause import describe_pattern, find_cause, project_lines
+from demi.render.cause import describe_pattern, find_cause, is_in_project, project_lines
 from demi.render.cells import safe
 
 SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
@@ -63,7 +64,7 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
     trace = source.trace
     # Services demand a line, so the trace file stands in where no line of the project is known.
     trace_file = _place(source.path or source.name, 1)
-    events = steps(trace)
+    events = steps(source.drawn)
     flow = [_event(step, trace_file) for step in telling_steps(events)[-FLOW_STEPS_MAX:]]
     shown = f" (the flow shows the last {len(flow)})" if len(flow) < len(events) else ""
     if marks := legend(trace):
@@ -72,8 +73,9 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
         {**_place(frame.file, frame.line), "message": {"text": text}}
         for frame, text in project_lines(trace)
     ]
-    pattern = find_cause(trace).pattern
-    advice = f". {describe_pattern(pattern)}" if pattern else ""
+    pattern, _, deciding = find_cause(trace)
+    advice = f". Cause: {cause_line(trace)}" if deciding else ""
+    advice += f". {describe_pattern(pattern)}" if pattern else ""
     related = [{"id": number, **line} for number, line in enumerate(lines[1:], 1)]
     return {
         "ruleId": rule,
@@ -90,9 +92,11 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
 def _event(step: ExportedStep, place: dict[str, object]) -> dict[str, object]:
     """Return the SARIF thread flow location for one step."""
     text = f"{step.node}: {step.text}"
+    if step.line is not None and step.line.line > 0 and is_in_project(step.line):
+        place = _place(step.line.file, step.line.line)
     return {
         "executionOrder": step.number,
-        "importance": "essential" if step.violates else "important",
+        "importance": "essential" if step.violates or step.decides else "important",
         "location": {**place, "message": {"text": text}},
     }
 

@@ -18,9 +18,9 @@ DELIMITER = "^=== (?<trace>.*) ===$"
 def write_shiviz(source: Source) -> str:
     """Return a ShiViz log of a run, together with its original if that is known."""
     if source.original is None:
-        return "\n".join([PARSER, "", *_events(source.trace)]) + "\n"
+        return "\n".join([PARSER, "", *_events(source.drawn)]) + "\n"
     lines = [PARSER, DELIMITER]
-    for label, trace in (("original", source.original), ("minimized", source.trace)):
+    for label, trace in (("original", source.original), ("minimized", source.drawn)):
         lines += [f"=== {label} ===", *_events(trace)]
     return "\n".join(lines) + "\n"
 

@@ -9,24 +9,36 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
 from demi.core.quoting import decode_length_prefixed
+from demi.core.secrets import Masker
 from demi.minimizer.certificate import explanation
-from demi.render.cause import describe_locations, describe_sender
+from demi.render.cause import (
+    describe_failed_connections,
+    describe_locations,
+    describe_sender,
+    find_cause,
+)
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import describe_changes
+from demi.render.explanation import UNKNOWN_CAUSE
 from demi.render.lanes import render
 from demi.render.sequence import describe_marks, describe_rows, describe_size
+from demi.render.sites import describe_deciding
+from demi.render.threads import thread_trace
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
 from demi.trace.codec import digest, load, stem
-from demi.trace.masking import mask_trace
+from demi.trace.locations import SourceLine, locations_in, own_line
+from demi.trace.masking import mask_trace, masker_for
 from demi.trace.model import Entry, Trace
 from demi.trace.sequence import sequence_of
+from demi.trace.threads import caption_of
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
 OUTSIDE = "outside"  # where an event that names no node is drawn
@@ -35,7 +47,7 @@ KNOWN_TEXT = "The baseline lists this finding."
 CELLS = 110  # columns of the plain picture: what a mail or a ticket shows without folding
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Source:
     """A trace to export, with its secrets masked.
 
@@ -51,10 +63,18 @@ class Source:
     original: Trace | None = None
     path: str = ""
     is_known: bool = False
+    masker: Masker = field(init=False, repr=False, compare=False)
+    """Knows the trace's secrets, for masking the source that a page quotes."""
+
+    @cached_property
+    def drawn(self) -> Trace:
+        """The trace that diagrams show: for a flaky test, the lines of its threads."""
+        return thread_trace(self.trace) or self.trace
 
     def __post_init__(self) -> None:
         """Mask the secrets in both traces."""
         # Every export, report and page is made from a Source, so none can forget to mask.
+        object.__setattr__(self, "masker", masker_for(self.trace.header, self.trace.entries))
         object.__setattr__(self, "trace", mask_trace(self.trace))
         object.__setattr__(
             self, "original", None if self.original is None else mask_trace(self.original)
@@ -106,6 +126,10 @@ class ExportedStep:
     """Where the step resumes, preempts or cancels a thread or task."""
     note: str = ""
     """What the causal sequence says about the step, beginning with its mark, if it is one of the rows."""
+    decides: bool = False
+    """Whether it is the deciding step."""
+    line: SourceLine | None = None
+    """The line of the program behind it, if that is known."""
 
     @property
     def text(self) -> str:
@@ -141,10 +165,16 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     nowhere = outside_lane_name(trace)
     sequence = sequence_of(trace)
     notes = describe_rows(trace, sequence) if sequence else {}
+    deciding = find_cause(trace).deciding
+    if deciding is not None and notes:
+        notes.setdefault(deciding.step, [deciding.what])
     found: list[ExportedStep] = []
     for index, (entry, name, diff) in enumerate(story_of(trace)):
         changes = describe_changes(diff.changes, UNICODE, False)
         label = safe(name.label) + (f"#{name.nth}" if name.label else "")
+        caption = [*map(safe, caption_of(entry.extra))]
+        decides = deciding is not None and deciding.step == index + 1
+        lines = (own_line(location.frames) for location in locations_in(entry.extra))
         shown = entry.msg not in (None, {}, [])
         found.append(
             ExportedStep(
@@ -153,8 +183,8 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 kind=name.kind,
                 node=name.node or nowhere,
                 sender=name.peer if name.kind == Kind.DELIVER else "",
-                label=label,
-                words=_describe_event(entry, name, label),
+                label=caption[0] if caption else label,
+                words=caption[0] if caption else _describe_event(entry, name, label),
                 payload=brief(decode_length_prefixed(entry.msg), PAYLOAD_MAX) if shown else "",
                 changes=tuple(changes),
                 log=tuple(safe(line) for line in entry.log),
@@ -163,8 +193,20 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sent=order.sources[index] if order.sources[index] >= 0 else None,
                 causes=order.edges[index],
                 violates=index == last,
-                locations=tuple(map(safe, [*describe_locations(entry), *describe_sender(entry)])),
+                locations=tuple(
+                    map(
+                        safe,
+                        [
+                            *describe_locations(entry),
+                            *describe_sender(entry),
+                            *describe_failed_connections(entry),
+                        ],
+                    )
+                )
+                + tuple(caption[1:]),
                 note=safe("; ".join(line.strip() for line in notes.get(index + 1, ()))),
+                decides=decides,
+                line=deciding.line if deciding and decides else next(lines, None),
             )
         )
     return found
@@ -214,6 +256,14 @@ def violation_line(trace: Trace) -> str:
     if found is None:
         return ""
     return f"{found.severity.label} {safe(found.group)}: {safe(found.detail.text, scan=2000)}"
+
+
+def cause_line(trace: Trace) -> str:
+    """Return the deciding step in one line, or say that there is none; "" without a violation."""
+    if trace.violation is None:
+        return ""
+    deciding = find_cause(trace).deciding
+    return safe(describe_deciding(deciding)) if deciding else UNKNOWN_CAUSE
 
 
 def title(source: Source) -> str:

@@ -22,6 +22,7 @@ from demi.flaky.reduction import Reduction
 from demi.flaky.runs import HoldSchedule, Run, Runner, fault_schedules
 from demi.flaky.sleeps import Sleep, find_sleeps
 from demi.flaky.target import grade
+from demi.flaky.timeline import select_lines
 from demi.flaky.world import AFTER_THE_END, RunInput
 from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
 from demi.fuzzer.plan import chosen_tactics
@@ -29,8 +30,8 @@ from demi.fuzzer.recipe import is_selected
 from demi.fuzzer.tactics import TACTICS
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Visit
-from demi.interpose.processes.holds.node import Survey
-from demi.trace.model import DISCOVERY
+from demi.interpose.processes.holds.node import Moment, Survey
+from demi.trace.model import DISCOVERY, THREADS, Trace, with_footer_key
 
 FIRST_RUN_CPU_SECONDS = 10.0
 _ORDER_SHARE = 0.75
@@ -401,13 +402,25 @@ class HoldSearch:
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
             self._result.unconfirmed.append(best.outcome.summary)
 
+    def _with_threads(self, failure: Run, trace: Trace) -> Trace:
+        """Add the lines around the holds to a trace, if a run that reports all lines fails alike."""
+        if not any(taken.visit.place.is_line for taken in failure.taken):
+            return trace
+        timeline: list[Moment] = []
+        survey = Survey(timeline=timeline)
+        run = self._runner.run(self._limits, failure.schedule, self._cpu_limit, survey=survey)
+        holds, again = ([taken.hold for taken in one.taken] for one in (failure, run))
+        if not run.outcome.is_failure or (run.outcome.key, again) != (failure.outcome.key, holds):
+            return trace
+        return with_footer_key(trace, THREADS, select_lines(timeline, self._world.project))
+
     def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
         severity, condition = grade(run.outcome, run.taken)
         assert run.trace is not None
         # A later check of this finding takes its length from the search that has found it.
         discovery = {"seed": self._budget.seed, "runs": found_in}
         header = replace(run.trace.header, extra={**run.trace.header.extra, DISCOVERY: discovery})
-        run = replace(run, trace=replace(run.trace, header=header))
+        run = replace(run, trace=self._with_threads(run, replace(run.trace, header=header)))
         sleeps = [] if severity is Severity.NOTE else find_sleeps(run, self._run)
         self._result.findings.append(
             Finding(run, severity, condition, found_in, sleeps, is_minimal)

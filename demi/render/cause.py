@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
@@ -26,8 +27,10 @@ from demi.core.locations import (
     RAISED,
     READS,
     RESUMED,
+    RUNS,
     SENT,
     TIMED_OUT,
+    UNREACHED,
     WAITING,
     WORKLOAD_FILE,
 )
@@ -49,14 +52,22 @@ from demi.render.client_story import (
     last_requests,
 )
 from demi.render.conflicts import Conversations, data_access, is_http
+from demi.render.deciding import choose_deciding_step, stored_deciding_step
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
+from demi.render.sites import STEPS_MAX, Site, describe_frame
 from demi.render.stale_reads import RaceFinder
 from demi.render.value_story import has_value_story, summarize_story
-from demi.trace.locations import Location, SourceFiles, SourceLine, locations_in
-from demi.trace.model import Entry, Trace
+from demi.trace.deciding import DecidingStep
+from demi.trace.locations import (
+    Location,
+    SourceFiles,
+    SourceLine,
+    failed_connections,
+    locations_in,
+    own_line,
+)
+from demi.trace.model import DECIDING, Entry, Trace, with_footer_key
 
-STEPS_MAX = 2000
-"""Only so many of the last steps are searched."""
 SITES_MAX = 8
 STATEMENTS_MAX = 12
 CANCELLATIONS_MAX = 3
@@ -92,31 +103,44 @@ _STUB_NODE = "effects-rows"
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 
 
-class Site(NamedTuple):
-    """A place in the program that takes part in a violation."""
-
-    what: str
-    """Who does what there, such as `step 4: app: write is preempted`."""
-    frames: Sequence[SourceLine]
-    """The stack, innermost first. It is empty for a statement whose line is unknown."""
-    statement: str = ""
-    """The SQL statement, Redis command or HTTP request that is sent there, if any."""
-    result: str = ""
-    """The rows that such a statement has read, if the trace has them."""
-    is_write: bool = False
-    step: int = 0
-    """The step, counted from 1, or 0 if the site belongs to none."""
-
-
 class Cause(NamedTuple):
     """The known pattern that a violation follows, if any, and its sites in the order of the run."""
 
     pattern: Pattern | None
     sites: Sequence[Site]
+    deciding: DecidingStep | None = None
+    """The step at which views begin, or None if the trace does not show one."""
 
 
 def find_cause(trace: Trace) -> Cause:
     """Return what a trace shows of the cause. It is empty without a violation."""
+    pattern, sites, _ = find_sites(trace)
+    deciding = stored_deciding_step(trace)
+    if deciding is None and trace.violation is not None and len(trace):
+        deciding = choose_deciding_step(trace, sites)
+    if deciding is None or (line := deciding.line) is None:
+        return Cause(pattern, sites, deciding)
+    if all(line not in site.frames for site in sites):
+        frames = deciding.frames[deciding.helpers :]
+        added = [Site(f"{deciding.when}: {deciding.what},", frames, step=deciding.step)]
+        added += [Site(sentence, (), step=deciding.step) for sentence in deciding.sequel]
+        earlier = sum(0 < site.step <= deciding.step for site in sites)
+        sites = [*sites[:earlier], *added, *sites[earlier:]]
+    return Cause(pattern, sites, deciding)
+
+
+def with_deciding_step(trace: Trace) -> Trace:
+    """Return a trace with its deciding step, found anew, in its footer."""
+    if trace.violation is None or trace.footer is None or not len(trace):
+        return trace
+    if (deciding := choose_deciding_step(trace, find_sites(trace).sites)) is not None:
+        return with_footer_key(trace, DECIDING, deciding)
+    extra = {key: value for key, value in trace.footer.extra.items() if key != DECIDING}
+    return replace(trace, footer=replace(trace.footer, extra=extra))
+
+
+def find_sites(trace: Trace) -> Cause:
+    """Return the pattern and the sites of a violation, from which its deciding step is then chosen."""
     violation = trace.violation
     if violation is None or trace.footer is None:
         return Cause(None, ())
@@ -298,7 +322,9 @@ def _location_site(location: Location, step: int = 0, entry: Entry | None = None
     elif entry is not None and location.kind == PREEMPTED:
         stops = (line for line in entry.log if line.startswith(THREAD_STOPPED_PREFIX))
         what += next((words for stop in stops for part, words in _AT_LOCKS if part in stop), "")
-    return Site(f"{when}, on {location.node}: {what}", location.frames, step=step)
+    return Site(
+        f"{when}, on {location.node}: {what}", location.frames, step=step, location=location
+    )
 
 
 def _interruptions(trace: Trace) -> Iterator[Site]:
@@ -386,18 +412,12 @@ def _find_blind_retry(entries: Sequence[Entry], violation: Violation) -> tuple[i
     return ()
 
 
-def describe_frame(frame: SourceLine) -> str:
-    """Return `app/shop.py:12 in buy`."""
-    function = frame.function.rpartition("<locals>.")[2]
-    return f"{frame.file}:{frame.line}" + (f" in {function}" if function else "")
-
-
 def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
     """Return the project's source lines that take part in a violation, the most relevant first.
 
-    Each comes with an escaped sentence. Of racing statements, the last write is the most telling.
+    Each comes with an escaped sentence. The line of the deciding step comes first.
     """
-    sites = find_cause(trace).sites
+    _, sites, deciding = find_cause(trace)
     if trace.violation is not None and trace.violation.detail.sites:
         sites = [
             Site(text, [SourceLine(file, line, function)])
@@ -408,16 +428,19 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
     found = []
     for site in sites:
         frame = next((frame for frame in site.frames if not frame.external), None)
-        if frame is not None and frame.line > 0 and _is_in_project(frame.file):
+        if frame is not None and frame.line > 0 and is_in_project(frame):
             sentence = f"{site.what}: {site.statement}" if site.statement else site.what
-            found.append((frame, safe(sentence)))
-    return found
+            found.append((frame, safe(sentence.rstrip(","))))
+    line = deciding.line if deciding else None
+    return sorted(
+        found, key=lambda one: not line or (one[0].file, one[0].line) != (line.file, line.line)
+    )
 
 
-def _is_in_project(file: str) -> bool:
-    """Return whether a recorded file name is a relative path that stays inside the project."""
-    path = PurePosixPath(file)
-    return not path.is_absolute() and ".." not in path.parts
+def is_in_project(frame: SourceLine) -> bool:
+    """Return whether a frame's file is the project's, with a relative path that stays inside it."""
+    path = PurePosixPath(frame.file)
+    return not frame.external and not path.is_absolute() and ".." not in path.parts
 
 
 def describe_locations(entry: Entry) -> list[str]:
@@ -425,8 +448,18 @@ def describe_locations(entry: Entry) -> list[str]:
     return [
         _describe_location(location)
         for location in locations_in(entry.extra)
-        if location.kind not in (SENT, HANDLED, *_ACCESSES)
+        if location.kind not in (SENT, HANDLED, RUNS, UNREACHED, *_ACCESSES)
     ]
+
+
+def describe_failed_connections(entry: Entry) -> list[str]:
+    """Return a phrase, not yet escaped, for each node to which a step could not connect."""
+    phrases = []
+    for failure in failed_connections(entry.extra):
+        line = own_line(failure.frames)
+        place = f" at {line.file.rpartition('/')[2]}:{line.line}" if line else ""
+        phrases.append(f"{failure.node} cannot connect to {failure.task}{place}")
+    return phrases
 
 
 def describe_sender(entry: Entry) -> list[str]:
@@ -464,7 +497,13 @@ def cause_data(trace: Trace) -> dict[str, object]:
         }
         for site in cause.sites
     ]
-    return {"pattern": name, "fix": fix, "sites": sites}
+    deciding = cause.deciding and {
+        "step": cause.deciding.step or None,
+        "basis": cause.deciding.basis,
+        "what": cause.deciding.what,
+        "line": cause.deciding.line and msgspec.structs.asdict(cause.deciding.line),
+    }
+    return {"pattern": name, "fix": fix, "sites": sites, "deciding": deciding}
 
 
 def outcome_lines(violation: Violation, width: int) -> list[str]:
@@ -474,15 +513,25 @@ def outcome_lines(violation: Violation, width: int) -> list[str]:
     )
 
 
-def explanation_lines(trace: Trace, width: int, plain: bool = False) -> list[tuple[str, str]]:
+def explanation_lines(
+    trace: Trace, width: int, plain: bool = False, with_deciding: bool = True
+) -> list[tuple[str, str]]:
     """Return the results of the requests, if there are any, followed by the lines of the cause."""
     outcome = outcome_lines(trace.violation, width) if trace.violation else []
-    return [*((safe(line, plain), "") for line in outcome), *cause_lines(trace, plain)]
+    return [
+        *((safe(line, plain), "") for line in outcome),
+        *cause_lines(trace, plain, with_deciding),
+    ]
 
 
-def cause_lines(trace: Trace, plain: bool = False) -> list[tuple[str, str]]:
-    """Return the cause as escaped lines with their styles; none if the trace does not show it."""
-    cause, files = find_cause(trace), SourceFiles()
+def cause_lines(
+    trace: Trace, plain: bool = False, with_deciding: bool = True
+) -> list[tuple[str, str]]:
+    """Return the cause as escaped lines with their styles; none if the trace does not show it.
+
+    `with_deciding` is false for a view that states the deciding step itself.
+    """
+    cause, files = find_cause(trace) if with_deciding else find_sites(trace), SourceFiles()
     lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
     shown: set[SourceLine] = set()
     is_client = trace.violation is not None and is_client_failure(trace.violation)

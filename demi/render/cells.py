@@ -52,6 +52,8 @@ class Glyphs:
     round: str = "║"  # a step of a loop that can go on for ever
     to: str = "→"
     more: str = "…"
+    deciding: str = "★"
+    code: str = "•"  # a line that a thread runs
     dot: str = "·"
     rule: str = "─"
     flight: str = "┃"  # a message in flight, on its sender's lane
@@ -81,6 +83,8 @@ ASCII = Glyphs(
     here=">",
     to="->",
     more="~",
+    deciding="*",
+    code="o",
     dot="-",
     rule="-",
     flight="!",
@@ -121,14 +125,21 @@ class Layout:
 
 
 def plan_layout(
-    cells: int, names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]], last_step: int
+    cells: int,
+    names: Sequence[str],
+    labels: Iterable[tuple[int, Sequence[str]]],
+    last_step: int,
+    clock: int = 0,
+    text: int = TEXT_FULL,
 ) -> Layout:
     """Return the layout of one lane for each name within a width of `cells`.
 
-    `labels` has the width of each event's label, and the one or two nodes on which it is drawn.
+    `labels` has the width of each event's label, and the one or two nodes on which it is drawn. `clock`
+    is the width of a column of times after the step numbers, and `text` what narrow lanes leave free.
     """
     wanted, mark = _wanted_widths(names, labels)
     gutter = 1 + max(4, len(str(last_step)))  # the mark of the violation, then the number
+    gutter += clock
     room = cells - gutter - 1
     if not names:
         return Layout(cells, gutter, (), (), gutter + 1, False)
@@ -137,7 +148,7 @@ def plan_layout(
     gap = min(wanted, (room - TEXT_MIN - tail) // max(1, between))
     if gap >= GAP_MIN:
         return _layout(cells, gutter, gap, tail, between)
-    named = min(max(map(width, names)) + 2, (room - TEXT_FULL) // len(names))
+    named = min(max(map(width, names)) + 2, (room - text) // len(names))
     for gap in (max(named, GAPS_NARROW[0]), *GAPS_NARROW):
         if room - (between + 1) * gap >= TEXT_MIN_NARROW:
             return _layout(cells, gutter, gap, gap, between, False)
@@ -274,7 +285,7 @@ def clip_label(label: str, cells: int, more: str) -> str:
     """
     if width(label) <= cells:
         return label
-    stem, mark, nth = label.rpartition("#")
+    stem, mark, nth = label.rpartition("#" if "#" in label else ":")
     room = cells - len(nth) - 1
     if not mark or room < 4:
         return ""
@@ -370,6 +381,26 @@ class Row:
 def styled_row(text: str, style: str = "") -> Row:
     """Return a row that has one style throughout."""
     return Row(text, (StyledSpan(0, len(text), style),) if style and text else ())
+
+
+def join_rows(*rows: Row, skip: int = 0) -> Row:
+    """Return some rows side by side. The last one loses its first `skip` characters."""
+    text, spans = "", list[StyledSpan]()
+    for index, row in enumerate(rows, 1):
+        cut = skip if index == len(rows) else 0
+        by = len(text) - cut
+        kept = (span for span in row.spans if span.end > cut)
+        spans += [StyledSpan(max(span.start, cut) + by, span.end + by, span.style) for span in kept]
+        text += row.text[cut:]
+    return Row(text, tuple(spans))
+
+
+def clip_row(row: Row, cells: int, more: str) -> Row:
+    """Shorten a row to a width, like `clip`."""
+    text = clip(row.text, cells, more)
+    kept = (span for span in row.spans if span.start < len(text))
+    spans = (StyledSpan(span.start, min(span.end, len(text)), span.style) for span in kept)
+    return Row(text, tuple(spans), row.step)
 
 
 class Strip:

@@ -10,9 +10,11 @@ from msgspec.structs import replace as replace_fields
 
 from demi.core.events import INTERRUPT, THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.core.invariant import Violation
-from demi.render.cause import describe_locations, describe_sender
+from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import (
     ASCII,
+    TEXT_FULL,
+    TEXT_MIN_NARROW,
     UNICODE,
     Glyphs,
     Layout,
@@ -38,8 +40,11 @@ from demi.render.summary import (
     heading,
     mentioned_values,
 )
+from demi.render.threads import thread_trace
 from demi.render.timeline import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
+from demi.trace.locations import failed_connections
 from demi.trace.model import Entry, RunHeader, Trace
+from demi.trace.threads import caption_of
 
 Parts = list[tuple[str, str]]
 
@@ -51,6 +56,8 @@ PAYLOAD_MAX = 80
 
 COUNTED_MIN = 10
 """Fewer hidden steps get no row that counts them, since the step numbers show the gap."""
+
+CLOCK_CELLS = 8
 
 THREAD = "a thread "
 
@@ -89,6 +96,8 @@ def rows(
 
     Without `first` and `last`, the steps are those of the run's outline.
     """
+    if first is None and last is None and (threads := thread_trace(trace)) is not None:
+        return _thread_rows(trace, threads, max(1, cells), ascii)
     steps, cells = len(trace), max(1, cells)
     shown = outline(trace) if first is None and last is None else Outline()
     first = max(1, first or 1)
@@ -114,6 +123,20 @@ def rows(
     ]
 
 
+def _thread_rows(trace: Trace, threads: Trace, cells: int, plain: bool) -> list[Row]:
+    """Return the picture of a flaky test. Its rows are lines of threads, and so belong to no step."""
+    glyphs, count = ASCII if plain else UNICODE, len(threads)
+    painter = Painter(
+        threads.header, count, threads.violation, cells, glyphs, plain, threads.entries
+    )
+    return [
+        *heading(trace, cells, glyphs, plain, (1, len(trace)), "showing the lines of its threads"),
+        painter.titles(),
+        *(replace(row, step=0) for row in _lanes(painter, threads, 1, count, Outline())),
+        *ending(trace, cells, glyphs, plain),
+    ]
+
+
 def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline) -> Iterator[Row]:
     """Yield the rows from step `first` to `last`, with a counted fold for each run of hidden steps."""
     if first > 1 and len(trace):
@@ -130,6 +153,9 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
             yield from painter.annotate(step, *story.read_step(step), shown.notes[step])
         else:
             yield painter.step(step, *story.read_step(step), repeated=shown.repeated.get(step, ""))
+        entry, _, diff = story.read_step(step)
+        for index in range(len(failed_connections(entry.extra))):
+            yield painter.failed_connection(step, entry, diff, index)
         if step == painter.bad_step:
             yield painter.violation_row(story.state_after(step))
     if hidden:
@@ -171,23 +197,31 @@ class Painter:
         plain: bool,
         window: Iterable[Entry],
         idle: frozenset[str] = frozenset(),
+        *,
+        deciding: int = 0,
+        has_times: bool = False,
     ) -> None:
         """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
-        The `idle` nodes are left out if the node names would not fit otherwise.
+        The `idle` nodes are left out if the node names would not fit otherwise. The step `deciding` gets
+        a mark, and with `has_times` each step gets its virtual time.
         """
         self.found = violation
+        self._deciding = deciding
+        self._clock = CLOCK_CELLS if has_times else 0
         told = violation.detail.text[:WORDS_SCANNED] if violation else ""
         self._words = {*WORD.findall(told)} - {*header.nodes}
         self._read = frozenset(violation.detail.read) if violation else frozenset()
         self.glyphs = glyphs
         self.plain = plain
         names, self._left_out = header.nodes, ""
+        window = [*window]
+        text = TEXT_MIN_NARROW if window and caption_of(window[0].extra) else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
-        self.layout: Layout = plan_layout(cells, names, labels, steps)
+        self.layout: Layout = plan_layout(cells, names, labels, steps, self._clock, text)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
             self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
             names = tuple(name for name in names if name not in idle)
-            self.layout = plan_layout(cells, names, labels, steps)
+            self.layout = plan_layout(cells, names, labels, steps, self._clock, text)
         self.lanes = dict(zip(names, self.layout.lanes, strict=False))
         self.bad_step = violation.step + 1 if violation and steps else 0
         self._loop = range(self.bad_step - violation.detail.loop + 1, steps) if violation else ()
@@ -197,7 +231,9 @@ class Painter:
     def titles(self) -> Row:
         """Return the row with the names of the nodes above their lanes."""
         layout, strip = self.layout, Strip(self.layout.cells)
-        strip.put(layout.gutter - 4, "step", "dim")
+        strip.put(layout.gutter - self._clock - 4, "step", "dim")
+        if self._clock:
+            strip.put(layout.gutter - 4, "time", "dim")
         for column, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
             strip.put(column, name, "head")
         if self._left_out:
@@ -237,7 +273,13 @@ class Painter:
             strip.put(0, self.glyphs.here, "bad")
         elif step in self._loop:
             strip.put(0, self.glyphs.round, "bad")
-        strip.put(1, f"{step:>{layout.gutter - 1}}", "dim")
+        if step == self._deciding:
+            strip.put(0, self.glyphs.deciding, "bad")
+        strip.put(1, f"{step:>{layout.gutter - self._clock - 1}}", "dim")
+        if self._clock:
+            strip.put(
+                layout.gutter - self._clock, _format_time(diff.seconds).rjust(self._clock), "dim"
+            )
         self._paint_lanes(strip, diff)
         if flight in self.lanes:
             strip.put(self.lanes[flight], self.glyphs.flight, "flight")
@@ -246,6 +288,29 @@ class Painter:
         if repeated:
             caption = [(safe(repeated, self.plain), "timer")]
         self._paint_side_texts(strip, caption + self.parts(entry, name, diff))
+        return strip.row(step)
+
+    def remark(self, step: int, diff: StepDiff, text: str) -> Row:
+        """Return a row below a step with more text beside the lanes."""
+        strip = Strip(self.layout.cells)
+        self._paint_lanes(strip, diff)
+        strip.put(
+            self.layout.side,
+            clip(safe(text, self.plain), self.layout.cells - self.layout.side, self.glyphs.more),
+        )
+        return strip.row(step)
+
+    def failed_connection(self, step: int, entry: Entry, diff: StepDiff, index: int) -> Row:
+        """Return the row of a connection that has failed in a step, and so has sent no message."""
+        failure, strip = failed_connections(entry.extra)[index], Strip(self.layout.cells)
+        self._paint_lanes(strip, diff)
+        if {failure.node, failure.task} <= self.lanes.keys() and failure.node != failure.task:
+            line = self.glyphs.dash_lost, self.glyphs.lost
+            self._arrow(
+                strip, self.lanes[failure.node], self.lanes[failure.task], line, "connect", "fault"
+            )
+        text = safe(describe_failed_connections(entry)[index], self.plain)
+        self._paint_side_texts(strip, [(text, "fault")])
         return strip.row(step)
 
     def annotate(
@@ -356,6 +421,8 @@ class Painter:
             return glyphs.lost
         if is_crash(name):
             return glyphs.crash
+        if caption_of(entry.extra):
+            return glyphs.code
         marks = {
             Kind.DELIVER: glyphs.loop,
             Kind.TIMER: glyphs.timer,
@@ -369,6 +436,8 @@ class Painter:
 
     def label(self, entry: Entry, name: EventName) -> str:
         """Return an event's label on the lanes, such as `Vote#2`, `election#1`, `crash` or `drop Vote#3`."""
+        if caption := caption_of(entry.extra):
+            return safe(caption[0], self.plain)
         if name.kind in (Kind.DELIVER, Kind.TIMER, Kind.INJECT):
             return f"{safe(name.label, self.plain)}#{name.nth}"
         touched = entry.lost if name.kind == Kind.DROP else entry.out
@@ -379,15 +448,26 @@ class Painter:
 
     def _caption(self, entry: Entry, name: EventName) -> tuple[str, str]:
         """Return the name of an event whose label does not fit on the lanes, with its style."""
-        text = self.label(entry, name) if self.layout.wide else safe(entry.id, self.plain)
+        text = (
+            self.label(entry, name)
+            if self.layout.wide or caption_of(entry.extra)
+            else safe(entry.id, self.plain)
+        )
         return text, self._style(entry, name)
 
     def _style(self, entry: Entry, name: EventName) -> str:
         """Return the name of the style in which an event is drawn."""
+        if caption_of(entry.extra):
+            return "deliver" if name.label == "line" else "bad"
         return "lost" if entry.fell else _STYLE.get(name.kind, "fault")
 
     def parts(self, entry: Entry, name: EventName, diff: StepDiff) -> Parts:
         """Return the texts to show beside the lanes with their styles, the most important first."""
+        if caption := [safe(text, self.plain) for text in caption_of(entry.extra)]:
+            return [
+                *((code, "") for code in caption[1:2]),
+                *((text, "timer") for text in caption[2:]),
+            ]
         parts: Parts = []
         if entry.decides:
             share = entry.decides.replace(UNICODE.to, self.glyphs.to)
@@ -446,6 +526,17 @@ class Painter:
             if cells - column < 2:
                 break
             column = strip.put(column, clip(text, cells - column, self.glyphs.more), style) + 2
+
+
+def _format_time(seconds: float) -> str:
+    """Format a virtual time in at most seven cells."""
+    return (
+        f"{seconds:.3f}s"
+        if seconds < 100
+        else f"{seconds:.1f}s"
+        if seconds < 1e4
+        else f"{seconds:.0f}s"
+    )
 
 
 def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:

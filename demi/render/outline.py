@@ -18,7 +18,7 @@ from typing import NamedTuple
 from demi.core.events import NEXT_TURN, REST, Kind, parse_id
 from demi.core.locations import CANCELLED, PREEMPTED
 from demi.machine.tcp import ACCEPTED, CONNECT
-from demi.render.cause import racing_statements
+from demi.render.cause import find_cause, racing_statements
 from demi.render.cells import safe
 from demi.render.conflicts import Conversations, unrelated_statements
 from demi.render.sequence import describe_marks, describe_rows, describe_size
@@ -42,6 +42,7 @@ INTERRUPTIONS_MAX = 8
 """The most preemptions and cancellations that are kept of a long run."""
 NAMED_MAX = 2
 """The most kinds of repeated steps that such a line names."""
+FOLDED_MIN = 10
 RESUMES = ":resume"
 """The suffix of the label of an event that resumes a thread."""
 
@@ -107,10 +108,23 @@ class Outline(NamedTuple):
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
 
-def outline(trace: Trace) -> Outline:
-    """Return the steps that a view shows at first."""
+def outline(trace: Trace, with_times: bool = True) -> Outline:
+    """Return the steps that a view shows at first, which always include the deciding one.
+
+    `with_times` is false for a view that has a column of times itself.
+    """
+    shown, deciding = _choose_steps(trace, with_times), find_cause(trace).deciding
+    if deciding is None or not deciding.step:
+        return shown
+    if not shown.steps or deciding.step in shown.steps:
+        return shown._replace(opening=deciding.step)
+    notes = {**shown.notes, deciding.step: [deciding.what]} if shown.notes else {}
+    return shown._replace(steps=shown.steps | {deciding.step}, notes=notes, opening=deciding.step)
+
+
+def _choose_steps(trace: Trace, with_times: bool) -> Outline:
     if (sequence := sequence_of(trace)) is not None:
-        notes = describe_rows(trace, sequence)
+        notes = describe_rows(trace, sequence, with_times)
         legend = describe_marks(trace, sequence)
         return Outline(
             frozenset(notes), notes=notes, sequence=describe_size(sequence), legend=legend
@@ -126,6 +140,11 @@ def outline(trace: Trace) -> Outline:
     if len(unrelated) < REPEATED_MIN:
         return shown
     return Outline(steps - unrelated, by_conflict=True, opening=shown.opening)
+
+
+def least_folded(shown: Outline, steps: int) -> int:
+    """Return how many hidden steps in a row get a row that stands for them, in a view that can unfold it."""
+    return 1 if shown.sequence else steps + 1 if shown.repeated else FOLDED_MIN
 
 
 def count_shown(trace: Trace) -> int:

@@ -55,9 +55,17 @@ def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
     return lines
 
 
-def describe_rows(trace: Trace, sequence: CausalSequence) -> dict[int, list[str]]:
+def describe_step(trace: Trace, step: int) -> str:
+    """Say in a sentence what happens in a step."""
+    entry = trace.entries[step - 1]
+    return _describe_external(trace, step) if entry.is_external else _describe_event(entry)
+
+
+def describe_rows(
+    trace: Trace, sequence: CausalSequence, with_times: bool = True
+) -> dict[int, list[str]]:
     """Return the lines of each row by its step. The first begins with the row's mark and time."""
-    has_times = any(row.seconds for row in sequence.rows)
+    has_times = with_times and any(row.seconds for row in sequence.rows)
     described = {}
     for row in sequence.rows:
         first, *others = _describe(trace, row)

@@ -15,12 +15,12 @@ from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled_row, width
+from demi.render.network import DRAWING
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.timeline import ObservedState, StepDiff, story_of
 from demi.render.value_story import has_value_story
 from demi.trace.model import RECORDING, Entry, Trace, original_text
 
-DRAWING = "drawing"  # in the footer
 LINES_MAX = 40
 _PLAIN = str.maketrans("─│▶◀▲▼✖↻●○·╳", "-|><^vX@*o.x")
 

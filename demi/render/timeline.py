@@ -74,6 +74,8 @@ class StepDiff:
     cut: frozenset[tuple[str, str]] = frozenset()
     repeats: int = 0
     paused: frozenset[str] = frozenset()
+    seconds: float = 0.0
+    """The virtual time after the step, if the trace records it."""
 
 
 @dataclass(slots=True)
@@ -104,12 +106,13 @@ class FoldMark:
     down: frozenset[str]
     cut: frozenset[tuple[str, str]]
     paused: frozenset[str] = frozenset()
+    seconds: float = 0.0
 
 
 class Fold:
     """The observed state, the nodes that are down or paused, and the cut links, updated step by step."""
 
-    __slots__ = ("_nodes", "_owned", "cut", "down", "paused", "steps")
+    __slots__ = ("_nodes", "_owned", "cut", "down", "paused", "seconds", "steps")
 
     def __init__(self, mark: FoldMark) -> None:
         """Resume from the checkpoint `mark`, sharing its node states until they are modified."""
@@ -117,13 +120,16 @@ class Fold:
         self.down = mark.down
         self.cut = mark.cut
         self.paused = mark.paused
+        self.seconds = mark.seconds
         self._nodes: dict[str, ObservedState] = dict(mark.nodes)
         self._owned: set[str] = set()
 
     def mark(self) -> FoldMark:
         """Return a checkpoint. The fold copies a node's state before it next modifies it."""
         self._owned.clear()
-        return FoldMark(self.steps, dict(self._nodes), self.down, self.cut, self.paused)
+        return FoldMark(
+            self.steps, dict(self._nodes), self.down, self.cut, self.paused, self.seconds
+        )
 
     def node(self, name: str) -> ObservedState:
         """Return the current state of a node, which the caller must not modify."""
@@ -163,7 +169,9 @@ class Fold:
                     for change in self._apply_delta(node, delta)
                 ]
             )
-        return StepDiff(changes, down, cut, self._find_duplicate(entry, name), paused)
+        if entry.extra:
+            self.seconds = entry.time or self.seconds
+        return StepDiff(changes, down, cut, self._find_duplicate(entry, name), paused, self.seconds)
 
     def _apply_delta(self, node: str, delta: dict[str, object]) -> tuple[Change, ...]:
         """Apply a step's state delta to a node, and return the fields that really changed."""

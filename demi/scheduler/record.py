@@ -24,11 +24,20 @@ from demi.core.locations import (
     SupportsLostWrites,
     Suspension,
 )
-from demi.core.world import Facts, Step, SupportsDeferredRecording, World, supports
+from demi.core.topology import SupportsTopology
+from demi.core.world import (
+    Facts,
+    Step,
+    SupportsDeferredRecording,
+    SupportsSharedClock,
+    World,
+    node_time_of,
+    supports,
+)
 from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
-from demi.trace.model import ALSO, DRAWN, UNSYNCED, Entry
+from demi.trace.model import ALSO, DRAWN, TIME, UNSYNCED, Entry
 
 Taken = Event | External
 """One element of a schedule: an internal event, or an external one to offer and execute."""
@@ -143,6 +152,17 @@ def _facts(world: World, step: Step) -> Facts:
     return world.payload(event), [world.label(sent) for sent in step.sent], digest
 
 
+def _virtual_time(world: World, node: int) -> float:
+    """Return the time of a run to a microsecond, or 0 if its nodes have no common virtual clock."""
+    if not world.capabilities.exact or world.capabilities.timers != "ordered":
+        return 0.0
+    if supports(world, SupportsTopology):
+        return round(world.network_time, 6)
+    if supports(world, SupportsSharedClock):
+        return round(world.now, 6)
+    return round(node_time_of(world, node), 6) if node >= 0 else 0.0
+
+
 BLOCK = 64  # recording steps in batches is about a third faster
 Noticed = tuple[Step, External | None, int, dict[str, Any], dict[str, Any]]
 """A step, its external event, the number of enabled events, and its entry's `delta` and `extra`."""
@@ -184,6 +204,7 @@ class Recorder:
         world = self._world
         self._buffered, self._noted = [], []
         self._namer = Namer(world, boot)
+        self._seconds = 0.0
         self._view = view = world.observe()
         self._state = view.state
         self._seen = [view.state(node) for node in range(len(world.names))]
@@ -235,6 +256,9 @@ class Recorder:
             suspensions = [*self._resumed, *self._located_world.locate_after(step)]
             if suspensions and (locations := self._sources.encode(suspensions, self._world.names)):
                 extra = {**extra, LOCATIONS: locations}
+            if (seconds := _virtual_time(self._world, node)) > self._seconds:
+                self._seconds = seconds
+                extra = {**extra, TIME: seconds}
         row = step, external, self._enabled, delta, extra
         if self._deferred_world is None:
             self._emit_entry(row, _facts(self._world, step))

@@ -32,7 +32,11 @@ from demi.trace.foreign import HEAD_BYTES, refusal
 from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
     DECIDES,
+    DECIDING,
     HEADER_KEYS,
+    THREADS,
+    TIME,
+    TOPOLOGY,
     UNSYNCED,
     VERSION,
     Entry,
@@ -64,6 +68,7 @@ _encoder = msgspec.json.Encoder()
 _encode = _encoder.encode
 
 _extra = attrgetter("extra")
+_COMMENTARY = frozenset({DECIDES, DECIDING, LOCATIONS, THREADS, TIME, TOPOLOGY, UNSYNCED})
 
 
 def _line(data: dict[str, object] | Entry) -> bytes:
@@ -150,14 +155,14 @@ def encode(trace: Trace) -> bytes:
 
 def _without_commentary(extra: dict[str, object]) -> dict[str, object]:
     """Return the extra keys without the annotations that do not affect a trace's identity."""
-    return {key: value for key, value in extra.items() if key not in (DECIDES, LOCATIONS, UNSYNCED)}
+    return {key: value for key, value in extra.items() if key not in _COMMENTARY}
 
 
 def digest(trace: Trace) -> str:
     """Return the hexadecimal digest by which a minimized trace refers to its original.
 
-    It ignores package versions, the source digest, source locations, the fields that the invariant
-    read and the results of `demi why`, so the same run has the same digest on every machine.
+    It ignores package versions, the source digest, the fields that the invariant read, and all that only
+    explains the run, such as source locations. The same run thus has the same digest on every machine.
     """
     normalized = replace(trace, header=replace(trace.header, versions={}, code=""))
     if any(map(_extra, trace.entries)):

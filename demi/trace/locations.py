@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from demi.core.locations import RESUMED, SENT, CodePoint, Suspension
+from demi.core.locations import RESUMED, SENT, UNREACHED, CodePoint, Suspension
 
 LOCATIONS = "locations"
 """The key of an entry or a footer that lists its source locations."""
@@ -25,6 +25,7 @@ FRAMES_MAX = 3
 TEXT_MAX = 200
 CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
+_SOURCE_SUFFIXES = (".py", ".go", ".rs", ".c", ".cc", ".cpp", ".h")
 _PACKAGE_FOLDERS = ("site-packages", "dist-packages", "node_modules")
 _PLUMBING = re.compile(
     r"(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11|httpcore|httpx"
@@ -60,13 +61,27 @@ class Location(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def locations_in(extra: Mapping[str, object]) -> list[Location]:
     """Return the locations among the extra keys of an entry or footer. Malformed ones count as none."""
+    return [location for location in _read_locations(extra) if location.frames]
+
+
+def failed_connections(extra: Mapping[str, object]) -> list[Location]:
+    """Return the connections that have failed at once in a step, also those whose line is unknown."""
+    return [location for location in _read_locations(extra) if location.kind == UNREACHED]
+
+
+def _read_locations(extra: Mapping[str, object]) -> list[Location]:
     if LOCATIONS not in extra:
         return []
     try:
-        found = msgspec.convert(extra[LOCATIONS], list[Location])
+        return msgspec.convert(extra[LOCATIONS], list[Location])[:LOCATIONS_MAX]
     except (msgspec.ValidationError, UnicodeError):
         return []
-    return [location for location in found[:LOCATIONS_MAX] if location.frames]
+
+
+def own_line(frames: Sequence[SourceLine]) -> SourceLine | None:
+    """Return the innermost frame in the project, or else the innermost one, or None."""
+    own = (frame for frame in frames if not frame.external)
+    return next(own, frames[0] if frames else None)
 
 
 class SourceFiles:
@@ -83,8 +98,9 @@ class SourceFiles:
         counts = Counter[Suspension]()
         first_names: dict[Suspension, str] = {}
         for suspension in map(self._without_plumbing, suspensions):
-            if suspension.stack:
-                anonymous = suspension._replace(task="")
+            is_failed_connection = suspension.kind == UNREACHED
+            if suspension.stack or is_failed_connection:
+                anonymous = suspension if is_failed_connection else suspension._replace(task="")
                 counts[anonymous] += 1
                 first_names.setdefault(anonymous, suspension.task)
         locations = [
@@ -97,7 +113,7 @@ class SourceFiles:
 
     def _without_plumbing(self, suspension: Suspension) -> Suspension:
         """Remove the frames of web frameworks and client libraries from the stack that sent a message."""
-        if suspension.kind != SENT:
+        if suspension.kind not in (SENT, UNREACHED):
             return suspension
         stack = tuple(point for point in suspension.stack if not self._is_plumbing(point))
         # A task that the library has started shows nothing of a script but its `asyncio.run(main())`.
@@ -126,9 +142,9 @@ class SourceFiles:
             modules = [[*points][-1] for _, points in groupby(outer, lambda point: point.path)]
             chosen = {*stack[:FRAMES_MAX], *modules[:FRAMES_MAX], *own[:1]}
             kept = [point for point in dict.fromkeys(stack) if point in chosen]
-        return tuple(map(self._source_line, kept))
+        return tuple(map(self.source_line, kept))
 
-    def _source_line(self, point: CodePoint) -> SourceLine:
+    def source_line(self, point: CodePoint) -> SourceLine:
         """Convert a stack frame to a source line with a portable file name and its text."""
         file, external = self._name(point.path)
         text = self._text(Path(point.path), point.line) or ""
@@ -144,11 +160,11 @@ class SourceFiles:
     def _text(self, path: Path, line: int) -> str | None:
         """Return a line and those that continue it, or None if the file cannot be read."""
         if path not in self._lines:
-            self._lines[path] = _read_lines(path)
+            self._lines[path] = read_lines(path)
         lines = self._lines[path]
         if lines is None:
             return None
-        return _join_continued(lines[line - 1 : line + CONTINUATIONS_MAX]) if line > 0 else ""
+        return join_continued(lines[line - 1 : line + CONTINUATIONS_MAX]) if line > 0 else ""
 
     def check(self, frame: SourceLine) -> str:
         """Return `CHANGED` or `MISSING` if a recorded line of the project is out of date, else "".
@@ -171,6 +187,19 @@ class SourceFiles:
         )
         return "" if is_same else CHANGED
 
+    def current_text(self, frame: SourceLine) -> str:
+        """Return today's text of a line of the project's source, or ""."""
+        name = Path(frame.file)
+        if name.suffix not in _SOURCE_SUFFIXES or any(part.startswith(".") for part in name.parts):
+            return ""
+        try:
+            path = (Path.cwd() / name).resolve()
+        except (OSError, ValueError, RuntimeError):
+            return ""
+        return (
+            self._text(path, frame.line) or "" if path.is_relative_to(Path.cwd().resolve()) else ""
+        )
+
     def find_line(self, frame: SourceLine) -> int:
         """Return the nearest line that has a recorded line's text today, or else the recorded line."""
         if self.check(frame) != CHANGED:
@@ -186,7 +215,7 @@ def _has_open_bracket(text: str) -> bool:
     return text.count("(") + text.count("[") > text.count(")") + text.count("]")
 
 
-def _join_continued(lines: Sequence[str]) -> str:
+def join_continued(lines: Sequence[str]) -> str:
     """Return the first line without its indentation, with the next ones while a bracket is open."""
     text = ""
     for line in map(str.strip, lines):
@@ -214,7 +243,7 @@ def _portable_name(path: Path) -> tuple[str, bool]:
     return path.relative_to(root).as_posix(), True
 
 
-def _read_lines(path: Path) -> list[str] | None:
+def read_lines(path: Path) -> list[str] | None:
     """Read the lines of a Python source file, or return None if it is unreadable or too large."""
     try:
         if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field, fields
-from typing import Any
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -22,6 +22,8 @@ from demi.core.events import (
 from demi.core.invariant import Verdict, Violation, violation_from_json
 
 VERSION = 1
+
+Stored = TypeVar("Stored")
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +153,12 @@ UNSYNCED = "unsynced"
 DECIDES = "decides"
 """The entry key for the percentages of random continuations that fail before and after the event."""
 
+TIME = "time"
+"""The entry key for the virtual seconds after the event, if they differ from those before it."""
+
+DECIDING, THREADS, TOPOLOGY = "deciding", "threads", "topology"
+"""The footer keys for the deciding step, the lines that a test's threads have run, and the network."""
+
 DRAWN = "drawn"
 """The entry key for the random choices behind a generated input."""
 
@@ -208,6 +216,12 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
             case [int(before), int(after)]:
                 return f"{before} → {after} %"
         return ""
+
+    @property
+    def time(self) -> float | None:
+        """The virtual seconds after this step, if time has passed in it and that was recorded."""
+        found = self.extra.get(TIME)
+        return float(found) if isinstance(found, int | float) and 0 <= found < 1e15 else None
 
     @property
     def also(self) -> dict[str, dict[str, Any]]:
@@ -288,6 +302,28 @@ class Trace:
     def externals(self) -> int:
         """The number of inputs and faults."""
         return sum(1 for entry in self.entries if entry.is_external and entry.name.label != REST)
+
+
+def stored_in_footer(footer: Footer | None, key: str, kind: type[Stored]) -> Stored | None:
+    """Return the value of a footer's key, or None if it is missing or has another shape."""
+    if footer is None or key not in footer.extra:
+        return None
+    try:
+        return msgspec.convert(footer.extra[key], kind)
+    except (msgspec.ValidationError, UnicodeError):  # A later version has written it.
+        return None
+
+
+def as_stored(value: object) -> Any:
+    """Return a value as a reader of the file will get it, with lists and dictionaries."""
+    return msgspec.json.decode(msgspec.json.encode(value))
+
+
+def with_footer_key(trace: Trace, key: str, value: object) -> Trace:
+    """Return a finished trace with one more key in its footer."""
+    assert trace.footer is not None
+    extra = {**trace.footer.extra, key: as_stored(value)}
+    return replace(trace, footer=replace(trace.footer, extra=extra))
 
 
 def original_text(header: RunHeader, violation: Violation | None) -> str:

@@ -72,6 +72,11 @@ class TraceFile:
         self._cache.clear()
         self._cached = 0
 
+    @property
+    def masker(self) -> Masker:
+        """A masker for other text that is shown with this trace, such as its source."""
+        return self._masker or Masker()
+
     def __len__(self) -> int:
         return len(self._starts) - 2 - (self.footer is not None)
 

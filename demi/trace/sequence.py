@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Literal
 
 import msgspec
 
-from demi.trace.model import Trace
+from demi.trace.model import Trace, stored_in_footer, with_footer_key
 
 SEQUENCE = "sequence"
 """The footer key for the causal sequence."""
@@ -55,14 +54,8 @@ class CausalSequence(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def sequence_of(trace: Trace) -> CausalSequence | None:
     """Return the causal sequence of a trace, or None if it has none that fits its steps."""
-    stored = trace.footer.extra.get(SEQUENCE) if trace.footer else None
-    if stored is None:
-        return None
-    try:
-        sequence = msgspec.convert(stored, CausalSequence)
-    except (
-        msgspec.ValidationError
-    ):  # A later version has written it, and the steps can still be shown.
+    sequence = stored_in_footer(trace.footer, SEQUENCE, CausalSequence)
+    if sequence is None:
         return None
     fits = sequence.rows and all(0 < row.step <= len(trace) for row in sequence.rows)
     return sequence if fits else None
@@ -70,7 +63,4 @@ def sequence_of(trace: Trace) -> CausalSequence | None:
 
 def with_sequence(trace: Trace, sequence: CausalSequence) -> Trace:
     """Return a finished trace with a causal sequence."""
-    assert trace.footer is not None
-    stored = msgspec.json.decode(msgspec.json.encode(sequence))  # As it will be read, with lists.
-    extra = {**trace.footer.extra, SEQUENCE: stored}
-    return replace(trace, footer=replace(trace.footer, extra=extra))
+    return with_footer_key(trace, SEQUENCE, sequence)

@@ -18,14 +18,17 @@ from functools import partial
 from textual import events
 from textual.app import ComposeResult, SuspendNotSupported, SystemCommand
 from textual.command import CommandPalette
-from textual.containers import Container
+from textual.geometry import Size
 from textual.screen import Screen
 
 from demi.core.errors import DemiError
+from demi.render.cells import Row
 from demi.viewer.comparison import WhatIf
+from demi.viewer.editor import editor_command
 from demi.viewer.keys import ACTS, KEYS, hints
-from demi.viewer.lanes import Picture
+from demi.viewer.layout import NETWORK, SOURCE, STEPS, Box
 from demi.viewer.model import ViewerModel
+from demi.viewer.panes import chosen_frame, frames_of_step
 from demi.viewer.screens import MenuChoice, Page, Rows, detail_rows, help_rows
 from demi.viewer.widgets import (
     GONE,
@@ -36,17 +39,13 @@ from demi.viewer.widgets import (
     ThemedApp,
     exit_with_terminal,
     is_terminal_gone,
-    panel_rows,
-    title_rows,
 )
+from demi.viewer.workspace import Workspace
 
 SLICE_SECONDS = 0.008  # of background work at a time: below what a finger notices
 TICK_SECONDS = 0.02
 FOLLOW_SECONDS = 0.5  # how often a growing file is looked at
-WIDE = 140  # columns from which the panels stand at the right
-SIDE = 60  # their width there
-TWO_COLUMNS = 120  # columns from which they stand in two columns below
-BELOW_MIN, BELOW_MAX = 5, 14  # their height there
+WHEEL_ROWS = 3
 ASKED = {
     "search": "type a text or an expression such as node:n1 term>=2; Enter goes to the next match",
     "filter": "kind:deliver node:n1 from:n2 label:Vote term>=2 -text; empty shows all",
@@ -74,8 +73,8 @@ class Viewer(ThemedApp[int]):
         self.path = path
         self.words = words
         self.failure: Exception | None = None
-        self.shown_panels = True
-        self.turned = 0
+        self.workspace = Workspace(lambda: self.model)
+        self._boxes: list[Box] = []
         self._looked = 0.0
 
     @property
@@ -86,22 +85,16 @@ class Viewer(ThemedApp[int]):
     # ---- the pieces
 
     def compose(self) -> ComposeResult:
-        """Create the widgets: the title, the lanes, the side panels, the prompt and the key hints."""
-        with Container(id="main"):
-            with Container(id="left"):
-                yield Sheet(title_rows(lambda: self.model, self._picture), self.colours, "top")
-                yield LanesWidget(lambda: self.model, self.colours)
-            yield Sheet(
-                panel_rows(lambda: self.model, self._columns, lambda: self.turned),
-                self.colours,
-                "side",
-            )
+        """Create the widgets: the panes, the lanes and the prompt that lie over them, and the key bar."""
+        yield Sheet(self._draw_panes, self.colours, "panes")
+        yield Hints(hints(self.model), str, self.colours, self.model.plain)
+        yield LanesWidget(lambda: self.model, self.colours)
         yield Prompt()
-        yield Hints(hints(self.model), lambda: self.model.note, self.colours, self.model.plain)
 
-    def _picture(self) -> Picture:
-        """Return the lanes widget's current `Picture`."""
-        return self.query_one(LanesWidget).picture
+    def _draw_panes(self, width: int, height: int) -> list[Row]:
+        """Return the rows of all panes."""
+        titles = self.query_one(LanesWidget).picture.titles()
+        return self.workspace.draw(self._boxes, width, titles) if self._boxes else []
 
     def on_mount(self) -> None:
         """Set up the layout, the periodic tick and the signal handlers when the viewer starts."""
@@ -111,7 +104,7 @@ class Viewer(ThemedApp[int]):
             self.add_class("-ascii")
             lanes.styles.scrollbar_size_vertical = 0
         lanes.focus()
-        self._lay_out_panels(self.size.width, self.size.height)
+        self.show()
         self.set_interval(TICK_SECONDS, self._tick)
         self._restore_on_signals()
         if not self.is_headless:
@@ -138,33 +131,46 @@ class Viewer(ThemedApp[int]):
 
     def on_resize(self, event: events.Resize) -> None:
         """Lay out the panels again for the terminal's new size."""
-        self._lay_out_panels(event.size.width, event.size.height)
+        self.show(event.size)
 
-    def _columns(self) -> int:
-        """Return the number of panel columns for the current width."""
-        width = self.size.width
-        return 2 if TWO_COLUMNS <= width < WIDE else 1
-
-    def _lay_out_panels(self, width: int, height: int) -> None:
-        """Lay out the panels to the right if there is room, else below, else not at all."""
-        side = self.query_one("#side", Sheet)
-        wide = width >= WIDE
-        main = self.query_one("#main", Container)
-        main.styles.layout = "horizontal" if wide else "vertical"
-        main.set_class(wide, "-wide")
-        side.display = self.shown_panels and (wide or height >= 16)
-        wanted = len(self.model.lines) + 3
-        below = max(BELOW_MIN, min(BELOW_MAX, (height - 4) // 3), height - wanted - 1)
-        side.styles.width = SIDE if wide else "100%"
-        side.styles.height = "100%" if wide else below
-        self.show()
-
-    def show(self) -> None:
-        """Redraw everything from the model."""
-        for lanes in self.query(LanesWidget):
+    def show(self, size: Size | None = None) -> None:
+        """Lay out the panes and redraw everything from the model."""
+        screen = self.screen_stack[0]
+        width, height = size or self.size
+        for lanes in screen.query(LanesWidget):
+            boxes = self.workspace.boxes((width, height))
+            if boxes != self._boxes:
+                self._boxes = boxes
+                # The lanes hold the key bindings, so they stay, with no size, while they are hidden.
+                box = next((box for box in boxes if box.pane == STEPS), Box(STEPS, 0, 0, 0, 0))
+                lanes.styles.offset = box.x + 1, box.y + 2
+                lanes.styles.width, lanes.styles.height = box.inner[0], max(0, box.inner[1] - 1)
+                screen.query_one(Prompt).styles.offset = 0, max(0, height - 2)
             lanes.renew()
-        for piece in (*self.query(Sheet), *self.query(Hints)):
+            screen.query_one(Hints).hints = hints(self.model)
+        for piece in (*screen.query(Sheet), *screen.query(Hints)):
             piece.refresh()
+
+    def _pane_at(self, event: events.MouseEvent) -> str:
+        """Return the pane under the mouse, or "" while another screen covers them."""
+        x, y = event.screen_offset
+        inside = (
+            box for box in self._boxes if 0 <= x - box.x < box.width and 0 <= y - box.y < box.height
+        )
+        return next((box.pane for box in inside), "") if len(self.screen_stack) == 1 else ""
+
+    def on_click(self, event: events.Click) -> None:
+        """Focus the pane that was clicked."""
+        if pane := self._pane_at(event):
+            self.action_pane(pane)
+
+    def on_mouse_scroll_down(self, event: events.MouseScrollDown) -> None:
+        """Scroll the pane under the mouse."""
+        self._run_action(self.workspace.scroll, self._pane_at(event), WHEEL_ROWS)
+
+    def on_mouse_scroll_up(self, event: events.MouseScrollUp) -> None:
+        """Scroll the pane under the mouse."""
+        self._run_action(self.workspace.scroll, self._pane_at(event), -WHEEL_ROWS)
 
     # ---- work between keys
 
@@ -182,9 +188,9 @@ class Viewer(ThemedApp[int]):
             if not self.is_headless and is_terminal_gone():
                 self.exit(GONE)
         told = model.live.poll()
-        if told and self.desk.show_arrived_run():
-            self._lay_out_panels(self.size.width, self.size.height)
-        elif busy or grew or told:
+        if told:
+            self.desk.show_arrived_run()
+        if busy or grew or told:
             self.show()
 
     def _handle_exception(self, error: Exception) -> None:
@@ -212,38 +218,77 @@ class Viewer(ThemedApp[int]):
 
     def _page(self) -> int:
         """Return the number of rows that one page-up or page-down moves."""
-        return max(1, self.query_one(LanesWidget).size.height - 2)
+        box = next(box for box in self._boxes if box.pane == self.workspace.focus)
+        return max(1, box.height - 4)
 
     def action_act(self, name: str) -> None:
         """Perform the named action from the table of keys."""
-        if name in ACTS:
+        space, spot = self.workspace, self.model.selected_ref
+        rows = {"down": 1, "up": -1, "page_down": self._page(), "page_up": -self._page()}.get(name)
+        if rows is not None and space.focus == STEPS:
+            self._run_action(self.model.move, rows)
+        elif rows is not None:
+            self._run_action(space.scroll, space.focus, rows)
+        elif name == "clear" and (space.focus != STEPS or space.is_zoomed):
+            space.is_zoomed = False
+            self.action_pane(STEPS)
+        elif name == "calls" and self.desk.threads is not None:
+            self._run_action(self.desk.toggle_threads)
+        elif name == "details" and space.focus == NETWORK:
+            self.action_act("installer")
+        elif name == "details" and spot is not None and spot.folded and not spot.mark:
+            self.action_act("expand")
+        elif name == "installer":
             self._run_action(ACTS[name], self.model)
-        elif name in ("page_down", "page_up"):
-            self._run_action(
-                self.model.move, self._page() if name == "page_down" else -self._page()
-            )
+            space.reveal(SOURCE)
+            self.show()
+        elif name in ACTS:
+            self._run_action(ACTS[name], self.model)
         else:
             getattr(self, f"action_{name}")()
 
+    def action_pane(self, pane: str) -> None:
+        """Focus a pane."""
+        self._run_action(self.workspace.focus_on, pane)
+
     def action_next_panel(self) -> None:
-        """Rotate the panels forwards."""
-        self.turned += 1
-        self.show()
+        """Focus the next pane."""
+        self._run_action(self.workspace.turn, 1)
 
     def action_previous_panel(self) -> None:
-        """Rotate the panels backwards."""
-        self.turned -= 1
+        """Focus the previous pane."""
+        self._run_action(self.workspace.turn, -1)
+
+    def action_zoom(self) -> None:
+        """Give the focused pane the whole terminal, or restore the others."""
+        self.workspace.is_zoomed = not self.workspace.is_zoomed
         self.show()
 
     def action_panels(self) -> None:
-        """Show or hide the panels."""
-        self.shown_panels = not self.shown_panels
-        self._lay_out_panels(self.size.width, self.size.height)
+        """Show or hide all panes but the steps."""
+        self.workspace.has_panes = not self.workspace.has_panes
+        self.action_pane(STEPS)
 
     def action_diff(self) -> None:
         """Start or stop comparing the trace with its original."""
-        self.desk.diff()
-        self._lay_out_panels(self.size.width, self.size.height)
+        self._run_action(self.desk.diff)
+
+    def action_edit(self) -> None:
+        """Open the line of the source pane in the user's editor."""
+        model, frames = self.model, frames_of_step(self.model)
+        listing = model.sources.listing(frames[chosen_frame(model, frames)][1]) if frames else None
+        if listing is None or listing.path is None:
+            model.note = (
+                f"{listing.frame.file}: {listing.status}"
+                if listing
+                else "this step has no source line"
+            )
+        elif words := editor_command(listing.path, listing.line):
+            self._run_in_terminal(words, "an editor", words)
+            model.sources.forget()
+        else:
+            model.note = f"set $EDITOR to open {listing.frame.file}:{listing.line}"
+        self.show()
 
     # ---- what if
 
@@ -279,7 +324,7 @@ class Viewer(ThemedApp[int]):
 
     def action_copy(self) -> None:
         """Copy the command that replays the trace up to the selected step."""
-        step = self.model.step
+        step = 0 if self.model.recorded else self.model.step
         words = ["demi", "replay", self.path, *self.words]
         until = ["--until", str(step)] if step and step < self.model.steps else []
         line = shlex.join([*words, *until])
@@ -289,23 +334,37 @@ class Viewer(ThemedApp[int]):
 
     def action_debug(self) -> None:
         """Suspend the viewer and run `demi debug` at the selected step."""
-        path, step = self.model.facts.source.path, max(1, self.model.step)
-        words = [sys.executable, "-m", "demi", "debug", str(path), *self.words, "--at", str(step)]
+        model = self.model
+        path = self.desk.path if model.recorded else model.facts.source.path
+        # Without --at, the debugger goes to the very line of the cause.
+        is_cause = model.step == model.deciding_step
+        place = [] if is_cause else ["--at", str(max(1, model.step))]
+        if model.recorded and not is_cause:
+            place = [
+                word
+                for _, frame in frames_of_step(model)[:1]
+                for word in ("--break", f"{frame.file}:{frame.line}")
+            ]
+        words = ["demi", "debug", str(path), *self.words, *place]
+        self._run_in_terminal([sys.executable, "-m", *words], "a debugger", words)
+        self.show()
+
+    def _run_in_terminal(self, words: list[str], what: str, shown: list[str]) -> None:
+        """Suspend the viewer while a program has the terminal."""
         try:
             with self.suspend():
                 before = signal.signal(
                     signal.SIGINT, lambda number, frame: None
-                )  # Ctrl-C is its own
+                )  # It is the program's.
                 try:
                     if subprocess.run(words, check=False).returncode:
                         input("Press enter to return to the trace ")  # what it said is gone then
+                except OSError as error:
+                    self.model.note = f"cannot start {words[0]}: {error.strerror}"
                 finally:
                     signal.signal(signal.SIGINT, before)
         except SuspendNotSupported:
-            self.model.note = "there is no terminal for a debugger; run: " + shlex.join(
-                ["demi", *words[3:]]
-            )
-        self.show()
+            self.model.note = f"there is no terminal for {what}; run: {shlex.join(shown)}"
 
     def action_help(self) -> None:
         """Open the help page."""
@@ -335,13 +394,11 @@ class Viewer(ThemedApp[int]):
 
     def _show_prompt(self, what: str, text: str) -> None:
         """Show the input prompt for a search, filter, file name or step, prefilled with `text`."""
-        self.query_one(Hints).display = False
         self.query_one(Prompt).ask(what, text, ASKED[what])
 
     def on_prompt_typed(self, event: Prompt.Typed) -> None:
         """Apply the text that was entered at the prompt, or do nothing if it was cancelled."""
         self.query_one(Prompt).done()
-        self.query_one(Hints).display = True
         self.query_one(LanesWidget).focus()
         if event.text is None:
             self.show()

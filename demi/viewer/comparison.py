@@ -11,19 +11,22 @@ the traces, and `target_process.py` makes the alternative runs.
 from __future__ import annotations
 
 import shlex
+import tempfile
 from pathlib import Path
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName
 from demi.export.steps import Reversal, original_of, reversals
 from demi.render.differences import Pair, Race, align_ids, differences, races
+from demi.render.origin import is_race_of_tests
+from demi.render.threads import thread_trace
 from demi.render.timeline import Story
-from demi.trace.codec import sibling_path
+from demi.trace.codec import encode, sibling_path
 from demi.trace.model import RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import CHANGED, SAME, RowRef
-from demi.viewer.target_process import KnownBefore, OtherRun, ReplaySource
+from demi.viewer.target_process import KnownBefore, NoTarget, OtherRun, ReplaySource
 
 STEPS_MAX = 400_000  # of both traces together: a few seconds and 100 MB; beyond, minimize first
 REMOVED, ADDED, MOVED, REVERSED = "-", "+", "<>", "!"  # with SAME and CHANGED all marks
@@ -214,23 +217,48 @@ def keep(made: Path, path: Path) -> None:
         ) from error
 
 
+def _thread_model(steps: ViewerModel) -> ViewerModel | None:
+    """Return a model of the lines of a flaky test's threads, or None for any other trace."""
+    recorded = steps.explanation.trace
+    if (lines := thread_trace(recorded)) is None:
+        return None
+    with tempfile.NamedTemporaryFile(prefix="demi-view-") as file:
+        file.write(encode(lines))
+        file.flush()
+        facts = open_trace(Path(file.name))
+    live = NoTarget("press t for the steps of the run")
+    return ViewerModel(facts, plain=steps.plain, live=live, recorded=recorded)
+
+
 class WhatIf:
     """Manages comparisons and alternative runs for the viewer.
 
     Attributes:
         model: The model that is currently shown.
         branch: The alternative run that was made last.
+        threads: For a flaky test, the model that shows the lines of its threads.
     """
 
     def __init__(self, model: ViewerModel) -> None:
         self.model = model
         self.branch: OtherRun | None = None
         self._first = model
+        self.threads = _thread_model(model) if model.pairs is None else None
 
     @property
     def path(self) -> Path:
         """The path of the trace that was opened."""
         return self._first.sides[0].source.path
+
+    def toggle_threads(self) -> None:
+        """Switch between the steps of a flaky test and the lines of its threads."""
+        self.model = self._first if self.model is self.threads else self.threads or self._first
+
+    def close(self) -> None:
+        """Release the files of all traces."""
+        for model in filter(None, (self.model, self._first, self.threads)):
+            for facts in model.sides:
+                facts.source.close()
 
     def diff(self) -> None:
         """Compare with the original of a minimized trace, or go back to the trace alone."""
@@ -271,6 +299,11 @@ class WhatIf:
         first, model = self._first, self.model
         here = model.entry_at(model.step).id if model.step else ""
         race = find_deciding_race(first.sides[0], here)
+        trace = first.explanation.trace
+        is_reduced = trace.header.parent or is_race_of_tests(trace.header) or self.threads
+        if race is None and is_reduced:
+            model.note = "demi knows no pair of steps whose other order makes this run pass"
+            return
         if race is None:
             model.note = (
                 "the trace does not say which race decides the failure; run demi minimize to"

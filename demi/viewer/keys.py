@@ -6,8 +6,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from demi.core.events import Kind
+from demi.core.identity import TESTS_PREFIX
+from demi.render.explanation import UNKNOWN_CAUSE
+from demi.render.origin import COMMAND_RACES
+from demi.render.sites import describe_frame
 from demi.viewer.lanes import has_calls, toggle_calls
 from demi.viewer.model import ViewerModel
+from demi.viewer.panes import flow_entries, frames_of_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +46,20 @@ MOVES = (
 )
 
 JUMPS = (
+    Key(
+        "exclamation_mark",
+        "!",
+        "deciding",
+        "deciding",
+        "Go to the step that decides the violation.",
+    ),
+    Key(
+        "i",
+        "i",
+        "installer",
+        "sender",
+        "Go to the message and the line that installed the flow entry.",
+    ),
     Key("c", "c", "cause", "cause", "Go to the step that sent this message or set this timer."),
     Key("e", "e", "effect", "effect", "Go to the first effect of this step."),
     Key("E", "E", "sibling", "", "Go to the next effect of the same cause."),
@@ -56,7 +75,13 @@ FINDS = (
     Key("n", "n", "next_match", "", "Go to the next match."),
     Key("N", "N", "previous_match", "", "Go to the previous match."),
     Key("f", "f", "filter", "filter", "Show only matching steps: kind:deliver node:n1 term>=2."),
-    Key("escape", "esc", "clear", "", "Clear the followed message, the search or the filter."),
+    Key(
+        "escape",
+        "esc",
+        "clear",
+        "",
+        "Return to the steps, or clear the followed message, search or filter.",
+    ),
 )
 
 BRANCHES = (
@@ -79,21 +104,44 @@ LOOKS = (
         "all",
         "Show all facts about the step, with its complete content.",
     ),
-    Key("tab", "tab", "next_panel", "panel", "Show the next panel."),
-    Key("shift+tab", "shift+tab", "previous_panel", "", "Show the previous panel."),
+    Key(
+        "tab",
+        "tab",
+        "next_panel",
+        "pane",
+        "Focus the next pane; so do 1 to 5. Moves then scroll it.",
+    ),
+    Key("shift+tab", "shift+tab", "previous_panel", "", "Focus the previous pane."),
+    Key(
+        "plus,Z",
+        "+",
+        "zoom",
+        "zoom",
+        "Give the focused pane the whole terminal, or restore the others.",
+    ),
+    Key(
+        "right_square_bracket",
+        "]",
+        "outer_frame",
+        "",
+        "Show the source of the next frame: the caller.",
+    ),
+    Key("left_square_bracket", "[", "inner_frame", "", "Show the source of the previous frame."),
+    Key("o", "o", "edit", "edit", "Open the source line in $VISUAL or $EDITOR."),
+    Key("x", "x", "expand", "", "Unfold the steps at or after this row, or fold them again."),
     Key(
         "t",
         "t",
         "calls",
         "calls",
-        "Switch between the steps and a tree of the requests between services.",
+        "Switch between the steps and a tree of the requests, or the threads of a test.",
     ),
     Key(
         "d", "d", "diff", "", "Start or stop comparing with the trace that this one was made from."
     ),
     Key("D", "D", "debug", "debug", "Stop the program in a debugger at this step, and come back."),
     Key("z", "z", "fold", "", "Fold or unfold steps that repeat, or that only one trace has."),
-    Key("v", "v", "panels", "", "Show or hide the panels."),
+    Key("v", "v", "panels", "", "Show or hide the other panes."),
     Key("y", "y", "copy", "copy", "Copy the command that replays the trace up to this step."),
     Key("question_mark,f1", "?", "help", "help", "Show this help."),
     Key("ctrl+p", "^p", "command_palette", "", "Search all actions and themes by name."),
@@ -107,9 +155,33 @@ KEYS = (*MOVES, *JUMPS, *FINDS, *BRANCHES, *LOOKS)
 
 def hints(model: ViewerModel) -> list[tuple[str, str, str]]:
     """Return the (key, label, action) hints for the bottom line, most useful to a newcomer first."""
-    first = ["help", "leave", "calls"]
-    known = [(key.shown.split()[0], key.word, key.action) for key in KEYS if key.word]
-    known = [hint for hint in known if hint[2] != "calls" or has_calls(model)]
+    first = [
+        "help",
+        "leave",
+        "next_panel",
+        "zoom",
+        "deciding",
+        "edit",
+        "calls",
+        "installer",
+        "debug",
+    ]
+    explanation = model.explanation
+    is_test = explanation.trace.header.target.startswith(TESTS_PREFIX)
+    offered = {
+        "calls": has_calls(model) or (is_test and bool(model.deciding_step)),
+        "deciding": explanation.deciding is not None,
+        "edit": model.has_source,
+        "installer": explanation.topology is not None,
+        "debug": explanation.trace.header.target != COMMAND_RACES,
+        **dict.fromkeys(("what_if", "cause", "effect", "follow"), not is_test),
+    }
+    words = {"calls": "steps" if model.recorded else "threads"} if is_test else {}
+    known = [
+        (key.shown.split()[0], words.get(key.action, key.word), key.action)
+        for key in KEYS
+        if key.word and offered.get(key.action, True)
+    ]
     return sorted(known, key=lambda hint: first.index(hint[2]) if hint[2] in first else len(first))
 
 
@@ -191,6 +263,34 @@ def follow(model: ViewerModel) -> None:
         model.note = f"follows {model.entry_at(model.pinned[1]).id}; m: other end, esc: clear"
 
 
+def deciding(model: ViewerModel) -> None:
+    """Go to the deciding step."""
+    found = model.explanation.deciding
+    if found is None:
+        model.note = UNKNOWN_CAUSE
+    else:
+        model.jump(found.step or model.violating_step)
+
+
+def installer(model: ViewerModel) -> None:
+    """Go to the step that has installed the selected flow entry."""
+    entries, topology = flow_entries(model), model.explanation.topology
+    if not entries or topology is None:
+        model.note = "there is no flow entry here"
+        return
+    entry = entries[min(model.entry_cursor, len(entries) - 1)]
+    senders = (one for one in topology.initial_entries if (one.switch, one.entry) == entry[:2])
+    lines = [describe_frame(frame) for one in [*senders][-1:] for frame in one.frames]
+    place = f", at {' from '.join(lines)}" if lines else ""
+    model.jump(entry.step, f"installed before step 1{place}")
+
+
+def change_frame(model: ViewerModel, by: int) -> None:
+    """Show the source of another frame of the selected step."""
+    model.frame_offset += by
+    model.note = "" if len(frames_of_step(model)) > 1 else "this step has no other frame"
+
+
 ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
     "down": lambda model: model.move(1),
     "up": lambda model: model.move(-1),
@@ -208,6 +308,11 @@ ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
     "clear": lambda model: model.release(),
     "fold": lambda model: model.fold(),
     "calls": toggle_calls,
+    "deciding": deciding,
+    "installer": installer,
+    "expand": lambda model: model.expand(),
+    "outer_frame": lambda model: change_frame(model, 1),
+    "inner_frame": lambda model: change_frame(model, -1),
 }
 
 """The function for each action that needs only the model."""

@@ -12,17 +12,20 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import islice
 
+from demi.core.formatting import plural
 from demi.render.call_tree import CallPicture, call_of
-from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled_row, width
+from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe
 from demi.render.lanes import Painter, idle_nodes
 from demi.trace.model import Trace
 from demi.viewer.comparison import WORDS, nodes_of
-from demi.viewer.model import ViewerModel
+from demi.viewer.model import OUTLINE, ViewerModel
 from demi.viewer.search import SAME, RowRef, Rows
 
 SAMPLED = 400
 """The number of steps that are sampled to size the lanes and to look for requests."""
 
+
+TIMED_CELLS_MIN = 96
 
 CALLS = "calls"  # the filter that this view stands for
 STEPS_MAX = 100_000  # of a longer trace the tree would take seconds
@@ -158,6 +161,11 @@ class Picture:
         sample = [
             source.entry(index) for source in sources for index in range(min(len(source), SAMPLED))
         ]
+        if model.filter == OUTLINE:  # The lanes are made for the labels that are shown first.
+            shown = range(min(len(model.rows), SAMPLED))
+            labelled = [model.event(model.rows.ref_at(row)) for row in shown]
+        else:
+            labelled = sample
         found = [source.footer.violation for source in sources if source.footer]
         whole = last <= SAMPLED
         apart = idle_nodes(nodes, sample, found) if whole else frozenset[str]()
@@ -169,8 +177,10 @@ class Picture:
                 max(1, cells - self.margin),
                 self.glyphs,
                 model.plain,
-                sample,
+                labelled,
                 apart,
+                deciding=0 if model.pairs else model.deciding_step,
+                has_times=model.has_times and cells >= TIMED_CELLS_MIN,
             )
             for source in sources
         ]
@@ -193,7 +203,11 @@ class Picture:
         row_index, comment = model.lines.row_at(number)
         spot = model.rows.ref_at(row_index)
         if comment:
-            return Highlight(self._comment(spot))
+            remarks, index = model.remarks(spot.step), number - model.lines.line(row_index) - 1
+            is_remark = index < len(remarks)
+            return Highlight(
+                self._remark(spot.step, remarks[index]) if is_remark else self._comment(spot)
+            )
         if isinstance(model.rows, CallRows):
             relation = "self" if row_index == model.row else model.relation(spot)
             row = highlight_matches(
@@ -203,6 +217,13 @@ class Picture:
         if spot.folded:
             return self._fold(spot, cursor and row_index == model.row)
         return self._step(spot, row_index == model.row, cursor)
+
+    def _remark(self, step: int, remark: str | int) -> Row:
+        """Render a further line of a step: a text, or the failed connection with that index."""
+        (entry, _, diff), painter = self.model.facts.read_step(step), self.painters[0]
+        if isinstance(remark, str):
+            return _prepend_margin(painter.remark(step, diff, remark), " ")
+        return _prepend_margin(painter.failed_connection(step, entry, diff, remark), " ")
 
     def _comment(self, spot: RowRef) -> Row:
         """Render the line that states the violation, below the violating step."""
@@ -216,7 +237,8 @@ class Picture:
     def _step(self, spot: RowRef, selected: bool, cursor: bool) -> Highlight:
         """Render the row of one step, with its causal mark and search matches."""
         model = self.model
-        relation = "self" if selected else model.relation(spot)
+        # The order of the lines of threads is known, but not what depends on what.
+        relation = "self" if selected else "" if model.recorded else model.relation(spot)
         if not cursor or (relation == "self" and not selected):
             relation = ""  # the latter: the same step, where the other trace has it
         entry, name, told = model.sides[spot.side].read_step(spot.step)
@@ -243,9 +265,12 @@ class Picture:
         return f"{mark:<2}{spot.step_in(0) or '':>{self._number}} "
 
     def _fold(self, spot: RowRef, selected: bool) -> Highlight:
-        """Render the row that stands for a folded run of steps that only one trace has."""
-        dots, word = self.glyphs.dot * 3, WORDS[spot.mark]
-        said = f"{dots} {spot.folded} steps {word}, from {spot.step} on {dots}"
+        """Render the row that stands for a folded run of steps: hidden ones, or those of only one trace."""
+        dots = self.glyphs.dot * 3
+        if spot.mark:
+            said = f"{dots} {spot.folded} steps {WORDS[spot.mark]}, from {spot.step} on {dots}"
+        else:
+            said = f"  {dots} {plural(spot.folded, 'step')}{'; x unfolds them' * selected} {dots}"
         relation = "self" if selected else ""
         text = clip(
             self.marks.of(relation) + f"{spot.mark:<2}" + " " * (self._number + 1) + said,
@@ -289,12 +314,12 @@ def _prepend_margin(row: Row, margin: str) -> Row:
     return Row(margin + row.text, spans, row.step)
 
 
-def title(model: ViewerModel, cells: int) -> Row:
-    """Render the title bar, such as `demi raft ElectionSafety 22 steps step 9/22`."""
+def title(model: ViewerModel) -> tuple[str, str]:
+    """Return the title of the steps, such as `raft · 22 steps`, and the position, such as `step 9/22`."""
     plain = model.plain
-    more, dot = ("~", " - ") if plain else ("…", " · ")
+    dot = " - " if plain else " · "
     header = model.sides[0].source.header
-    parts = [f"demi  {safe(header.target, plain)}"]
+    parts = [safe(header.target, plain)]
     for side, facts in enumerate(model.sides):
         footer = facts.source.footer
         found = footer.violation if footer else None
@@ -303,13 +328,17 @@ def title(model: ViewerModel, cells: int) -> Row:
         )
         small = " (minimized)" if facts.source.header.parent else ""
         named = f"{'AB'[side]}: " if model.pairs else ""
-        parts.append(f"{named}{safe(about, plain)}")
-        parts.append(f"{len(facts.source)} steps{small}")
-    if model.filter:
+        if model.pairs or not found:  # Otherwise the pane of the cause names it.
+            parts.append(f"{named}{safe(about, plain)}")
+        parts.append(
+            "lines of its threads" if model.recorded else f"{len(facts.source)} steps{small}"
+        )
+    if model.filter == OUTLINE:
+        parts.append("folded")
+    elif model.filter:
         parts.append(f"filter {safe(model.filter, plain)}: {len(model.rows)}")
     if model.is_reading:
         known = sum(facts.known for facts in model.sides)
         parts.append(f"read {100 * known // max(1, sum(len(f.source) for f in model.sides))}%")
-    where = f"{'AB'[model.side] + ' ' if model.pairs else ''}step {model.step}/{model.steps} "
-    left = clip(dot.join(parts), max(0, cells - len(where) - 1), more)
-    return styled_row(left + where.rjust(max(0, cells - width(left))), "head")
+    side_name = f"{'AB'[model.side]} " if model.pairs else ""
+    return dot.join(parts), f"{side_name}step {model.step}/{model.steps}"

@@ -7,22 +7,26 @@ a generator that the application advances between keys.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
 from demi.render.cause import explanation_lines
-from demi.render.outline import Outline, outline
+from demi.render.explanation import Explanation
+from demi.render.outline import Outline, least_folded, outline
+from demi.render.source import SourceReader
 from demi.render.timeline import Story
-from demi.trace.model import CHOSEN, Entry, Trace
+from demi.trace.locations import failed_connections
+from demi.trace.model import Entry, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer import search
 from demi.viewer.search import (
     SLICE,
     AllRows,
     ComparedRows,
-    FilteredRows,
     FoldedRows,
+    OutlineRows,
     RowRef,
     Rows,
     ShownLines,
@@ -37,14 +41,15 @@ TRAIL_MAX = 1000  # jumps that can be taken back
 
 OUTLINE = "outline"  # the filter that a run begins with where its outline is shorter
 READ_MAX = 2000  # steps that are read to find those that repeat each other
+EXPLAINED_MAX = 100_000  # steps of a violating trace that are read to explain it
 
 
-def _outline(source: TraceFile) -> Outline:
-    """Return the outline of a trace's important steps; empty for an unfinished or very long trace."""
-    if source.footer is None or (CHOSEN not in source.footer.extra and len(source) > READ_MAX):
-        return Outline()
-    entries = tuple(source.entry(index) for index in range(len(source)))
-    return outline(Trace(source.header, entries, source.footer))
+def _read_trace(source: TraceFile) -> Trace:
+    """Return a trace, but without its steps if it is very long, or long and without a violation."""
+    footer = source.footer
+    most = 0 if footer is None else EXPLAINED_MAX if footer.violation else READ_MAX
+    count = len(source) if len(source) <= most else 0
+    return Trace(source.header, tuple(map(source.entry, range(count))), footer)
 
 
 class ViewerModel:
@@ -57,6 +62,8 @@ class ViewerModel:
         pinned: The (send, delivery) steps of the message being followed.
         work: The background work in progress, if any.
         live: Answers questions by replaying the first trace's target.
+        frame_offset: How far the source pane's frame is from the one that it shows first.
+        entry_cursor: The selected row of the flow tables.
         version: Increases whenever the file grows.
     """
 
@@ -66,9 +73,11 @@ class ViewerModel:
         plain: bool = False,
         live: ReplaySource | None = None,
         pairs: ComparedRows | None = None,
+        recorded: Trace | None = None,
     ) -> None:
-        """Open one trace, or two aligned by `pairs`, folding routine steps and selecting the violation if
-        there is one. `live` answers questions that need a replay, and `plain` restricts drawing to ASCII.
+        """Open one trace, or two aligned by `pairs`, folding routine steps and selecting the deciding
+        step, or else the violation. `live` answers questions that need a replay, and `plain` restricts
+        drawing to ASCII. `recorded` is the run itself, if the trace shows the lines of its threads.
         """
         self.sides = sides
         self.plain = plain
@@ -83,12 +92,27 @@ class ViewerModel:
         self._side = 0
         self.version = 0
         self._trail: list[RowRef] = []
-        self._causes: dict[int, list[tuple[str, str]]] = {}
+        self._causes: dict[tuple[int, bool], list[tuple[str, str]]] = {}
         self.base: Rows = pairs or AllRows(sides[0].source)
         self._rows: Rows = self.base
         self._lines = ShownLines(0)
         self._lined: tuple[Rows, int, int] | None = None  # what `_lines` was made for
-        self._shown = _outline(sides[0].source) if pairs is None else Outline()
+        self.recorded = recorded
+        self.sources = SourceReader(sides[0].source.masker, plain)
+        self.frame_offset = 0
+        self.entry_cursor = 0
+        self._explanations: dict[int, Explanation] = {}
+        self._expanded: set[int] = set()
+        trace = self._explanation_of(0).trace
+        self.has_times = pairs is None and any(entry.time for entry in trace.entries)
+        self.has_source = self.explanation.has_source
+        is_outlined = (
+            pairs is None
+            and recorded is None
+            and len(trace)
+            and (trace.chosen is not None or len(trace) <= READ_MAX)
+        )
+        self._shown = outline(trace, not self.has_times) if is_outlined else Outline()
         if pairs is not None or self._shown.steps:
             self.fold()
         broken = [side for side in range(len(sides)) if self.violating_step_of(side)]
@@ -98,18 +122,41 @@ class ViewerModel:
                 key=lambda side: (self._rows.has_step(self.violating_step_of(side), side), -side),
             )
             self._side = side
-            self.row = self._rows.row(self._shown.opening or self.violating_step_of(side), side)
+            self.row = self._rows.row(self.opening_step or self.violating_step_of(side), side)
 
     # ---- what there is
 
-    def cause_lines(self) -> list[tuple[str, str]]:
-        """Return the cause of the selected trace's violation. Of a long trace, only the footer is read."""
-        source = self.facts.source
-        if self.side not in self._causes:
-            entries = tuple(map(source.entry, range(len(source) if len(source) <= READ_MAX else 0)))
-            trace = Trace(source.header, entries, source.footer)
-            self._causes[self.side] = explanation_lines(trace, 0, self.plain)
-        return self._causes[self.side]
+    def _explanation_of(self, side: int) -> Explanation:
+        source = self.sides[side].source
+        known = self._explanations.get(side)
+        if known is None or known.trace.footer is not source.footer:  # A growing file has ended.
+            self._explanations[side] = Explanation(_read_trace(source), self.recorded)
+            self._causes.clear()
+        return self._explanations[side]
+
+    @property
+    def explanation(self) -> Explanation:
+        """The cause, the inputs and the stacks of the trace in focus."""
+        return self._explanation_of(self.side)
+
+    @property
+    def deciding_step(self) -> int:
+        """The deciding step of the trace in focus, or 0."""
+        deciding = self.explanation.deciding
+        return deciding.step if deciding else 0
+
+    @property
+    def legend(self) -> Sequence[str]:
+        """What the marks of the causal sequence mean, if that is shown."""
+        return self._shown.legend if self.filter == OUTLINE else ()
+
+    def cause_lines(self, with_deciding: bool = True) -> list[tuple[str, str]]:
+        """Return the lines about the cause of the selected trace's violation."""
+        trace, key = self.explanation.trace, (self.side, with_deciding)
+        if key not in self._causes:
+            lines = explanation_lines(trace, 0, self.plain, with_deciding)
+            self._causes[key] = [] if self.recorded else lines
+        return self._causes[key]
 
     @property
     def side(self) -> int:
@@ -135,7 +182,7 @@ class ViewerModel:
     @property
     def opening_step(self) -> int:
         """The step at which the viewer opens in place of the violation's, or 0."""
-        return self._shown.opening
+        return 0 if self.pairs else self.deciding_step or self._shown.opening
 
     def violating_step_of(self, side: int) -> int:
         """Return the violating step of the trace `side`, or 0."""
@@ -153,9 +200,29 @@ class ViewerModel:
         """The shown rows together with the extra lines that state violations."""
         rows, state = self._rows, (len(self._rows), self.version)
         if self._lined is None or self._lined[0] is not rows or self._lined[1:] != state:
-            found = {row for side in range(len(self.sides)) for row in self._violating_rows(side)}
+            found = [
+                *{row for side in range(len(self.sides)) for row in self._violating_rows(side)}
+            ]
+            for step in self._remarked_steps():
+                found += [rows.row(step)] * len(self.remarks(step))
             self._lines, self._lined = ShownLines(len(rows), tuple(sorted(found))), (rows, *state)
         return self._lines
+
+    def _remarked_steps(self) -> list[int]:
+        """Return the shown steps that have further lines."""
+        if self.pairs is not None:
+            return []
+        steps = {*self._shown.notes, *self.explanation.failed_steps}
+        return [step for step in steps if self._rows.has_step(step) and self.remarks(step)]
+
+    def remarks(self, step: int) -> list[str | int]:
+        """Return the lines below a step: texts of its outline, and the indices of its failed connections."""
+        if self.pairs is not None or not self._rows.has_step(step):
+            return []
+        notes = self._shown.notes.get(step, ())[1:] if self.filter == OUTLINE else ()
+        is_known = step <= len(self.explanation.trace)
+        failures = failed_connections(self.entry_at(step).extra) if is_known else ()
+        return [*notes, *range(len(failures))]
 
     def _violating_rows(self, side: int) -> list[int]:
         """Return the row of a trace's violating step as a list, which is empty if it is not shown."""
@@ -195,6 +262,7 @@ class ViewerModel:
         if side != self._side:
             self.pinned = None  # steps of the other trace
         self.note = ""
+        self.frame_offset = self.entry_cursor = 0
 
     def move(self, rows: int) -> None:
         """Move the selection down by `rows`, or up if that is negative."""
@@ -223,7 +291,10 @@ class ViewerModel:
     def go(self, step: int, side: int) -> None:
         """Select a step of the trace `side`, removing any filter that hides it; `back` returns."""
         self._leave()
-        if not self._rows.has_step(step, side):
+        if self.filter == OUTLINE and not self._rows.has_step(step, side):
+            self._expanded.add(step)
+            self._show_outline()
+        elif not self._rows.has_step(step, side):
             self._show_all()
         if side != self._side:
             self._side, self.pinned = side, None
@@ -305,14 +376,35 @@ class ViewerModel:
         if self.filter == OUTLINE:
             self._show_all()
             return
-        self.filter = OUTLINE
-        self.show(FilteredRows(self.base, [step - 1 for step in sorted(self._shown.steps)]))
+        self._expanded.clear()
+        self._show_outline()
         marks = " (! and * are tested)" if self._shown.sequence else ""
         self.note = f"{self._shown.description}{marks}; z: all {self.steps}"
 
+    def _show_outline(self) -> None:
+        self.filter = OUTLINE
+        shown = self._shown
+        least = least_folded(shown, self.steps)
+        self.show(OutlineRows(shown.steps | self._expanded, self.steps, least))
+
+    def expand(self) -> None:
+        """Show the hidden steps at or after the selected row, or hide them again."""
+        spot = self.selected_ref
+        if self.filter != OUTLINE or spot is None:
+            self.note = "no steps are folded here"
+            return
+        kept = [0, *sorted(self._shown.steps), self.steps + 1]
+        index = bisect_right(kept, spot.step)
+        between = set(range(kept[index - 1] + 1, kept[index]))
+        self._expanded = (
+            self._expanded - between if between <= self._expanded else self._expanded | between
+        )
+        self._show_outline()
+        self.note = "" if between else "no steps are folded after this one"
+
     def describe_repetition(self, step: int) -> str:
         """Return what the outline says about a step, such as the repeated ones that it stands for."""
-        notes = "; ".join(self._shown.notes.get(step, ()))
+        notes = "".join(self._shown.notes.get(step, ())[:1])
         return self._shown.repeated.get(step, notes) if self.filter == OUTLINE else ""
 
     def search(self, text: str) -> None:

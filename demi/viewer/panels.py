@@ -1,22 +1,23 @@
-"""Build the viewer's panels: sections of text about the selected step, in equal columns.
+"""Build the viewer's sections of text about the selected step.
 
-Each section is a title and rows computed from the model alone, so it can be tested as text. The last
-row names what does not fit. An empty section says why in one line, or is left out if it does not apply.
+Each section is a title and rows computed from the model alone, so it can be tested as text. An empty
+section says why in one line, or is left out if it does not apply.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from demi.core.events import Kind
 from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
-from demi.render.cause import describe_locations, describe_sender
-from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
+from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
+from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
 from demi.render.summary import describe_node_history, nodes_to_explain
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.model import Entry, Trace, original_text
+from demi.trace.threads import caption_of
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import CHANGED
@@ -30,67 +31,7 @@ class Section:
     lines: tuple[tuple[str, str], ...]
 
 
-def arrange(
-    made: Sequence[Section], cells: int, height: int, columns: int, plain: bool, turned: int = 0
-) -> list[Row]:
-    """Lay out sections in equal columns, top to bottom; the last row says what did not fit.
-
-    `turned` is the number of sections rotated to the end by the tab key.
-    """
-    if not made or height < 1 or cells < 1:
-        return []
-    offset = turned % len(made)
-    order = [*made[offset:], *made[:offset]]
-    glyphs = ASCII if plain else UNICODE
-    room = (cells - 3 * (columns - 1)) // columns
-    stacks, left = _stack_in_columns(order, room, height, columns, glyphs)
-    rows = []
-    for number in range(height):
-        text, spans = "", []
-        for column, stack in enumerate(stacks):
-            if column:
-                text += " " * (column * (room + 3) - 2 - width(text)) + f"{glyphs.lane} "
-                spans.append(StyledSpan(len(text) - 2, len(text) - 1, "lane"))
-            line, style = stack[number] if number < len(stack) else ("", "")
-            if style:
-                spans.append(StyledSpan(len(text), len(text) + len(line), style))
-            text += line
-        rows.append(Row(text, tuple(spans)))
-    if left:
-        note = f" tab: {left} more"
-        last = rows[-1]
-        text = clip(last.text, cells - len(note) - 1, glyphs.more)
-        text += " " * (cells - len(note) - width(text)) + note
-        spans = [StyledSpan(s.start, min(s.end, cells - len(note)), s.style) for s in last.spans]
-        spans.append(StyledSpan(len(text) - len(note), len(text), "dim"))
-        rows[-1] = Row(text, tuple(s for s in spans if s.start < s.end))
-    return rows
-
-
-def _stack_in_columns(
-    order: Sequence[Section], room: int, height: int, columns: int, glyphs: Glyphs
-) -> tuple[list[list[tuple[str, str]]], int]:
-    """Distribute sections over columns; return each column's rows and the number that did not fit."""
-    stacks: list[list[tuple[str, str]]] = [[] for _ in range(columns)]
-    column, left = 0, 0
-    for section in order:
-        rows = [(_title_rule(section.title, room, glyphs), "section")]
-        for text, style in section.lines:
-            rows += [(line, style) for line in wrap_text(text, room, glyphs.more)]
-        if column < columns and stacks[column]:
-            column += len(stacks[column]) + min(len(rows), 3) > height
-        if column >= columns:
-            left += 1
-            continue
-        space = height - len(stacks[column])
-        if len(rows) > space:
-            more = len(rows) - space + 1
-            rows = [*rows[: space - 1], (f"{glyphs.more} {more} more rows: enter", "dim")]
-        stacks[column] += rows
-    return stacks, left
-
-
-def _title_rule(title: str, room: int, glyphs: Glyphs) -> str:
+def title_rule(title: str, room: int, glyphs: Glyphs) -> str:
     """Return a section title inside a horizontal rule of `room` cells."""
     text = clip(f"{glyphs.rule}{glyphs.rule} {title} ", room, glyphs.more)
     return text + glyphs.rule * (room - width(text))
@@ -130,7 +71,7 @@ VALUE_MAX = 60  # characters of a value
 TEXT_MAX = 2000
 
 
-def sections(model: ViewerModel) -> list[Section]:
+def sections(model: ViewerModel, with_violation: bool = True) -> list[Section]:
     """Return the sections that apply to the selected step, most important first."""
     step = model.step
     if not step:
@@ -143,13 +84,14 @@ def sections(model: ViewerModel) -> list[Section]:
         _removal_section,
         _log,
     ]
-    if step in (model.violating_step, model.opening_step):
-        makers.insert(0, _violation)
-    else:
-        makers.append(_violation)
+    if with_violation:
+        is_first = step in (model.violating_step, model.opening_step)
+        makers.insert(0 if is_first else len(makers), _violation)
     if model.pairs is not None:
         makers.insert(0, _difference)
     entry = model.entry_at(step)
+    if caption_of(entry.extra):  # A line of a thread has no state and no alternatives.
+        makers = [make for make in makers if make in (_step, _violation)]
     return [made for make in makers if (made := make(model, entry)) is not None]
 
 
@@ -167,9 +109,21 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     found = source.footer.violation if source.footer else None
     if found is None:
         return None
-    lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad"), *model.cause_lines()]
+    lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad")]
     if found.detail.condition:
-        lines.insert(1, (f"only if {safe(found.detail.condition, plain, TEXT_MAX)}", ""))
+        lines.append((f"only if {safe(found.detail.condition, plain, TEXT_MAX)}", ""))
+    where = f"step {model.violating_step}" if model.violating_step else "while starting"
+    title = f"{found.severity.label} {safe(found.group, plain)} {where}"
+    return Section(title, (*lines, *violation_details(model, is_whole=True)))
+
+
+def violation_details(model: ViewerModel, is_whole: bool = False) -> list[tuple[str, str]]:
+    """Return all else that is known of the violation. Unless `is_whole`, its deciding step is left out."""
+    source, plain = model.facts.source, model.plain
+    found = source.footer.violation if source.footer else None
+    if found is None:
+        return []
+    lines = [*model.cause_lines(is_whole)]
     before = original_text(source.header, found)
     if before:
         lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
@@ -178,8 +132,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
             seen = model.facts.node_state_after(node, model.violating_step).copy()
             told = describe_node_history(found, node, seen, model.facts.read_step, plain)
             lines += [(line, "") for line in told]
-    where = f"step {model.violating_step}" if model.violating_step else "while starting"
-    return Section(f"{found.severity.label} {safe(found.group, plain)} {where}", tuple(lines))
+    return lines + [(safe(line, plain), "dim") for line in model.legend]
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:
@@ -207,6 +160,8 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     name, facts, plain, step = entry.name, model.facts, model.plain, model.step
     to = _glyphs(model).to
     lines: list[tuple[str, str]] = []
+    if caption := [safe(text, plain) for text in caption_of(entry.extra)]:
+        return Section(f"step {step}  {name.node}", tuple((text, "") for text in caption))
     cause = facts.cause(step)
     if cause:
         word = "sent" if name.kind == Kind.DELIVER else "armed"
@@ -217,6 +172,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         (safe(text, plain), "timer")
         for text in (*describe_locations(entry), *describe_sender(entry))
     ]
+    lines += [(safe(text, plain), "fault") for text in describe_failed_connections(entry)]
     lines += [(f'"{safe(text, plain)}"', "") for text in entry.log[:LOGGED_HERE]]
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))

@@ -39,6 +39,7 @@ SIGNS = (
     ("flight", "message on its way"),
     ("same", "a duplicate of that step"),
     ("here", "violation"),
+    ("deciding", "deciding step"),
 )
 """The name of each lane symbol, with its description for the help."""
 

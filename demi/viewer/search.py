@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from dataclasses import dataclass
 from itertools import chain, groupby
 from typing import Any, Protocol
@@ -346,13 +346,43 @@ class FoldedRows:
         return self._counts[self.row(step, side)] == 1
 
 
+class OutlineRows:
+    """Some steps of a single trace, with a row for each run of at least `least` hidden steps between them."""
+
+    def __init__(self, steps: Iterable[int], count: int, least: int) -> None:
+        self._refs: list[RowRef] = []
+        previous = 0
+        for step in [*sorted(steps), count + 1]:
+            if (hidden := step - previous - 1) >= least:
+                self._refs.append(RowRef(0, previous + 1, folded=hidden))
+            if step <= count:
+                self._refs.append(RowRef(0, step))
+            previous = step
+        self._starts = [ref.step for ref in self._refs]
+
+    def __len__(self) -> int:
+        return len(self._refs)
+
+    def ref_at(self, row: int) -> RowRef:
+        """Return the step of a row, or the first of those that it folds."""
+        return self._refs[row]
+
+    def row(self, step: int, side: int = 0) -> int:
+        """Return the row of a step, or the fold that holds it, or the nearest row before it."""
+        return max(0, bisect_right(self._starts, step) - 1)
+
+    def has_step(self, step: int, side: int = 0) -> bool:
+        """Return whether a step has a row of its own."""
+        return bool(self._refs) and self._refs[self.row(step)] == RowRef(0, step)
+
+
 @dataclass(frozen=True, slots=True)
 class ShownLines:
     """Maps between rows and screen lines, given that some rows have an extra line below them.
 
     Attributes:
         rows: The number of rows.
-        below: The rows that have an extra line, in ascending order.
+        below: The row of each extra line, in ascending order.
     """
 
     rows: int
@@ -367,9 +397,8 @@ class ShownLines:
 
     def row_at(self, line: int) -> tuple[int, bool]:
         """Return (the row of a screen line, whether the line is the extra one below that row)."""
-        for passed, row in enumerate(self.below):
-            if line <= row + passed:
-                return line - passed, False
-            if line == row + passed + 1:
-                return row, True
-        return line - len(self.below), False
+        # The extra line with the index i is the screen line below[i] + i + 1.
+        passed = bisect_right(range(len(self.below)), line, key=lambda i: self.below[i] + i + 1)
+        if passed and self.below[passed - 1] + passed == line:
+            return self.below[passed - 1], True
+        return line - passed, False

@@ -34,9 +34,9 @@ from textual.widgets import Input, Static
 
 from demi.render.cells import Row, safe
 from demi.viewer.keys import KEYS
-from demi.viewer.lanes import Highlight, Picture, title
+from demi.viewer.lanes import Highlight, Picture
+from demi.viewer.layout import PANES
 from demi.viewer.model import ViewerModel
-from demi.viewer.panels import arrange, sections
 
 Result = TypeVar("Result")
 VARIABLES = {
@@ -50,10 +50,15 @@ VARIABLES = {
     "flight": "text-primary",
     "changed": "text-success",
     "hit": "text-warning",
+    "focus": "text-success",
+    "keyword": "text-accent",
+    "string": "text-success",
+    "number": "text-warning",
+    "function": "text-primary",
 }
 """The theme variable that colours each row style."""
-BOLD = {"head", "bad", "flight", "changed", "section"}
-DIM = {"dim", "lane", "payload", "lost"}
+BOLD = {"head", "bad", "flight", "changed", "section", "focus"}
+DIM = {"dim", "lane", "payload", "lost", "border", "comment"}
 TONES = {
     "self": Style(reverse=True, bold=True),
     "cause": Style(bold=True),
@@ -73,9 +78,12 @@ class Palette:
             underline = name == "hit" or None
             style = Style(bold=name in BOLD or None, dim=name in DIM or None, underline=underline)
             self._styles[name] = style + _colour_style(variables.get(VARIABLES.get(name, ""), ""))
+        self._marked = Style(bold=True, bgcolor=_colour_style(variables.get("panel", "")).color)
 
     def style(self, name: str) -> Style:
-        """Return the Rich style for the name of a row style."""
+        """Return the Rich style for the name of a row style. A `+` at its end adds a background."""
+        if name.endswith("+"):
+            return self.style(name[:-1]) + self._marked
         return self._styles.get(name, Style.null())
 
     def strip(self, lit: Highlight, cells: int, base: Style) -> Strip:
@@ -176,9 +184,15 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        Binding(key.keys, f"app.act('{key.action}')", key.word or key.help, show=False)
-        for key in KEYS
-        if key.action != "command_palette"  # bound by the application, for every screen
+        *(
+            Binding(key.keys, f"app.act('{key.action}')", key.word or key.help, show=False)
+            for key in KEYS
+            if key.action != "command_palette"  # bound by the application, for every screen
+        ),
+        *(
+            Binding(str(key), f"app.pane('{pane}')", show=False)
+            for key, pane in enumerate(PANES, 1)
+        ),
     ]
 
     class Picked(Message):
@@ -215,11 +229,19 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self.virtual_size = Size(cells, len(lines))
         sight = model.rows, model.row, self.size
         if len(lines) and sight != self._in_sight:  # else the wheel may have moved it away
+            is_first = self._in_sight is None or self._in_sight[2] != self.size
             self._in_sight = sight
             line = lines.line(model.row)
-            last = line + 1 if line + 1 < len(lines) and lines.row_at(line + 1)[1] else line
-            above = max(0, line - ROWS_ABOVE)
-            below = min(len(lines) - 1, last + ROWS_ABOVE)
+            height = max(1, self.size.height)
+            last = min(lines.line(model.row + 1) - 1, line + height - 1)
+            margin = min(ROWS_ABOVE, (height - (last - line) - 1) // 2)
+            if (
+                is_first
+            ):  # What follows the deciding step leads to the violation, so all of it may show.
+                last = max(last, min(len(lines) - 1, line + height - 1 - max(margin, height // 3)))
+                last -= margin * (last < len(lines) - 1)
+            above = max(0, line - margin)
+            below = min(len(lines) - 1, last + margin)
             region = Region(0, above, 1, below - above + 1)
             self.scroll_to_region(region, animate=False, force=True)
         self.refresh()
@@ -267,7 +289,7 @@ class Sheet(Widget):
 
 
 class Hints(Widget):
-    """The bottom line: clickable key hints, or the note left by the last key."""
+    """The bottom line: clickable key hints, or a note in their place."""
 
     def __init__(
         self,
@@ -280,7 +302,7 @@ class Hints(Widget):
         and colours.
         """
         super().__init__(id="hints")
-        self._hints = hints
+        self.hints = hints
         self._note = note
         self.palette = palette
         self._plain = plain
@@ -293,7 +315,7 @@ class Hints(Widget):
             return Strip([Segment(f" {note}", base)]).adjust_cell_length(self.size.width, base)
         segments: list[Segment] = []
         left = self.size.width
-        for shown, word, action in self._hints:
+        for shown, word, action in self.hints:
             left -= len(shown) + len(word) + 3
             if left < 0:
                 break
@@ -349,28 +371,3 @@ class Prompt(Container):
         if event.key == "escape":
             event.stop()
             self.post_message(self.Typed(self.what, None))
-
-
-def title_rows(
-    model: Callable[[], ViewerModel], picture: Callable[[], Picture]
-) -> Callable[[int, int], list[Row]]:
-    """Return the function that renders the two top lines: the title and the lane names."""
-
-    def make(width: int, height: int) -> list[Row]:
-        """Render the title bar and the row of lane names."""
-        return [title(model(), width), picture().titles()]
-
-    return make
-
-
-def panel_rows(
-    model: Callable[[], ViewerModel], columns: Callable[[], int], turned: Callable[[], int]
-) -> Callable[[int, int], list[Row]]:
-    """Return the function that renders the panels for a given width and height."""
-
-    def make(width: int, height: int) -> list[Row]:
-        """Render the panels of the selected step for the given size."""
-        made = sections(model())
-        return arrange(made, width, height, columns(), model().plain, turned())
-
-    return make

@@ -10,11 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from demi.core.errors import TargetError
+from demi.core.events import Event
 from demi.core.invariant import Failure
 from demi.interpose.notices import Notices
 from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.clock import CLOCK, Clock
+from demi.targets.sdn.controllers.call_sites import Stack
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble
+from demi.targets.sdn.controllers.wrapped import sender_of
 from demi.targets.sdn.flight import control_link
 from demi.targets.sdn.openflow import v1_0
 from demi.targets.sdn.openflow.wire import VERSION, Malformed, NotSimulated, Type, pack, split
@@ -36,6 +39,7 @@ class Channels(Reading):
         talkers: The controllers that exchange datagrams.
         by_dpid: The node index of each datapath id.
         translators: The translator of each connection on which OpenFlow 1.0 is spoken.
+        senders: The application's stack for each message that a controller has sent in this run.
         model: The version of the simulated network.
         exceptions: `fail` if an exception of a controller ends the run, or `log`.
     """
@@ -50,6 +54,7 @@ class Channels(Reading):
     parted: set[tuple[int, int]]
     talkers: dict[int, Talks]
     translators: dict[tuple[int, int], v1_0.Translator]
+    senders: dict[Event, Stack]
     model: int
     exceptions: str
     notices: Notices
@@ -179,8 +184,9 @@ class Channels(Reading):
         controller = self.controllers[node]
         for dpid, data in controller.collect():
             switch = self.by_dpid.get(dpid, -1)
+            stack = sender_of(controller, dpid, data)
             if (node, switch) in self.open:
-                self._receive(node, switch, data)
+                self._receive(node, switch, data, stack)
         if node in self.talkers:
             self.pass_on(node)
         for dpid in controller.closed():
@@ -196,7 +202,7 @@ class Channels(Reading):
         if lines:
             self.current.log = (*self.current.log, *lines)
 
-    def _receive(self, node: int, switch: int, data: bytes) -> None:
+    def _receive(self, node: int, switch: int, data: bytes, stack: Stack) -> None:
         """Split a controller's output into OpenFlow messages for a switch.
 
         Malformed output closes the channel.
@@ -216,7 +222,7 @@ class Channels(Reading):
             if mistake:
                 self.note_refusal(switch, "a message", Malformed(mistake))
             for one in translated:
-                self.push(node, switch, one)
+                self.senders[self.push(node, switch, one)] = stack
 
     def _negotiate(self, node: int, switch: int, message: bytes) -> None:
         """Choose the version of a connection from the controller's hello. Raises TargetError if it fails."""

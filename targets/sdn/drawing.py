@@ -12,10 +12,9 @@ from demi.core.invariant import Violation
 from demi.core.target import Config
 from demi.core.world import World
 from demi.targets.sdn.check.fates import Fates, Pair
-from demi.targets.sdn.check.invariants import QUESTIONS
-from demi.targets.sdn.check.walk import Fate, Node, Walker
+from demi.targets.sdn.check.walk import Fate, Walker
 from demi.targets.sdn.network.wiring import Wiring, pair
-from demi.targets.sdn.settings import policy_of
+from demi.targets.sdn.ways import current_fates, failing_pair, find_route
 from demi.targets.sdn.world import NetworkWorld
 
 WIDTH = 76
@@ -30,9 +29,8 @@ _BAD = {"ForwardingLoop": "loop", "BlackHole": "lost", "Isolation": "delivered"}
 def draw(config: Config, world: World, violation: Violation) -> list[str]:
     """Return the lines of a drawing of the network at a violation."""
     network = cast(NetworkWorld, world)
-    fates = Fates(policy_of(config, network.topology), QUESTIONS)
-    fates.update(network.wiring)
-    wrong = _first(fates, violation.invariant)
+    fates = current_fates(config, network)
+    wrong = failing_pair(fates, violation.invariant)
     lines = [*_lines("network", _cables(network.wiring), CABLES_MAX)]
     places = [f"{host.name} {host.at[0]}:{host.at[1]}" for host in network.wiring.hosts.values()]
     lines += _lines("hosts", _wrap(places), 2)
@@ -43,12 +41,6 @@ def draw(config: Config, world: World, violation: Violation) -> list[str]:
             "way", [_draw_path(fates.walker, wrong, cast(Fate, fates.fates[index]), kind)], 2
         )
     return lines + _table(fates, wrong)
-
-
-def _first(fates: Fates, question: str) -> Pair | None:
-    """Return the first pair of hosts that violates the named invariant, or None."""
-    index = fates.position(question) if question in QUESTIONS else None
-    return None if index is None else fates.pairs[index]
 
 
 def _lines(head: str, found: Sequence[str], most: int) -> Iterator[str]:
@@ -116,42 +108,18 @@ def _link_symbol(wiring: Wiring, a: str, b: str) -> str:
 
 def _draw_path(walker: Walker, pair: Pair, fate: Fate, kind: str) -> str:
     """Draw the failing path of a pair's packets, as in `h2 ─▶ s2 ─▶ s3 ─✖ down 1`."""
-    steps, last = _route(walker, pair.start, kind) or ([*fate.path], "")
+    steps, last = _route(walker, pair, kind) or ([*fate.path], "")
     text = " ─▶ ".join([pair.src.name, *steps])
     return f"{text}{last}   ({pair.src.name} > {pair.dst.name})"
 
 
-def _route(walker: Walker, start: Node, kind: str) -> tuple[list[str], str] | None:
-    """Search depth-first for an ending of this kind, and return the switches passed and its symbol."""
-    above: list[Node] = []
-    done: set[Node] = set()
-
-    def visit(node: Node) -> str | None:
-        """Extend the current path by `node`, and return the symbol of a matching ending, or None."""
-        if node in above:
-            above.append(node)
-            return " ↻" if kind == "loop" else None
-        if node in done:
-            return None
-        done.add(node)
-        above.append(node)
-        hop = walker.hop(node)
-        for end in sorted(hop.ends):
-            if end.kind == kind:
-                return f" ─✖ {end.why}" if kind == "lost" else f" ─▶ {end.at}"
-        for onward in hop.onward:
-            found = visit(onward)
-            if found is not None:
-                return found
-            if above[-1] == onward:
-                above.pop()
-        above.pop()
+def _route(walker: Walker, pair: Pair, kind: str) -> tuple[list[str], str] | None:
+    """Return the switches on the way to an ending of this kind, and the symbol of that ending."""
+    route = find_route(walker, pair, kind)
+    if route is None:
         return None
-
-    last = visit(start)
-    if last is None:
-        return None
-    names = [node[0] for node in above]
+    last = {"loop": " ↻", "lost": f" ─✖ {route.end.why}"}.get(kind, f" ─▶ {route.end.at}")
+    names = [node[0] for node in route.nodes]
     again = next(
         (index for index, name in enumerate(names) if name in names[:index]), len(names) - 1
     )

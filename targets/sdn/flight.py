@@ -51,8 +51,8 @@ class Flight:
         index = bisect_left(self.events, event)
         return index < len(self.events) and self.events[index] == event
 
-    def push(self, src: int, dst: int, item: Item) -> None:
-        """Put an item in flight from `src` to `dst`, and record it in the current step."""
+    def push(self, src: int, dst: int, item: Item) -> Event:
+        """Put an item in flight from `src` to `dst`, record it in the current step, and return its event."""
         event = self.network.push(src, dst, item)
         if (src, dst) in self.held or dst in self.paused:
             remove_sorted(self.events, event)
@@ -61,6 +61,7 @@ class Flight:
             step.sent.append(event)
         else:
             step.sent = [event]
+        return event
 
     def lose(self, src: int, dst: int) -> None:
         """Drop everything in flight from `src` to `dst`."""

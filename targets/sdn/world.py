@@ -11,11 +11,16 @@ from collections.abc import Callable, Iterable, Sequence
 
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
+from demi.core.invariant import Violation
+from demi.core.locations import SENT, Suspension
+from demi.core.target import Config
+from demi.core.topology import NetworkReport
 from demi.core.world import Capabilities, RunDiagnostics, Step, Traffic
 from demi.interpose.network.model import TIMER, Fifo, parse_policy, timer_slot
 from demi.interpose.notices import Notices
 from demi.targets.sdn.channels import Channels
 from demi.targets.sdn.clock import EXPIRE, STREAM, Clock
+from demi.targets.sdn.controllers.call_sites import Stack, is_simulator_file
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks
 from demi.targets.sdn.flight import DELIVER, Frame, Item
 from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch, ToWire
@@ -159,6 +164,8 @@ class NetworkWorld(Channels):
         self.wiring = Wiring(self.topology, self._table_size, self._switches())
         self.traffic = HostTraffic(self, self._real_hosts)
         self.translators = {}
+        self.senders = {}
+        self.initial_flow_mods: list[tuple[str, bytes, Stack]] = []
         self._has_connected = False
         self.clock = Clock(self.events, self._policy, self._settle)
         self.open = set()  # (controller, switch) with a connection
@@ -219,6 +226,7 @@ class NetworkWorld(Channels):
             if not self.events or self.events[0][0] != DELIVER:
                 break
             step = self.take(self.events[0])
+            self._note_initial_flow_mod(step.event)
             boot.armed = [e for e in (*boot.armed, *step.armed) if e not in step.cancelled]
             boot.log = (*boot.log, *step.log)
             failure = failure or step.failure
@@ -231,6 +239,12 @@ class NetworkWorld(Channels):
         boot.armed = sorted((TIMER, *key, n) for key, (n, _, _) in self.clock.armed.items())
         boot.failure = failure
         self.current = boot
+
+    def _note_initial_flow_mod(self, event: Event) -> None:
+        """Keep the sender of a flow-mod that has just been delivered, since no step will show it."""
+        item = self._last[1] if self._last else None
+        if isinstance(item, bytes) and item[1] == Type.FLOW_MOD and self.senders.get(event):
+            self.initial_flow_mods.append((self.names[event[1]], item, self.senders[event]))
 
     def enabled(self) -> Sequence[Event]:
         """Return the events that can happen next, sorted."""
@@ -290,6 +304,36 @@ class NetworkWorld(Channels):
         """Shut down all controllers."""
         for controller in self.controllers:
             controller.close()
+
+    # ---- what a recorder and a debugger ask
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """Return the lines of the application that have sent a message."""
+        stack = self.senders.get(event)
+        return [Suspension(SENT, event[2], "", stack)] if stack else []
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """Return nothing, since a controller always runs until it is quiescent."""
+        return ()
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        """Return nothing, since a controller's threads only wait for events."""
+        return ()
+
+    @property
+    def network_time(self) -> float:
+        """The virtual time in seconds."""
+        return self.clock.now
+
+    def describe_topology(self, config: Config, violation: Violation | None) -> NetworkReport:
+        """Return the cables, the way of the failing packets, and the senders of the first entries."""
+        from demi.targets.sdn.ways import describe_topology
+
+        return describe_topology(config, self, violation)
+
+    def is_simulator_file(self, path: str) -> bool:
+        """Return whether a source file belongs to the network or to a controller's framework."""
+        return is_simulator_file(path)
 
     # ---- one node runs
 

@@ -14,7 +14,7 @@ from demi.core.errors import UsageError
 from demi.core.target import as_target
 from demi.debugger import python_process
 from demi.debugger.native import last_stack
-from demi.debugger.visits import Visit
+from demi.debugger.visits import starting_point
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, replay
 from demi.trace.locations import locations_in
@@ -188,7 +188,7 @@ def test_going_back_continues_from_a_checkpoint(project):
 def test_a_crash_is_shown_in_python(project):
     with system(project) as subject:
         trace = recorded(subject, "raise")
-        goal = python_process.default_goal(subject.world, trace, Visit(len(trace), "c"))
+        goal = python_process.default_goal(subject.world, trace, starting_point(trace))
         _, text = session(subject, trace, goal, "p line * 2")
         assert "client.py(14)" in text and "'raise\\nraise\\n'" in text
         assert last_stack(subject, recorded(subject, "fault"), "c")[1:] == (

@@ -24,8 +24,9 @@ from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 
 if TYPE_CHECKING:
     from demi.debugger.visiting import VisitEnd
-    from demi.debugger.visits import Visit
+    from demi.debugger.visits import Start, Visit
     from demi.interpose.python.inspection import Inside
+    from demi.trace.model import Trace
 
 
 def debug(
@@ -33,9 +34,7 @@ def debug(
     trace: TraceFile = None,
     at: Annotated[
         str,
-        typer.Option(
-            help="The step to stop at: its number or its event id [the step of the violation]."
-        ),
+        typer.Option(help="The step to stop at: its number or its event id [the deciding step]."),
     ] = "",
     node: Annotated[
         str, typer.Option(help="Inspect this node, even if it does not run in the step.")
@@ -86,7 +85,7 @@ def debug(
     current event. This includes Python programs that run as processes, as beside a database server.
 
     For programs in other languages it is gdb, in which `continue` and `reverse-continue` move through
-    the recorded run. Without --at, it starts where the program crashed or at the end of the run.
+    the recorded run. Without --at, it starts at the deciding line, or else where the program ends.
 
     \b
     Examples:
@@ -96,7 +95,7 @@ def debug(
     from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
     from demi.debugger.visiting import Breakpoint, DebuggerVisit
     from demi.debugger.visiting import debug as visit_run
-    from demi.debugger.visits import racing_write, visit_of
+    from demi.debugger.visits import starting_point, visit_of
     from demi.interpose.python.inspection import inside
 
     session: CommandSession = context.obj
@@ -106,7 +105,9 @@ def debug(
             "demi cannot open a debugger in an application that a test command starts",
             remedy="run demi view, which shows the statements in their order",
         )
-    visit = visit_of(run, at or racing_write(run), node)
+    visit = visit_of(run, at, node)
+    start = None if at or node else starting_point(run)
+    visit = visit_of(run, str(start.step), start.node) if start else visit
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
@@ -114,7 +115,7 @@ def debug(
         if subject.target.name == RACES_TARGET:
             return _debug_request(
                 job,
-                visit.step if at else 0,
+                visit.step if at else _racing_step(run, node),
                 node,
                 do,
                 has_other_options=bool(break_ or listen or lenient),
@@ -127,11 +128,16 @@ def debug(
                 remedy="leave out --listen, and demi opens pdb or gdb",
             )
         if nodes is None and not gdb and not any(map(_GDB_COMMAND.match, do or ())):
-            code = _debug_python_process(job, visit, do, break_, has_step=bool(at), node=node)
+            code = _debug_python_process(job, visit, do, break_, start=start, node=node)
             if code is not None:
                 return code
         if nodes is None:
-            return _debug_program(job, visit, do or (), break_, end=not at, lenient=lenient)
+            place = _native_breakpoint(run, start) if not (break_ or do) else ""
+            first = [f"tbreak {place}", "continue"] if place else []
+            is_end = not at and not place
+            return _debug_program(
+                job, visit, do or (), break_, end=is_end, lenient=lenient, first=first
+            )
         if listen:
             return _debug_in_editor(job, nodes, visit.step, listen)
         files = ProgramFiles(subject.target, nodes)
@@ -140,9 +146,15 @@ def debug(
         resting = node and run.entries[visit.step - 1].name.node != node
         line = None if break_ else 0 if resting else 1
         typed = tuple(do) if do else None
+        own = start.line if start and not break_ else None
+        goal = Breakpoint(own.file, own.line, start.nth) if own and start else None
         with debugger_output(bool(do) and isinstance(session.writer, JsonWriter)) as (out, text):
             first = DebuggerVisit(
-                *(visit.step, line, visit.node, where), lenient=lenient, typed=typed, out=out
+                *(visit.step, line, visit.node, where),
+                lenient=lenient,
+                typed=typed,
+                out=out,
+                goal=goal,
             )
             ended = visit_run(subject, run, nodes, first)
             said = text()
@@ -158,6 +170,26 @@ def debug(
             remedy=command("watch", *job.arguments, "--line", ":".join(break_.split(":")[:2])),
         )
     return report_end(job, ended, said, lenient)
+
+
+def _racing_step(trace: Trace, node: str) -> int:
+    """Return the deciding step of a race, or 0 if another request is asked for or it is unknown."""
+    from demi.render.cause import find_cause
+
+    deciding = find_cause(trace).deciding
+    return deciding.step if deciding and deciding.basis == "race" and not node else 0
+
+
+def _native_breakpoint(trace: Trace, start: Start | None) -> str:
+    """Return the line of the project at which gdb opens, or "" if it opens at the end of the run."""
+    from demi.render.cause import find_cause
+
+    deciding, line = find_cause(trace).deciding, start.line if start else None
+    if deciding is None or line is None or line.external or deciding.basis in ("raised", "stopped"):
+        return ""
+    # The name comes from the trace, and must not become another command of gdb.
+    is_plain = re.fullmatch(r"[\w./+-]+", line.file) and not line.file.endswith(".py")
+    return f"{line.file}:{line.line}" if is_plain else ""
 
 
 def _debug_request(
@@ -194,7 +226,7 @@ def _debug_python_process(
     do: Sequence[str] | None,
     break_: str,
     *,
-    has_step: bool,
+    start: Start | None,
     node: str,
 ) -> int | None:
     """Open pdb inside a traced Python process. Return None if the run has none to stop in."""
@@ -206,10 +238,10 @@ def _debug_python_process(
         return None
     if break_:
         goal: python_process.Goal | None = python_process.goal_at_line(world, node, break_)
-    elif has_step or node:
+    elif start is None:
         goal = python_process.goal_at_step(world, trace, visit, node_is_chosen=bool(node))
     else:
-        goal = python_process.default_goal(world, trace, visit)
+        goal = python_process.default_goal(world, trace, start)
     if goal is None:
         return None
     is_json = isinstance(job.session.writer, JsonWriter)
@@ -298,13 +330,19 @@ def debugger_output(kept: bool) -> Iterator[tuple[int, Callable[[], str]]]:
 
 
 def _debug_program(
-    job: ReplayJob, visit: Visit, do: Sequence[str], break_: str, *, end: bool, lenient: bool
+    job: ReplayJob,
+    visit: Visit,
+    do: Sequence[str],
+    break_: str,
+    *,
+    end: bool,
+    lenient: bool,
+    first: Sequence[str] = (),
 ) -> int:
-    """Debug a traced process with gdb. If `end` is true, stop where it or the run ends."""
+    """Debug a traced process with gdb. With `end`, stop where it or the run ends. `first` runs first."""
     from demi.debugger import native
     from demi.debugger.visits import Visit
 
-    first: list[str] = []
     if break_:
         place, _, nth = break_.rpartition(":") if break_.count(":") > 1 else (break_, "", "")
         if not nth.isdigit():  # as in std::list

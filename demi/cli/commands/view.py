@@ -244,7 +244,8 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
     header = msgspec.json.decode(header_line(run.header))
     yield Message("trace", header, tuple(map(_line, shown[:begin])))
     of_step = {step: [*rows] for step, rows in groupby(shown[begin:end], lambda row: row.step)}
-    for step in range(first, max(of_step, default=0) + 1) if first else of_step:
+    last = max(of_step, default=len(run))  # The rows of a flaky test belong to no step.
+    for step in range(first, last + 1) if first else of_step:
         event = msgspec.json.decode(entry_line(run.entries[step - 1]))
         yield Message("event", {"step": step, **event}, tuple(map(_line, of_step.get(step, ()))))
     violation = run.violation
@@ -345,6 +346,8 @@ def make_viewer(path: Path, request: ViewRequest, live: ReplaySource | None = No
     elif request.at:
         model.goto(request.at)
     viewer = Viewer(model, str(path), request.words)
+    if not (request.filter or request.at):
+        viewer.desk.toggle_threads()
     if request.theme and request.theme not in viewer.available_themes:
         raise UsageError(
             f"there is no theme {request.theme!r}",
@@ -387,8 +390,7 @@ def _run_with(path: Path, request: ViewRequest, colour: bool, live: ReplaySource
         os.environ.pop("NO_COLOR", None)  # --color always
     viewer: Viewer = make_viewer(path, request, live)
     code = viewer.run()
-    for facts in viewer.model.sides:
-        facts.source.close()
+    viewer.desk.close()
     if viewer.failure is not None:
         raise viewer.failure
     return code or 0

@@ -42,14 +42,17 @@ def why(
       demi why traces/pysyncobj/84.min.jsonl
     """
     from demi.debugger.futures import deciding_steps, explain, mark_deciding_steps
+    from demi.render.cause import with_deciding_step
     from demi.trace.codec import save
+    from demi.trace.sequence import sequence_of
 
     session: CommandSession = context.obj
     trace = session.resolve(trace)
     run = session.read(trace)
     if run.violation is None or not len(run):
         raise UsageError("the trace has no violation to explain", where=str(trace))
-    if run.violation.detail.behaviour or run.header.target.startswith(TESTS_PREFIX):
+    is_test = run.header.target.startswith(TESTS_PREFIX)
+    if run.violation.detail.behaviour or is_test or (sequence_of(run) and not max_time):
         return _name_recorded_cause(session, run, trace)
     limit = session.settings("", {"max_time": max_time}).max_time or SECONDS
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
@@ -74,30 +77,50 @@ def why(
         }
         session.writer.emit(Message("decided", data, (Line("decided", text, hang=2),)))
     if turns:
-        save(mark_deciding_steps(run, turns), trace)
+        save(with_deciding_step(mark_deciding_steps(run, turns)), trace)
         text = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
         session.writer.note(notice("marked", text))
     else:
         text, is_inconclusive = describe_undecided(found)
         session.writer.emit(notice("decided", text, inconclusive=is_inconclusive))
+        if text := _describe_deciding_step(run):
+            session.writer.emit(notice("cause", text))
     session.writer.emit(
         summary("done", ExitCode.OK, (), [command("view", *session.trace_arguments(loaded, run))])
     )
     return ExitCode.OK
 
 
-def _name_recorded_cause(session: CommandSession, run: Trace, path: Path) -> int:
-    """Name what decides a race or a flaky test. Its search has already reduced it to that."""
-    from demi.render.cause import describe_frame, project_lines
+def _describe_deciding_step(run: Trace) -> str:
+    """Return the deciding step that a trace shows, with its line and its basis, or ""."""
+    from demi.render.cause import find_cause
+    from demi.render.sites import describe_deciding
     from demi.trace.masking import mask_trace
+
+    deciding = find_cause(mask_trace(run)).deciding
+    return describe_deciding(deciding) if deciding else ""
+
+
+def _name_recorded_cause(session: CommandSession, run: Trace, path: Path) -> int:
+    """Name what decides a race, a flaky test or a cluster. Its search has already reduced it to that."""
+    from demi.render.cause import project_lines
+    from demi.render.sites import describe_frame
+    from demi.trace.masking import mask_trace
+    from demi.trace.sequence import sequence_of
 
     lines = project_lines(mask_trace(run))
     for frame, sentence in lines:
         text = f"{describe_frame(frame)}: {sentence}"
         session.writer.emit(notice("decided", text, inconclusive=False))
     if not lines:
+        known = _describe_deciding_step(run)
         text = "at no source line that demi knows; the report of the finding has all that it needs"
-        session.writer.emit(notice("decided", text, inconclusive=True))
+        session.writer.emit(notice("decided", known or text, inconclusive=not known))
+    if sequence_of(run):
+        text = (
+            "the minimizer has tested the steps of this run; --max-time also samples random orders"
+        )
+        session.writer.note(notice("note", text))
     session.writer.emit(summary("done", ExitCode.OK, (), [command("view", session.trace or path)]))
     return ExitCode.OK
 

@@ -15,7 +15,7 @@ class Step {
   }
   get told() { return this.read ??= JSON.parse(texts[this.at + 1]); }
 }
-for (const name of ["id", "label", "words", "said", "lost", "state", "more", "changed", "number"])
+for (const name of ["id", "label", "words", "said", "lost", "state", "more", "changed", "number", "time"])
   Object.defineProperty(Step.prototype, name, {get() { return this.told[name] ?? ""; }});
 
 const {nodes} = data, count = data.steps, steps = Array.from({length: count}, (_, at) => new Step(at));
@@ -35,6 +35,9 @@ const everything = all.filter(at => !steps[at].second); // a row each
 const {split = nodes.length, violations} = data; // the first node of the second run
 const essential = new Set(data.essential); // without events that repeat others, or come in the ordinary order
 let essentialOnly = false;
+const unfolded = new Set(); // hidden events that the reader has asked for
+let folds = new Map(); // for the first of some hidden events, their number; it has a row that stands for them
+const deciding = data.deciding ?? -1;
 const saidOf = at => essentialOnly && data.repeated?.[at] || steps[at].said;
 const sideOf = at => steps[at].node < split ? 0 : 1;
 const rowOf = at => steps[at + 1]?.second ? [at, at + 1] : [at]; // the steps in the row that begins with this one
@@ -89,7 +92,16 @@ function arrange() {
   const whole = !hitsOnly && !pastOnly && !essentialOnly && !hiddenNodes.size;
   shown = whole ? everything : everything.filter(first => rowOf(first).some(at =>
     !hiddenNodes.has(steps[at].node) && (!hitsOnly || matches[at]) && (!pastOnly || at === chosen || past[at])
-    && (!essentialOnly || at === chosen || essential.has(at))));
+    && (!essentialOnly || at === chosen || essential.has(at) || unfolded.has(at))));
+  folds = new Map();
+  if (essentialOnly && !pastOnly) {
+    let next = 0;
+    for (const at of [...shown, count]) {
+      if (at - next >= data.leastFolded) folds.set(next, at - next);
+      next = at + 1;
+    }
+    shown = [...shown, ...folds.keys()].sort((one, other) => one - other);
+  }
   const open = nodes.map((_, node) => node).filter(node => !hiddenNodes.has(node));
   const gap = split < nodes.length ? GUTTER : 0; // before the second run
   const room = chart.clientWidth / scale - GUTTER - gap - FIRST - LAST - SAID_MIN;
@@ -156,6 +168,7 @@ function paint(only) {
   if (chosen >= 0 && steps[chosen].from >= 0)
     span(lines, "flight", lanes.get(steps[chosen].from), steps[chosen].sent, chosen, top, end);
   for (let row = first; row < last; row++) {
+    if (folds.has(shown[row])) { fold(marks, shown[row], row * ROW); continue; }
     const here = rowOf(shown[row]), differs = steps[here[0]].differs || "";
     const kind = `row ${differs} ${here.includes(chosen) ? "selected" : ""} ${here.some(at => matches[at]) ? "hit" : ""}`;
     draw(rows, "rect", {class: kind, x: 0, y: row * ROW, width, height: ROW, "data-step": here[0] + 1});
@@ -163,6 +176,20 @@ function paint(only) {
   }
   const active = chosen >= 0 && rowOf(shown[lower(chosen)] ?? -1).includes(chosen);
   svg.setAttribute("aria-activedescendant", active ? `step-${chosen + 1}` : "");
+}
+
+/** The row that stands for some hidden events. */
+function fold(parent, at, y) {
+  const group = draw(parent, "g", {class: "fold", "data-fold": at}), hiddenCount = folds.get(at);
+  draw(group, "rect", {x: 0, y: y + 3, width, height: ROW - 6});
+  draw(group, "text", {x: GUTTER + FIRST, y: y + ROW / 2 + 4}, `▸ ${hiddenCount} ${hiddenCount === 1 ? "event" : "events"}`);
+}
+
+/** Shows the hidden events from one on, or hides them again. */
+function unfold(first) {
+  const isOpen = unfolded.has(first);
+  for (let at = first; at < count && !essential.has(at); at++) unfolded[isOpen ? "delete" : "add"](at);
+  refresh();
 }
 
 /** Where the cut between two lanes is drawn: midway for neighbours, else beside each, and never on a third. */
@@ -208,6 +235,7 @@ function event(parent, at, y) {
   const left = side ? ends[0] + GUTTER : GUTTER, text = safe(step.label), long = text.length * LETTER;
   const right = !side && split < nodes.length ? ends[0] : said ? ends[1] : width; // as far as nothing else stands
   draw(group, "text", {class: "number", x: left - 14, y: y + 4, "text-anchor": "end"}, String(numberOf(at)));
+  if (at === deciding) draw(group, "text", {class: "star", x: left - 8, y: y + 5}, "★");
   let start = x + 12; // of the label: right of what is drawn, or on an arrow that has room for it
   if (from !== undefined && from !== x) {
     const side = from < x ? -1 : 1, tip = x + side * 9;
@@ -329,6 +357,56 @@ function link(parent, text, at) {
   button.onclick = () => choose(at, true);
 }
 
+/** Text in pieces, each with its style. */
+function styled(parent, pieces) {
+  for (const [text, style] of pieces) put(parent, "span", text, style && `is-${style}`);
+}
+
+/** The code around one frame of the selected event, and all its frames to choose from. */
+function source() {
+  const frames = data.frames?.[chosen];
+  if (!frames) return;
+  const head = put(panel, "h2"), status = put(panel, "p", "", "status"), code = put(panel, "div", "", "code");
+  const list = put(panel, "div", "", "stack");
+  code.id = "source";
+  const show = index => {
+    const excerpt = data.excerpts[frames[index][0]];
+    head.textContent = safe(excerpt.place);
+    status.textContent = excerpt.status;
+    code.replaceChildren();
+    for (const [number, pieces] of excerpt.rows) {
+      const line = put(code, "div", "", number === excerpt.line ? "here" : "");
+      put(line, "span", `${number === excerpt.line ? "▶" : " "}${String(number).padStart(4)} `, "is-dim");
+      styled(line, pieces);
+    }
+    [...list.children].forEach((button, one) => button.setAttribute("aria-pressed", one === index));
+  };
+  frames.forEach(([excerpt, caption], index) => {
+    const button = put(list, "button", `${data.excerpts[excerpt].place} · ${caption}`);
+    button.type = "button";
+    button.onclick = () => show(index);
+  });
+  show(Math.max(0, frames.findIndex(frame => frame[2])));
+}
+
+/** The network after the selected event, and the flow table of its switch. */
+function network() {
+  if (!data.networks?.[chosen]) return;
+  const [drawing, name, entries] = data.networks[chosen];
+  put(panel, "h2", "Network after it");
+  const picture = put(panel, "div", "", "code");
+  picture.id = "network";
+  for (const pieces of data.drawings[drawing]) styled(put(picture, "div"), pieces);
+  if (entries.length) put(panel, "h2", `Flow table of ${name}`);
+  const table = put(panel, "table", "", "flows");
+  for (const [match, actions, step] of entries) {
+    const row = put(table, "tr", "", step === chosen + 1 ? "changed" : "");
+    put(row, "td", match);
+    put(row, "td", actions);
+    if (step) link(put(row, "td"), `set in step ${step}`, step - 1); else put(row, "td", "from the start");
+  }
+}
+
 /** The system where it broke, as its target drew it, and the requests between its services. */
 function system() {
   if (data.drawing.length) put(panel, "pre", data.drawing.join("\n"), "drawing").id = "drawing";
@@ -351,6 +429,9 @@ function tell() {
   const run = split < nodes.length ? ["first run, ", "second run, "][sideOf(chosen)] : "";
   put(panel, "h2", `${run}${numberOf(chosen)}. ${step.words}`).id = "what";
   if (bad >= 0) { put(panel, "p", data.verdicts[bad], "verdict"); system(); }
+  if (step.time) put(panel, "p", `at ${step.time} virtual seconds`, "facts");
+  source();
+  network();
   const links = put(panel, "p");
   link(links, step.from >= 0 ? "where it was sent" : "its cause", step.sent);
   link(links, "previous on the node", onNode(-1));
@@ -446,7 +527,8 @@ function onNode(by) {
 
 function go(by) {
   if (!shown.length) return;
-  const row = chosen < 0 ? (by > 0 ? 0 : shown.length - 1) : lower(chosen) + by;
+  let row = chosen < 0 ? (by > 0 ? 0 : shown.length - 1) : lower(chosen) + by;
+  if (folds.has(shown[row])) row += by;
   if (row < 0 || row >= shown.length) return;
   const here = rowOf(shown[row]); // stay in the run in which one is
   choose(here.find(at => chosen >= 0 && sideOf(at) === sideOf(chosen)) ?? here[0], true);
@@ -486,12 +568,14 @@ const keys = {
   N: () => chosen >= 0 && onNode(-1) >= 0 && choose(onNode(-1), true),
   c: () => chosen >= 0 && steps[chosen].sent >= 0 && choose(steps[chosen].sent, true),
   v: () => violations.length && choose(violations.find(at => at > chosen) ?? violations[0], true),
+  "!": () => deciding >= 0 && choose(deciding, true), x: () => chosen >= 0 && unfold(chosen + 1),
   p: () => toggle("only-past"), "/": () => find("search").focus(),
   "+": () => zoom(1.25), "=": () => zoom(1.25), "-": () => zoom(0.8), 0: () => zoom(0), Escape: () => choose(-1),
 };
 
 svg.addEventListener("click", click => {
-  const mark = click.target.closest("[data-step]");
+  const mark = click.target.closest("[data-step]"), folded = click.target.closest("[data-fold]");
+  if (folded) unfold(Number(folded.dataset.fold));
   if (mark) choose(Number(mark.dataset.step) - 1);
 });
 document.addEventListener("keydown", key => {
@@ -508,6 +592,8 @@ find("only-past").addEventListener("change", refresh);
 find("only-essential").addEventListener("change", () => { refresh(); if (chosen >= 0) { reveal(); paint(); } });
 find("essential").hidden = !essential.size;
 find("violation").addEventListener("click", keys.v);
+find("deciding").addEventListener("click", keys["!"]);
+find("deciding").hidden = deciding < 0;
 find("violation").hidden = !violations.length;
 find("smaller").addEventListener("click", () => zoom(0.8));
 find("larger").addEventListener("click", () => zoom(1.25));
@@ -535,7 +621,7 @@ addEventListener("hashchange", () => choose(asked(), true));
 addEventListener("beforeprint", () => paint(shown.length <= PRINT_MAX ? [0, shown.length] : undefined));
 addEventListener("afterprint", () => paint());
 
-/** The event that the address names: `#step=12`; else the request that crashed, else the violation. */
+/** The event that the address names: `#step=12`; else the deciding step, else the violation. */
 function asked() {
   const named = /^#step=(\d+)$/.exec(location.hash);
   return named && Number(named[1]) <= count ? Number(named[1]) - 1 : data.opening ?? violations[0] ?? -1;

@@ -19,6 +19,7 @@ from demi.core.locations import (
     RESUMED,
     SENT,
     TIMED_OUT,
+    UNREACHED,
     WAITING,
     CodePoint,
     Suspension,
@@ -71,6 +72,7 @@ class ProcessInspection(ProcessLifecycle):
     """For each message in flight, the thread that wrote it."""
 
     _waits_before: dict[object, Suspension] | None = None
+    _unreached: tuple[Suspension, ...] = ()
     _handled_before: Sequence[int] = ()
     """For each site of the Node script whose step is being recorded, `NodeSites.handled` before it."""
 
@@ -78,7 +80,7 @@ class ProcessInspection(ProcessLifecycle):
         """Forget the recorded senders of messages and stop recording them."""
         self._senders.clear()
         for host in self.kernel.hosts:
-            host.on_send = None
+            host.on_send = host.on_refusal = None
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
         """Return the source location of the thread that an event resumes, or that sent its message. Also
@@ -88,6 +90,8 @@ class ProcessInspection(ProcessLifecycle):
         # Watching slows a node down, so servers in C are left alone. An input may start any program.
         if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
             host.on_send = self._note_sender
+        host.on_refusal = self._note_refusal
+        self._unreached = ()
         self._waits_before = self._waits_with_timeout(event) if self._may_time_out(event) else None
         sites = self._script_sites(event[1])
         self._handled_before = sites.handled if sites else ()
@@ -109,11 +113,19 @@ class ProcessInspection(ProcessLifecycle):
             sender = self._locate(SENT, thread)
             self._senders.update(dict.fromkeys(new, sender))
 
+    def _note_refusal(self, thread: Thread, peer: int) -> None:
+        """Record the stack of a thread that could not connect to another node."""
+        name = self.names[peer]
+        if all(refusal.task != name for refusal in self._unreached):
+            self._unreached = (*self._unreached, self._locate(UNREACHED, thread, task=name))
+
     def locate_after(self, step: Step) -> Sequence[Suspension]:
         """Stop the recording that `locate_before` began, and return the source locations of the threads
         that the step has preempted.
         """
-        self.kernel.hosts[step.event[1]].on_send = None
+        host = self.kernel.hosts[step.event[1]]
+        host.on_send = host.on_refusal = None
+        refusals, self._unreached = self._unreached, ()
         node, aside = step.event[1], self._aside
         sites = self._script_sites(node)
         if sites is None and step.failure is not None and self._has_agent(node):
@@ -126,6 +138,7 @@ class ProcessInspection(ProcessLifecycle):
         return [
             *(self._locate(PREEMPTED, thread) for thread in preempted),
             *self._ended_waits(step.event),
+            *refusals,
             *(self._called_listeners(node, sites) if sites else ()),
             *self._locate_exit(step, sites),
         ]

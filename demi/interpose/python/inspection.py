@@ -18,7 +18,8 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 from demi.core.errors import is_user_file
 from demi.core.events import Event
 from demi.core.locations import SENT, CodePoint, Suspension
-from demi.core.world import World
+from demi.core.topology import SupportsTopology
+from demi.core.world import World, supports
 from demi.interpose.python.sandbox import unguarded
 from demi.machine.lanes import LaneNet
 
@@ -121,6 +122,15 @@ class ObservedNodes(WithoutTasks):
     def inside(self, node: int) -> object:
         """Return the node's observed state, or None if it is down."""
         return self._world.observe().state(node)
+
+    @property
+    def is_network(self) -> bool:
+        """Whether the world is a simulated network, whose program is a controller's application."""
+        return supports(self._world, SupportsTopology)
+
+    def is_simulator_file(self, path: str) -> bool:
+        """Return whether a source file belongs to the world itself, and not to the program in it."""
+        return supports(self._world, SupportsTopology) and self._world.is_simulator_file(path)
 
 
 def inside(world: World) -> Inside | None:

@@ -24,6 +24,7 @@ from demi.interpose.threads.module_switch import let_go
 from demi.interpose.threads.program import Image, Program
 from demi.interpose.threads.watchdog import WallBudget, release_signals, start_alarm, stop_running
 from demi.machine.tcp import DATA, FIN, RESET
+from demi.targets.sdn.controllers.call_sites import CallSites
 from demi.targets.sdn.controllers.datagrams import Datagrams
 from demi.targets.sdn.controllers.held_memory import reachable
 from demi.targets.sdn.controllers.interface import Between, Trouble
@@ -102,13 +103,16 @@ class InProcess:
         wall: float = 10.0,
         imported_in_runs: Sequence[str] = (),
         logs_errors: bool = False,
+        call_sites: CallSites | None = None,
     ) -> None:
         """Set up a simulated host for `program`, which listens for switches on `port`. `apps` finds the
         application objects in its modules, and `wall` is its budget of real seconds. Each run imports
         the packages `imported_in_runs` anew. With `logs_errors`, the program catches the exceptions of
-        its handlers, so a programming error that it logs counts as an exception.
+        its handlers, so a programming error that it logs counts as an exception. `call_sites` is
+        given if the program tells it about its messages itself.
         """
         self.name = name
+        self.call_sites = call_sites or CallSites()
         self._port = port
         self._apps = apps
         self._budget = WallBudget(wall)
@@ -146,6 +150,7 @@ class InProcess:
     def start(self, seed: int) -> None:
         """Reset all state, and boot the controller for a new run."""
         self._kernel.reset(seed)
+        self.call_sites.clear()
         self._channels, self._outbox, self._closed = {}, [], []
         self._half_open = {}
         self._noted, self._lines = [], []
@@ -245,6 +250,7 @@ class InProcess:
         def write_to_outbox(data: bytes) -> None:
             """Queue the controller's output for the switch, and stop a controller that writes endlessly."""
             outbox.append((dpid, data))
+            self.call_sites.note(dpid, data)
             self._written += len(data)
             if self._written > WRITTEN_MAX:
                 outbox.clear()

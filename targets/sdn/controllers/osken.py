@@ -7,7 +7,6 @@ import json
 import sys
 import types
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from demi.interpose.threads.host import here
 from demi.interpose.threads.kernel import kernel
 from demi.interpose.threads.program import Program
 from demi.targets.sdn.controllers.black_box import BlackBox
+from demi.targets.sdn.controllers.call_sites import CallSites, watch_datapaths
 from demi.targets.sdn.controllers.in_process import InProcess
 from demi.targets.sdn.controllers.sources import check_python_3, imports, own_sources
 
@@ -125,6 +125,12 @@ def in_process(
         """Return whether the applications may open a real file."""
         return reading(path, mode) or bool(store and path.startswith(store))
 
+    call_sites = CallSites()
+
+    def prepare(modules: Mapping[str, Any]) -> None:
+        _patch_hub(modules, kill=kill, is_ryu=bool(ryu), goes_on=goes_on)
+        watch_datapaths(modules["os_ken.controller.controller"], call_sites.note)
+
     program = Program(
         "demi.targets.sdn.controllers.osken_held:main",
         packages=("os_ken", "oslo_config", *_MAINS, *ryu, *own),
@@ -138,9 +144,9 @@ def in_process(
         late=False,
         imports=("os_ken.base.app_manager", *ryu[:1], *modules, "os_ken.topology.switches"),
         files=None if ryu and not store else may_open,  # None is a disk in memory.
-        prepare=partial(_patch_hub, kill=kill, is_ryu=bool(ryu), goes_on=goes_on),
+        prepare=prepare,
     )
-    return InProcess(name, program, PORT, _running_apps)
+    return InProcess(name, program, PORT, _running_apps, call_sites=call_sites)
 
 
 def black_box(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from demi.targets.sdn.controllers.call_sites import CallSites, Stack
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble
 
 
@@ -108,3 +109,11 @@ class Wrapped:
     def close(self) -> None:
         """Stop the wrapped controller, and release its resources."""
         self.inner.close()
+
+
+def sender_of(controller: Controller, dpid: int, data: bytes) -> Stack:
+    """Return the application's stack that has written some bytes, if the controller knows it."""
+    while isinstance(controller, Wrapped):
+        controller = controller.inner
+    call_sites: CallSites | None = getattr(controller, "call_sites", None)
+    return call_sites.take(dpid, data) if call_sites else ()

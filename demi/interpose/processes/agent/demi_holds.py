@@ -154,6 +154,7 @@ class _Agent:
         if named:
             request("files", *_find_loaded(self._named_files))
         self._is_survey = ("survey", "", "") in plan
+        self._is_timeline = ("timeline", "", "") in plan
         self._yielding = {rest for kind, _, rest in plan if kind == "thread"}
         lines = [rest.partition(" ") for kind, _, rest in plan if kind == "line"]
         self._lines = {(int(line), function) for line, _, function in lines}
@@ -212,7 +213,7 @@ class _Agent:
             is_wanted |= bool(self.listener) and _count() > 1 and nth < 3
         else:
             is_wanted = bool(flags) and not self._yielding.isdisjoint((thread, kind_of(thread)))
-        if is_armed or is_wanted:
+        if is_armed or is_wanted or self._is_timeline:
             fields = "visit", thread, site[0], str(line), site[2], str(nth), str(overall)
             text = SEPARATOR.join((*fields, flags + self._gil))
             if not _readv(DESCRIPTOR, [bytearray(_encode(text)), bytearray(1)]):

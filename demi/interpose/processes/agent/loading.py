@@ -15,3 +15,12 @@ def with_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:
     path = os.pathsep.join(filter(None, [FOLDER, environment.get("PYTHONPATH")]))
     agents = " ".join(dict.fromkeys([*environment.get("DEMI_AGENTS", "").split(), agent]))
     return {**environment, "PYTHONPATH": path, "DEMI_AGENTS": agents}
+
+
+def without_site(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment whose agents also start under `python -S`, which skips `sitecustomize`.
+
+    Python imports the module of each category that a warning filter names.
+    """
+    filters = [environment.get("PYTHONWARNINGS"), "ignore::demi_no_site.Unused"]
+    return {**environment, "PYTHONWARNINGS": ",".join(filter(None, filters))}

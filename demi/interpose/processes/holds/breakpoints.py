@@ -145,7 +145,8 @@ class ThreadTraps:
             self.holds.survey,
         )
         is_small = len(self.program.sites) < _SMALL_PROGRAM_PLACES
-        most = _SURVEYED_VISITS_IF_SMALL if is_small else _SURVEYED_VISITS
+        has_timeline = survey is not None and survey.timeline is not None
+        most = _SURVEYED_VISITS_IF_SMALL if is_small or has_timeline else _SURVEYED_VISITS
         is_surveyed = survey is not None and place not in survey.known and visits < most
         return is_surveyed or self.holds.is_awaited(place, visits)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from demi.core.world import PlaceVisit
 from demi.interpose.processes.agent.demi_holds import kind_of
@@ -34,16 +34,26 @@ expire in it, and messages reach a Go program, whose goroutines would otherwise 
 """
 
 
+class Moment(NamedTuple):
+    """A thread `runs` a line, is `held` before it, or `resumes` there, at a virtual time."""
+
+    action: Literal["runs", "held", "resumes"]
+    visit: Visit
+    nanoseconds: int
+
+
 @dataclass(slots=True)
 class Survey:
     """Collects the visits of one run.
 
     Attributes:
         known: Places in machine code that need no breakpoint, since an earlier run has reached them.
+        timeline: If it is given, it receives all visits in their order, also of lines that are no places.
     """
 
     visits: list[Visit] = field(default_factory=list)
     known: frozenset[Place] = frozenset()
+    timeline: list[Moment] | None = None
 
 
 class _Waiting(NamedTuple):
@@ -140,6 +150,7 @@ class NodeHolds:
                 self.survey, visit._replace(is_own=is_in_project(visit.path, self.project))
             )
         hold = self._find_hold(visit)
+        self.note_moment("runs" if hold is None else "held", visit)
         if hold is None:
             return None
         taken = TakenHold(visit, hold.seconds, hold.rank)
@@ -149,6 +160,11 @@ class NodeHolds:
         if taken.seconds and self.is_in_target:
             self.node.stalled.append((self.due_of(taken), ""))
         return taken
+
+    def note_moment(self, action: Literal["runs", "held", "resumes"], visit: Visit) -> None:
+        """Add to the survey's timeline, if it has one."""
+        if self.survey is not None and self.survey.timeline is not None:
+            self.survey.timeline.append(Moment(action, visit, self.node.time.now))
 
     def _record(self, survey: Survey, visit: Visit) -> None:
         survey.visits.append(visit)
@@ -210,6 +226,7 @@ class NodeHolds:
         """Log that a hold has ended."""
         if taken.rank == SLICE_RANK or taken.visit.place.file == ENTRY:
             return
+        self.note_moment("resumes", taken.visit)
         verb = "arrives" if taken.visit.place.file == LOOPBACK else "resumes"
         self.node.stall_notes.append(f"{taken.visit.who} {verb}")
 

@@ -117,6 +117,8 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
     """Return which visits the agent of a process must report."""
     prefix = holds.prefix_of(process)
     plan = ["survey"] * (holds.survey is not None)
+    if holds.survey is not None and holds.survey.timeline is not None:
+        plan.append("timeline")
     plan += [f"line {place.line} {place.function}" for place in holds.armed if place.is_line]
     plan += [f"file {hold.line} {hold.file}" for hold in holds.unresolved]
     plan += [f"loop {place.line} {place.function}" for place in holds.spin_loops]
@@ -129,9 +131,12 @@ def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | 
     name, path, line, function, nth, overall, flags = fields
     path, taken = holds.locate(thread, path), None
     is_place = may_hold(path, int(line), function, has_gil="g" in flags)
+    name = holds.prefix_of(thread.process) + name
+    place = Place(portable_name(path, holds.project), int(line), function)
+    if not is_place and holds.survey is not None and holds.survey.timeline is not None:
+        holds.note_moment("runs", Visit(place, name, int(nth), int(overall), name, path))
+        return thread.machine.answer(1)
     if is_place:
-        name = holds.prefix_of(thread.process) + name
-        place = Place(portable_name(path, holds.project), int(line), function)
         for hold in [
             one for one in holds.unresolved if one.line == place.line and one.is_in_file(path)
         ]:

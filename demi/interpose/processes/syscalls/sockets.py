@@ -283,11 +283,15 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
         return None
     if end.state != SYN_SENT:
         node_of(thread).work.sends(thread, end)
-    if node_of(thread).network.named(node_of(thread), address[0]) is None:
+    peer = node_of(thread).network.named(node_of(thread), address[0])
+    if peer is None:
         node_of(thread).unreachable[f"{address[0]}:{address[1]}"] = None
     code: int = end.connect(address)
     if is_new and end.state == CLOSED:
         thread.refusals, thread.refused = thread.refusals + 1, node_of(thread).time.now
+        on_refusal = node_of(thread).on_refusal
+        if on_refusal is not None and peer not in (None, node_of(thread)):
+            on_refusal(thread, peer.index)
     asks = thread.may_wait(opened) or end.ports.lax
     if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:
         code = end.connect(address)

@@ -1,0 +1,84 @@
+"""Build the part of a page's data that explains its steps: their source, their times and their network."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from demi.core.secrets import Masker
+from demi.render.cells import Row, safe
+from demi.render.explanation import Explanation
+from demi.render.network_picture import draw_network, flow_table
+from demi.render.sites import describe_frame
+from demi.render.source import SourceReader
+from demi.render.timeline import story_of
+from demi.trace.locations import SourceLine
+from demi.trace.model import Entry
+
+LINES_BEFORE, LINES_AFTER = 9, 5
+EXCERPTS_MAX = 300
+NETWORK_STEPS_MAX = 2000
+NETWORK_CELLS, ENTRIES_MAX = 56, 30
+
+
+def _pieces(row: Row) -> list[list[str]]:
+    """Return a row as pairs of a text and its style."""
+    pieces, offset = [], 0
+    for span in row.spans:
+        pieces += [
+            [row.text[offset : span.start], ""],
+            [row.text[span.start : span.end], span.style],
+        ]
+        offset = span.end
+    return [piece for piece in (*pieces, [row.text[offset:], ""]) if piece[0]]
+
+
+def _excerpt(reader: SourceReader, frame: SourceLine) -> dict[str, Any]:
+    listing = reader.listing(frame)
+    rows = reader.highlight(
+        listing, max(1, listing.line - LINES_BEFORE), listing.line + LINES_AFTER
+    )
+    return {
+        "place": safe(describe_frame(frame)),
+        "status": listing.status,
+        "line": listing.line,
+        "rows": [[row.step, _pieces(row)] for row in rows],
+    }
+
+
+def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
+    """Return the excerpts of the source, and for each step's frames an excerpt, a caption and a flag."""
+    trace, reader = explanation.trace, SourceReader(masker)
+    effects: defaultdict[str, list[Entry]] = defaultdict(list)
+    for entry in trace.entries:
+        effects[entry.cause].append(entry)
+    excerpts: dict[SourceLine, int] = {}
+    frames: dict[int, list[tuple[int, str, bool]]] = {}
+    deciding = [explanation.deciding.step] if explanation.deciding else []
+    # The cause comes first, so that the limit never leaves out its source.
+    for step in dict.fromkeys([*filter(None, deciding), *range(len(trace), 0, -1)]):
+        entry = trace.entries[step - 1]
+        for stack in explanation.stacks(step, entry, effects[entry.id]):
+            for index, frame in enumerate(stack.frames):
+                if frame in excerpts or len(excerpts) < EXCERPTS_MAX:
+                    number = excerpts.setdefault(frame, len(excerpts))
+                    caption = "caller" if index else safe(stack.what)
+                    frames.setdefault(step - 1, []).append((number, caption, frame == stack.line))
+    return {"excerpts": [_excerpt(reader, frame) for frame in excerpts], "frames": frames}
+
+
+def network_data(explanation: Explanation) -> dict[str, Any]:
+    """Return the distinct drawings of the network, and by step its drawing and its switch's flow table."""
+    trace, topology = explanation.trace, explanation.topology
+    if topology is None:
+        return {}
+    story = story_of(trace)
+    drawings: dict[tuple[Row, ...], int] = {}
+    networks = {}
+    for step in range(max(1, len(trace) - NETWORK_STEPS_MAX), len(trace) + 1):
+        state, name = story.state_after(step), trace.entries[step - 1].name
+        rows = tuple(draw_network(topology, trace.header.nodes, state, NETWORK_CELLS, False))
+        switch = next((node for node in (name.node, name.peer) if node in topology.switches), "")
+        table = flow_table(state, switch, step)[-ENTRIES_MAX:]
+        networks[step - 1] = drawings.setdefault(rows, len(drawings)), switch, table
+    return {"drawings": [[_pieces(row) for row in rows] for rows in drawings], "networks": networks}

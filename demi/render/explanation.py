@@ -1,0 +1,168 @@
+"""Gather what the viewer and the exported page say about a run: its cause, its inputs and its stacks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+from demi.core.events import REST
+from demi.core.locations import CHANGES, RAISED, READS, RUNS, SENT, UNREACHED
+from demi.render.cause import find_cause, racing_statements
+from demi.render.cells import brief
+from demi.render.network import topology_of
+from demi.render.network_picture import describe_way
+from demi.render.sites import Site, describe_frame, location_of, statement_steps
+from demi.trace.deciding import BASES
+from demi.trace.locations import (
+    LOCATIONS,
+    Location,
+    SourceLine,
+    failed_connections,
+    locations_in,
+    own_line,
+)
+from demi.trace.model import Entry, Trace
+
+INPUTS_MAX = 12
+STACKS_MAX = 6
+UNKNOWN_CAUSE = "demi does not know which step decides this violation"
+UNKNOWN_LINE = "the trace does not say which line runs there"
+
+
+class Stack(NamedTuple):
+    """Some frames, innermost first, with what happens in them. `line` is the one to show first."""
+
+    what: str
+    frames: Sequence[SourceLine]
+    line: SourceLine | None
+
+
+class Fact(NamedTuple):
+    """A labelled line of the summary, not yet escaped. A short screen keeps those of the lowest rank."""
+
+    label: str
+    text: str
+    style: str = ""
+    rank: int = 0
+
+
+class Explanation:
+    """What a trace says about its violation. The trace may be without its steps if it is very long."""
+
+    def __init__(self, trace: Trace, recorded: Trace | None = None) -> None:
+        """`recorded` is the run itself, if `trace` only shows the lines of its threads."""
+        self.trace = trace
+        self._recorded = recorded or trace
+        self.deciding = find_cause(trace).deciding
+        self.topology = topology_of(trace)
+
+    @cached_property
+    def _statements(self) -> dict[int, Site]:
+        return statement_steps(self.trace, racing_statements(self.trace))
+
+    @cached_property
+    def failed_steps(self) -> list[int]:
+        """The steps in which a connection has failed."""
+        return [step for step, entry in enumerate(self.trace, 1) if failed_connections(entry.extra)]
+
+    @property
+    def has_source(self) -> bool:
+        """Whether any step may have a source line."""
+        has_frames = bool(self.deciding and self.deciding.frames) or bool(self._statements)
+        return has_frames or any(LOCATIONS in entry.extra for entry in self.trace)
+
+    def summary(self) -> list[Fact]:
+        """Return the violation, its cause and the inputs."""
+        violation, deciding = self.trace.violation, self.deciding
+        if violation is None:
+            return []
+        facts = [Fact("", violation.detail.text, "bad")]
+        if violation.detail.condition:
+            facts.append(Fact("only if", violation.detail.condition, rank=1))
+        if deciding is None:
+            facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
+        else:
+            facts.append(Fact("cause", f"{deciding.when}: {deciding.what}", "head"))
+            facts.append(self._describe_line())
+            facts.append(Fact("", f"({BASES[deciding.basis]})", "dim", 3))
+            facts += [Fact("then", sentence, rank=1) for sentence in deciding.sequel]
+        if self.topology is not None and self.topology.way is not None:
+            facts.append(Fact("way", describe_way(self.topology.way), rank=2))
+        if inputs := self._describe_inputs():
+            facts.append(Fact("inputs", inputs, "input"))
+        return facts
+
+    def _describe_line(self) -> Fact:
+        line = self.deciding.line if self.deciding else None
+        if line is None:
+            return Fact("at", UNKNOWN_LINE, "dim", 1)
+        return Fact("at", describe_frame(line) + (f": {line.text}" if line.text else ""), "deliver")
+
+    def _describe_inputs(self) -> str:
+        """Return the inputs and faults in one line, each after its step."""
+        entries, is_threads = self._recorded.entries, self._recorded is not self.trace
+        steps = [
+            step
+            for step, entry in enumerate(entries, 1)
+            if entry.is_external and entry.name.label != REST
+        ]
+        told = []
+        for step in steps[:INPUTS_MAX]:
+            text = _describe_input(entries[step - 1])
+            told.append(text if is_threads else f"{step} {text}")
+        if len(steps) > INPUTS_MAX:
+            told.append(f"and {len(steps) - INPUTS_MAX} more")
+        return ", ".join(told)
+
+    def stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> list[Stack]:
+        """Return the stacks that a step has, the most telling first. `effects` are the steps it causes."""
+        found: dict[tuple[SourceLine, ...], Stack] = {}
+        for stack in self._all_stacks(step, entry, effects):
+            found.setdefault(tuple(stack.frames), stack)
+        return [stack for stack in found.values() if stack.frames][:STACKS_MAX]
+
+    def _all_stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> Iterator[Stack]:
+        deciding, violation = self.deciding, self.trace.violation
+        is_last = violation is not None and step == violation.step + 1
+        if deciding is not None and (deciding.step == step or (is_last and not deciding.step)):
+            yield Stack("the cause", deciding.frames, deciding.line)
+        if (site := self._statements.get(step)) is not None:
+            yield Stack(f"{site.what} sends this", site.frames, own_line(site.frames))
+        for location in sorted(locations_in(entry.extra), key=lambda one: one.kind == SENT):
+            yield Stack(_describe(location, entry), location.frames, own_line(location.frames))
+        for effect in effects:
+            if (sender := location_of(effect, SENT)) is not None:
+                what = f"{sender.node} sends {effect.name.label}"
+                yield Stack(what, sender.frames, own_line(sender.frames))
+
+
+def _describe(location: Location, entry: Entry) -> str:
+    node, task = location.node, location.task
+    phrases = {
+        SENT: f"{node} has sent {entry.name.label}",
+        RUNS: f"{task} runs this" if task else f"{node} ends this step",
+        UNREACHED: f"{node} cannot connect to {task}",
+        RAISED: f"{node} raises the error",
+        READS: f"{node} reads {task}",
+        CHANGES: f"{node} changes {task}",
+    }
+    return phrases.get(location.kind, f"{task} on {node}: {location.kind}")
+
+
+def _describe_input(entry: Entry) -> str:
+    """Return an input as `send(h2, to=h1)`."""
+    name, arguments = entry.name, entry.msg
+    word = name.label or name.kind.name.lower()
+    if isinstance(arguments, dict):
+        if word == "hold" and "file" in arguments:
+            return f"hold({arguments['file']}:{arguments.get('line')})"
+        if word == "run" and "test" in arguments:
+            return f"run({str(arguments['test']).rpartition('::')[2]})"
+        request = arguments.get("request")
+        if isinstance(request, dict) and "method" in request:
+            return f"{name.node}: {request['method']} {request.get('path', '')}"
+        given = [f"{key}={brief(value, 16, '...')}" for key, value in [*arguments.items()][:2]]
+    else:
+        given = [] if arguments is None else [brief(arguments, 16, "...")]
+    return f"{word}({', '.join([*name.nodes, *given])})"

@@ -1,0 +1,221 @@
+"""Read the network of a trace, and trace a violation in it back to the message that has caused it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+
+from demi.core.events import Kind
+from demi.core.locations import RUNS, SENT
+from demi.core.topology import Hop, Link, Way
+from demi.render.client_story import describe_message
+from demi.render.sites import describe_frame, location_of
+from demi.render.timeline import story_of
+from demi.trace.deciding import DecidingStep
+from demi.trace.locations import SourceLine, own_line
+from demi.trace.model import TOPOLOGY, Entry, Trace, stored_in_footer
+from demi.trace.topology import Topology
+
+DRAWING = "drawing"
+"""The footer key for the lines in which a target has drawn its system at the violation."""
+GONE = "gone"
+"""The value of a flow entry that has been removed."""
+SENT_MAX = 3
+_DRAWN_WAY = re.compile(r"way +\S+ ─▶ (.+?)(?: ─✖ (.+?)| (↻))? +\((\S+) > (\S+)\)")
+
+
+def topology_of(trace: Trace) -> Topology | None:
+    """Return the network of a trace, or None if its system has no switches."""
+    return stored_in_footer(trace.footer, TOPOLOGY, Topology) or _drawn_topology(trace)
+
+
+def is_flow_entry(field: str) -> bool:
+    """Return whether a field of a switch's state is a flow entry or a group, and not about a port."""
+    return not field.startswith("port ")
+
+
+def _drawn_topology(trace: Trace) -> Topology | None:
+    """Return what the drawing in a trace of release 0.4.0 or earlier says about its network."""
+    drawn = trace.footer.extra.get(DRAWING) if trace.footer else None
+    lines = [str(line)[:200] for line in drawn] if isinstance(drawn, list) else []
+    if not lines or not lines[0].startswith("network "):
+        return None
+    cables = [lines[0].removeprefix("network")]
+    for line in lines[1:]:
+        if not line.startswith(" "):
+            break
+        cables.append(line)
+    words = [word.strip("()") for line in cables for word in line.split()]
+    nodes = set(trace.header.nodes)
+    links = tuple(
+        Link(one, 0, other, 0)
+        for one, symbol, other in zip(words, words[1:], words[2:], strict=False)
+        if symbol in ("─", "╳") and {one, other} <= nodes
+    )
+    switches = tuple(node for node in trace.header.nodes if node in words)
+    match = next(filter(None, map(_DRAWN_WAY.fullmatch, lines)), None)
+    return Topology(switches, links, _drawn_way(trace, match, switches) if match else None)
+
+
+def _drawn_way(trace: Trace, match: re.Match[str], switches: Sequence[str]) -> Way:
+    """Return a drawn way. An entry counts as matched only if no other one of its switch names the hosts."""
+    names, why, loop, source, destination = match.groups()
+    state = story_of(trace).state_after(len(trace))
+    for_pair = re.compile(rf"(\S+: )?({re.escape(source)}|\*)>{re.escape(destination)}( p\d+)?")
+    hops = []
+    for switch in (name for name in names.split(" ─▶ ") if name in switches):
+        fields = state.node(switch).fields
+        entries = [name for name in fields if for_pair.fullmatch(name) and fields[name] != GONE]
+        hops.append(Hop(switch, tuple(entries) if len(entries) == 1 else ()))
+    end = "lost" if why else "loop" if loop else "delivered"
+    return Way(source, destination, tuple(hops), end, why or "")
+
+
+def describe_ending(way: Way) -> str:
+    """Say how the packets of a way end, as in `port 2 is down`."""
+    if way.end != "lost":
+        endings = {"loop": "and round again", "drop": "dropped", "delivered": way.why}
+        return endings.get(way.end, way.end)
+    if port := dead_port(way):
+        return f"port {port} is down" if way.why.startswith("down") else f"there is no port {port}"
+    reasons = {"miss": "no entry matches", "in_port": "sent back by the same port"}
+    return reasons.get(way.why, way.why)
+
+
+def dead_port(way: Way) -> str:
+    """Return the port at which the packets of a way are lost, or ""."""
+    return way.why.rpartition(" ")[2] if way.why.startswith(("down ", "no port ")) else ""
+
+
+def way_links(way: Way) -> set[frozenset[str]]:
+    """Return the pairs of switches between which the packets of a way pass."""
+    return {frozenset((one.switch, other.switch)) for one, other in pairwise(way.hops)}
+
+
+# ---- from the violation to a message
+
+
+def find_deciding_message(trace: Trace, topology: Topology) -> DecidingStep | None:
+    """Return the step at which the controller has made the network fail, if the trace shows one."""
+    assert trace.violation is not None
+    if topology.way is not None and (found := _blame_entry(trace, topology, topology.way)):
+        return found
+    if trace.violation.invariant == "BroadcastStorm":
+        return _blame_repetition(trace, topology)
+    return _blame_packet_in(trace) if trace.violation.invariant == "Ping" else None
+
+
+def _changes_at(entry: Entry, node: str) -> Mapping[str, object]:
+    return entry.delta if entry.name.node == node else entry.also.get(node, {})
+
+
+def _last_change(trace: Trace, node: str, field: str) -> int:
+    """Return the last step that has changed a field of a node, or 0."""
+    steps = range(len(trace), 0, -1)
+    return next((step for step in steps if field in _changes_at(trace.entries[step - 1], node)), 0)
+
+
+def _blame_entry(trace: Trace, topology: Topology, way: Way) -> DecidingStep | None:
+    """Return the step that has installed the entry which loses the packets, or else the newest of the way."""
+    used = [(hop.switch, name) for hop in way.hops for name in hop.entries]
+    if dead_port(way) or way.end == "drop":
+        used = [(hop.switch, name) for hop in way.hops[-1:] for name in hop.entries[-1:]]
+    if not used:
+        return None
+    step, switch, name = max((_last_change(trace, *one), *one) for one in used)
+    initial = trace.header.boot.get("state", {}).get(switch, {})
+    action = (_changes_at(trace.entries[step - 1], switch) if step else initial).get(name)
+    sequel = tuple(_describe_dead_port(trace, way, step))
+    if step:
+        what = f"installs `{name}` with `{action}` on {switch}"
+        return _blame_message(trace, topology, step, what, sequel)
+    first = [one for one in topology.initial_entries if (one.switch, one.entry) == (switch, name)]
+    frames = first[-1].frames if first else ()
+    what = f"the controller installs `{name}` with `{action}` on {switch}"
+    helpers = _count_helpers(trace, topology, frames)
+    return DecidingStep(0, "", "entry", what, "", frames, helpers, sequel)
+
+
+def _blame_message(
+    trace: Trace, topology: Topology, step: int, what: str, sequel: tuple[str, ...] = ()
+) -> DecidingStep:
+    entry = trace.entries[step - 1]
+    sender, node = location_of(entry, SENT), entry.name.peer or entry.name.node
+    frames = sender.frames if sender else ()
+    helpers = _count_helpers(trace, topology, frames)
+    return DecidingStep(step, entry.id, "entry", f"{node} {what}", node, frames, helpers, sequel)
+
+
+def _count_helpers(trace: Trace, topology: Topology, frames: Sequence[SourceLine]) -> int:
+    """Return 1 if other lines, too, send their messages through the innermost frame, as with `add_flow`."""
+    senders = (location_of(entry, SENT) for entry in trace.entries)
+    stacks = [one.frames for one in (*senders, *topology.initial_entries) if one is not None]
+    callers = {stack[1] for stack in stacks if len(stack) > 1 and stack[:1] == tuple(frames[:1])}
+    return int(len(frames) > 1 and len(callers) > 1)
+
+
+def _describe_dead_port(trace: Trace, way: Way, installed: int) -> Iterator[str]:
+    """Say when the port of a lost packet went down, and what the controller did about that."""
+    port = dead_port(way)
+    down = _last_change(trace, way.hops[-1].switch, f"port {port}") if port else 0
+    if not down:
+        return
+    switch = way.hops[-1].switch
+    already = " already" if down < installed else ""
+    yield f"step {down}: port {port} of {switch} goes down{already}"
+    for step, entry in enumerate(trace.entries[down:], down + 1):
+        if (entry.name.peer, entry.name.label) == (switch, "port_status"):
+            yield f"step {step}: {entry.name.node} gets that port_status{_describe_reaction(trace, entry)}"
+            return
+
+
+def _describe_reaction(trace: Trace, entry: Entry) -> str:
+    """Return the end of a sentence that says which handler a step has run, and what that has sent."""
+    messages = [*dict.fromkeys(map(describe_message, entry.out))]
+    sent = ", ".join(messages[:SENT_MAX]) + (" and more" if len(messages) > SENT_MAX else "")
+    handler = location_of(entry, RUNS)
+    if handler is not None and (line := own_line(handler.frames[::-1])):
+        return f" at {describe_frame(line)}, and sends {sent or 'nothing'}"
+    if not sent and any(location_of(other, RUNS) for other in trace.entries):
+        return ", for which the application has no handler"
+    return f", and sends {sent or 'nothing'}"
+
+
+def _blame_repetition(trace: Trace, topology: Topology) -> DecidingStep | None:
+    """Return the first packet-out since the last input that floods what a switch has flooded before."""
+    first = max((step for step, entry in enumerate(trace, 1) if entry.is_external), default=0)
+    flooded: dict[tuple[str, str], int] = {}
+    for step, entry in enumerate(trace.entries[first:], first + 1):
+        if entry.name.label == "packet_out" and isinstance(entry.msg, dict) and len(entry.out) > 1:
+            packet, switch = str(entry.msg.get("packet")), entry.name.node
+            if (earlier := flooded.setdefault((switch, packet), step)) < step:
+                what = f"makes {switch} flood `{packet}` again, as in step {earlier}"
+                return _blame_message(trace, topology, step, what)
+    return None
+
+
+def _blame_packet_in(trace: Trace) -> DecidingStep | None:
+    """Return the packet-in with which the last attempt of a ping has ended, if it has ended with one."""
+    assert trace.violation is not None
+    hosts = trace.violation.detail.nodes
+
+    def is_of_ping(entry: Entry) -> bool:
+        packet = entry.msg.get("packet") if isinstance(entry.msg, dict) else None
+        words = re.split(r"[ >]", str(packet))
+        return entry.name.kind == Kind.DELIVER and any(host in words for host in hosts)
+
+    steps = [step for step, entry in enumerate(trace, 1) if is_of_ping(entry)]
+    asked = [step for step in steps if trace.entries[step - 1].name.label == "packet_in"]
+    if not asked:
+        return None
+    entry = trace.entries[asked[-1] - 1]
+    later = [trace.entries[step - 1] for step in steps if step > asked[-1]]
+    if any(other.name.label != "packet_out" for other in later):
+        return None  # The controller has passed it on.
+    handler = location_of(entry, RUNS)
+    sent = ", ".join(dict.fromkeys(map(describe_message, entry.out))) or "nothing"
+    what = f"{entry.name.node} gets `{entry.msg['packet']}` from {entry.name.peer} and sends {sent}"
+    frames = handler.frames if handler else ()
+    sequel = ("the packet goes no further",)
+    return DecidingStep(asked[-1], entry.id, "entry", what, entry.name.node, frames, sequel=sequel)

@@ -1,0 +1,83 @@
+"""Define the places in a program that take part in a violation, and find the steps of racing statements."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from demi.render.payloads import sql_of
+from demi.trace.deciding import DecidingStep
+from demi.trace.locations import Location, SourceLine, locations_in
+from demi.trace.model import Entry, Trace
+
+STEPS_MAX = 2000
+"""Only so many of the last steps are searched."""
+_COMPARED_CHARACTERS = 40
+
+
+class Site(NamedTuple):
+    """A place in the program that takes part in a violation."""
+
+    what: str
+    """Who does what there, such as `step 4: app: write is preempted`."""
+    frames: Sequence[SourceLine]
+    """The stack, innermost first. It is empty for a statement whose line is unknown."""
+    statement: str = ""
+    """The SQL statement, Redis command or HTTP request that is sent there, if any."""
+    result: str = ""
+    """The rows that such a statement has read, if the trace has them."""
+    is_write: bool = False
+    step: int = 0
+    """The step, counted from 1, or 0 if the site belongs to none."""
+    location: Location | None = None
+    """The recorded location that it describes, if it is no statement."""
+
+
+def describe_frame(frame: SourceLine) -> str:
+    """Return `app/shop.py:12 in buy`."""
+    function = frame.function.rpartition("<locals>.")[2]
+    return f"{frame.file}:{frame.line}" + (f" in {function}" if function else "")
+
+
+def describe_deciding(deciding: DecidingStep) -> str:
+    """Return a deciding step in one sentence, with its line if that is known. It is not yet escaped."""
+    place = f", at {describe_frame(deciding.line)}" if deciding.line else ""
+    return f"{deciding.when}: {deciding.what}{place}"
+
+
+def location_of(entry: Entry, *kinds: str) -> Location | None:
+    """Return a step's location of the first of some kinds that it has."""
+    locations = locations_in(entry.extra)
+    return next((one for kind in kinds for one in locations if one.kind == kind), None)
+
+
+def statement_steps(trace: Trace, statements: Sequence[Site]) -> dict[int, Site]:
+    """Return the racing statements that a violation lists by the steps that run them."""
+    found: dict[int, Site] = {}
+    steps = range(len(trace), max(0, len(trace) - STEPS_MAX), -1)
+    for site in reversed(statements):
+        free = (step for step in steps if step not in found)
+        step = next((step for step in free if _runs(trace, step, site)), 0)
+        if step:
+            found[step] = site
+    return found
+
+
+def _runs(trace: Trace, step: int, site: Site) -> bool:
+    """Return whether a step sends a statement to its database, or resumes a request in order to run it."""
+    entry = trace.entries[step - 1]
+    if entry.is_timer:  # Such an event is named like `POST_points.UPDATE`.
+        return entry.name.label.rpartition(".")[2] == site.statement.partition(" ")[0].upper()
+    if site.what in trace.header.nodes and entry.name.peer != site.what:
+        return False
+    sender = next(iter(locations_in(entry.extra)), None)
+    lines = {(frame.file, frame.line) for frame in sender.frames} if sender else set()
+    if any((frame.file, frame.line) in lines for frame in site.frames[:1]):
+        return True
+    sent = sql_of(entry.msg) or (entry.msg if isinstance(entry.msg, str) else "")
+    return bool(sent) and _beginning(sent) == _beginning(site.statement)
+
+
+def _beginning(statement: str) -> str:
+    """Return the start of a statement, which reports neither shorten nor fill with values."""
+    return "".join(filter(str.isalpha, statement.partition("=")[0]))[:_COMPARED_CHARACTERS]

@@ -1,0 +1,75 @@
+"""Divide a terminal among the viewer's panes.
+
+From the top there are the cause, the steps, and a row of the other panes, then the status line and the key
+bar. The steps get the whole width, since lanes need it. Panes that find no room in the last row wait as
+tabs. The top border of a pane is the bottom border of the one above it, which saves rows in a small terminal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+CAUSE, STEPS, SOURCE, NETWORK, DETAILS = PANES = "cause", "steps", "source", "network", "details"
+COLUMN_CELLS_MIN = 52
+LOWER_ROWS_MIN = 6
+THREE_ROWS_MIN, TWO_ROWS_MIN = 20, 11
+"""The heights from which the lower panes, and the cause, are shown beside the steps."""
+_SHARES = {SOURCE: 8, NETWORK: 6, DETAILS: 5}
+
+
+class Box(NamedTuple):
+    """The cells of a pane, with its top and side borders. `tabs` are the hidden panes that share it."""
+
+    pane: str
+    x: int
+    y: int
+    width: int
+    height: int
+    tabs: tuple[str, ...] = ()
+
+    @property
+    def inner(self) -> tuple[int, int]:
+        """The width and the height of the content."""
+        return max(1, self.width - 2), max(0, self.height - 1)
+
+
+def plan_panes(
+    size: tuple[int, int], panes: Sequence[str], front: str, cause_rows: int, step_rows: int
+) -> list[Box]:
+    """Return the boxes of the panes that are visible.
+
+    Args:
+        size: The width and the height of the terminal.
+        panes: The panes to show if there is room. A single one gets all of it.
+        front: The pane that has had the focus last, apart from the steps.
+        cause_rows: The rows that the whole cause needs.
+        step_rows: The rows that all steps need.
+    """
+    width, height = size
+    room = max(1, height - 2)
+    if len(panes) == 1:
+        return [Box(panes[0], 0, 0, width, room)]
+    lower = [pane for pane in panes if pane in _SHARES] if height >= THREE_ROWS_MIN else []
+    top = 0
+    if CAUSE in panes and height >= TWO_ROWS_MIN:
+        spare = room - min(step_rows + 2, room // 2) - (room // 3 if lower else 0)
+        top = min(cause_rows + 1, max(8 if lower else room // 2, room * 3 // 10, spare))
+    bottom = 0
+    if lower:
+        least = max(LOWER_ROWS_MIN, (room - top) * 2 // 5)
+        bottom = max(least, room - top - max(step_rows + 2, 4))
+    boxes = [Box(CAUSE, 0, 0, width, top)] if top else []
+    boxes.append(Box(STEPS, 0, top, width, room - top - bottom))
+    count = max(1, min(len(lower), width // COLUMN_CELLS_MIN))
+    shown = lower[:count] if front not in lower[count:] else [*lower[: count - 1], front]
+    x = 0
+    for index, pane in enumerate(shown):
+        is_last = index == len(shown) - 1
+        cells = (
+            width - x if is_last else width * _SHARES[pane] // sum(map(_SHARES.__getitem__, shown))
+        )
+        tabs = tuple(other for other in lower if other not in shown) if is_last else ()
+        boxes.append(Box(pane, x, room - bottom, cells, bottom, tabs))
+        x += cells
+    return boxes

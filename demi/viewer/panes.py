@@ -1,0 +1,246 @@
+"""Produce the rows of the panes around the steps: the cause, the source, the network and the details."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from demi.render.cells import ASCII, UNICODE, Row, clip_row, join_rows, safe, styled_row
+from demi.render.explanation import Fact, Stack
+from demi.render.network import GONE
+from demi.render.network_picture import draw_network, flow_table, to_plain
+from demi.render.sites import describe_frame
+from demi.trace.locations import SourceLine
+from demi.viewer.model import ViewerModel
+from demi.viewer.panels import TEXT_MAX, sections, title_rule, violation_details, wrap_text
+
+LABEL_CELLS = 8
+STACK_ROWS_MAX = 6
+SOURCE_ROWS_MIN = 5
+"""The stack is listed only if so many rows remain for the code."""
+
+
+class Content(NamedTuple):
+    """What a pane shows: the words after its name, and its rows."""
+
+    title: str
+    rows: list[Row]
+
+
+def _more(model: ViewerModel) -> str:
+    return (ASCII if model.plain else UNICODE).more
+
+
+# ---- the cause
+
+
+def _fact_rows(model: ViewerModel, fact: Fact, cells: int, most: int) -> list[Row]:
+    """Return a fact in at most `most` rows, after its label."""
+    indent = LABEL_CELLS if fact.style != "bad" and cells > 3 * LABEL_CELLS else 0
+    text = (
+        to_plain(fact.text, model.plain)
+        if fact.label == "way"
+        else safe(fact.text, model.plain, TEXT_MAX)
+    )
+    lines = wrap_text(text, max(1, cells - indent), _more(model), "")
+    lines[most - 1 :] = [" ".join(lines[most - 1 :])] if lines[most - 1 :] else []
+    labels = [fact.label[:indent], *[""] * len(lines)]
+    return [
+        clip_row(
+            join_rows(styled_row(label.ljust(indent), "dim"), styled_row(line, fact.style)),
+            cells,
+            _more(model),
+        )
+        for label, line in zip(labels, lines, strict=False)
+    ]
+
+
+def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> Content:
+    """Return the violation, its cause and the inputs. In too few rows, the least important facts go."""
+    found = model.explanation.trace.violation
+    if found is None:
+        return Content("", [])
+    title = f"{found.severity.label} {safe(found.group, model.plain)}"
+    title += f" at step {model.violating_step}" if model.violating_step else " while starting"
+    facts = model.explanation.summary()
+    whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
+    details = [
+        styled_row(line, style)
+        for text, style in violation_details(model)
+        for line in wrap_text(text, cells, _more(model))
+    ]
+    if height is None or sum(map(len, whole)) <= height:
+        return Content(title, [*(row for rows in whole for row in rows), *details])
+    shares = [0] * len(facts)
+    # Each fact gets a row before any gets its second, except that the violation is more than its sequels.
+    wishes = sorted(
+        (fact.rank + (0.5 if not index and row == 1 else 1.5 * row), index)
+        for index, fact in enumerate(facts)
+        for row in range(len(whole[index]))
+    )
+    for _, index in wishes[:height]:
+        shares[index] += 1
+    fitted = (
+        _fact_rows(model, fact, cells, share)
+        for fact, share in zip(facts, shares, strict=True)
+        if share
+    )
+    return Content(title, [row for rows in fitted for row in rows])
+
+
+# ---- the source
+
+
+def frames_of_step(model: ViewerModel) -> list[tuple[Stack, SourceLine]]:
+    """Return every frame of the selected step's stacks."""
+    if not model.step:
+        return []
+    effects = map(model.entry_at, model.facts.effects(model.step))
+    stacks = model.explanation.stacks(model.step, model.entry_at(model.step), effects)
+    return [(stack, frame) for stack in stacks for frame in stack.frames]
+
+
+def chosen_frame(model: ViewerModel, frames: Sequence[tuple[Stack, SourceLine]]) -> int:
+    """Return the index of the frame that the source pane shows."""
+    first = next((index for index, (stack, frame) in enumerate(frames) if frame == stack.line), 0)
+    return (first + model.frame_offset) % max(1, len(frames))
+
+
+def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -> Content:
+    """Return the code around the chosen frame's line, followed by the stacks of the step."""
+    frames, plain = frames_of_step(model), model.plain
+    if not frames:
+        text = "The trace has no source line for this step."
+        deciding = model.explanation.deciding
+        text += " Press ! for the cause." if deciding and deciding.frames else ""
+        return Content("", [styled_row(line, "dim") for line in wrap_text(text, cells, "", "")])
+    chosen = chosen_frame(model, frames)
+    frame = frames[chosen][1]
+    listing, here = model.sources.listing(frame), ">" if plain else "▶"
+    stack_rows = _stack_rows(
+        model, frames, chosen, cells, min(STACK_ROWS_MAX, height - SOURCE_ROWS_MIN - 1)
+    )
+    rows = []
+    if listing.status:
+        rows.append(styled_row(safe(f"{listing.status}: {frame.file}", plain), "fault"))
+    room = max(1, height - len(rows) - len(stack_rows))
+    first = max(1, min(listing.line - room * 3 // 5 + scrolled, len(listing.lines) - room + 1))
+    code = model.sources.highlight(listing, first, first + room - 1)
+    # Deep code would waste the width on its indentation.
+    indent = min((len(row.text) - len(row.text.lstrip(" ")) for row in code if row.text), default=0)
+    digits = len(str(first + room))
+    for row in code:
+        is_line = row.step == listing.line
+        gutter = f"{here if is_line else ' '}{row.step:>{digits}} "
+        text = join_rows(styled_row(gutter, "bad" if is_line else "dim"), row, skip=indent)
+        rows.append(Row(text.text, text.spans, step=int(is_line)))
+    title = safe(describe_frame(frame), plain)
+    title += f" ({chosen + 1}/{len(frames)})" if len(frames) > 1 and not stack_rows else ""
+    return Content(title, rows + stack_rows)
+
+
+def _stack_rows(
+    model: ViewerModel,
+    frames: Sequence[tuple[Stack, SourceLine]],
+    chosen: int,
+    cells: int,
+    room: int,
+) -> list[Row]:
+    if room < 2:
+        return []
+    glyphs = ASCII if model.plain else UNICODE
+    first = max(0, min(chosen - 1, len(frames) - room))
+    rows = [styled_row(title_rule("stack", cells, glyphs), "section")]
+    for index, (stack, frame) in enumerate(frames[first : first + room], first):
+        is_first = index == first or frames[index - 1][0] is not stack
+        place = f"{glyphs.here if index == chosen else ' '} {describe_frame(frame)}"
+        what = f"  {stack.what}" if is_first else "  caller"
+        style = "deliver" if index == chosen else ""
+        rows.append(
+            join_rows(
+                styled_row(safe(place, model.plain), style),
+                styled_row(safe(what, model.plain), "dim"),
+            )
+        )
+    return rows
+
+
+# ---- the network
+
+
+class FlowEntry(NamedTuple):
+    """A row of a flow table. `step` has set it, and is 0 for an entry that was there from the start."""
+
+    switch: str
+    name: str
+    actions: str
+    step: int
+
+
+def flow_entries(model: ViewerModel) -> list[FlowEntry]:
+    """Return the entries after the selected step: first those of its switch, then those of the way."""
+    topology = model.explanation.topology
+    if topology is None or not model.step:
+        return []
+    name, state = model.name(model.step), model.facts.state_after(model.step)
+    on_way = [hop.switch for hop in reversed(topology.way.hops)] if topology.way else []
+    order = dict.fromkeys([name.node, name.peer, *on_way, *topology.switches])
+    return [
+        FlowEntry(switch, *entry)
+        for switch in order
+        if switch in topology.switches
+        for entry in sorted(flow_table(state, switch, model.step), key=lambda entry: -entry[2])
+    ]
+
+
+def network_content(model: ViewerModel, cells: int, height: int) -> Content:
+    """Return the network after the selected step, and its flow tables with the cursor's entry in sight."""
+    topology, plain = model.explanation.topology, model.plain
+    if topology is None or model.step > model.facts.known:
+        return Content("", [styled_row("still reading", "dim")])
+    nodes = model.facts.source.header.nodes
+    rows = draw_network(topology, nodes, model.facts.state_after(model.step), cells, plain)
+    entries, glyphs = flow_entries(model), ASCII if plain else UNICODE
+    cursor = min(model.entry_cursor, len(entries) - 1)
+    used = (
+        {(hop.switch, name) for hop in topology.way.hops for name in hop.entries}
+        if topology.way
+        else set()
+    )
+    rows = rows[: max(2, height - 2)]
+    if height - len(rows) > 3:
+        rows.append(
+            styled_row(title_rule("flow tables (i: go to its sender)", cells, glyphs), "section")
+        )
+    room = max(1, height - len(rows))
+    first = max(0, cursor - room + 1)
+    for index, entry in enumerate(entries[first : first + room], first):
+        is_new = entry.step == model.step
+        sign = " " if not is_new else "-" if entry.actions == GONE else "+"
+        since = f"step {entry.step}" if entry.step else "start"
+        since += ", on the way" if (entry.switch, entry.name) in used else ""
+        mark = glyphs.here if index == cursor else " "
+        text = f"{mark}{sign}{entry.switch} {entry.name} {glyphs.to} {entry.actions}"
+        rows.append(
+            join_rows(
+                styled_row(safe(text, plain), "changed" if is_new else ""),
+                styled_row(f"  {since}", "dim"),
+            )
+        )
+    return Content(f"after step {model.step}", rows)
+
+
+# ---- the details
+
+
+def details_content(model: ViewerModel, cells: int) -> Content:
+    """Return the sections about the selected step, one below the other."""
+    glyphs = ASCII if model.plain else UNICODE
+    first, *others = sections(model, with_violation=False)
+    rows = []
+    for section in (first, *others):
+        if section is not first:
+            rows.append(styled_row(title_rule(section.title, cells, glyphs), "section"))
+        for text, style in section.lines:
+            rows += [styled_row(line, style) for line in wrap_text(text, cells, glyphs.more)]
+    return Content(first.title, rows)

@@ -1,0 +1,193 @@
+"""Keep track of the panes' focus, zoom and scrolling, and draw them with their borders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from demi.render.cells import Row, clip, clip_row, join_rows, safe, styled_row, width
+from demi.viewer.lanes import title
+from demi.viewer.layout import CAUSE, DETAILS, NETWORK, PANES, SOURCE, STEPS, Box, plan_panes
+from demi.viewer.model import ViewerModel
+from demi.viewer.panes import (
+    Content,
+    cause_content,
+    details_content,
+    flow_entries,
+    frames_of_step,
+    network_content,
+    source_content,
+)
+
+_BORDERS = {
+    (False, False): "╭─╮│╰╯",
+    (False, True): "┏━┓┃┗┛",
+    (True, False): "+-+|++",
+    (True, True): "#=####",
+}
+"""The corners and edges of a pane, by whether they are ASCII and whether it has the focus."""
+
+
+class Workspace:
+    """The panes around a model. `model` returns the one that is shown now.
+
+    Attributes:
+        focus: The pane in which the keys for moving act.
+        is_zoomed: Whether that pane has the whole terminal.
+        has_panes: False if only the steps are to be shown.
+    """
+
+    def __init__(self, model: Callable[[], ViewerModel]) -> None:
+        self._model = model
+        self.focus = STEPS
+        self.is_zoomed = False
+        self.has_panes = True
+        self._front = (
+            SOURCE if frames_of_step(model()) else NETWORK if NETWORK in self.panes else DETAILS
+        )
+        self._scrolled: dict[str, int] = {}
+        self._scrolled_for: object = None
+
+    @property
+    def panes(self) -> list[str]:
+        """The panes that this trace has something for."""
+        model = self._model()
+        explanation = model.explanation
+        absent = {
+            CAUSE: explanation.trace.violation is None,
+            SOURCE: not model.has_source,
+            NETWORK: explanation.topology is None,
+        }
+        return [pane for pane in PANES if not absent.get(pane)]
+
+    def focus_on(self, pane: str) -> None:
+        """Give a pane the focus, and bring it to the front."""
+        if pane not in self.panes:
+            self._model().note = f"this trace has no {pane} to show"
+            return
+        self.focus, self.has_panes = pane, self.has_panes or pane != STEPS
+        if pane not in (STEPS, CAUSE):
+            self._front = pane
+
+    def reveal(self, pane: str) -> None:
+        """Bring a pane to the front if the trace has it, and return the focus to the steps."""
+        if pane in self.panes:
+            self._front, self.focus, self.is_zoomed = pane, STEPS, False
+
+    def turn(self, by: int) -> None:
+        """Move the focus to the next or the previous pane."""
+        panes = self.panes
+        here = panes.index(self.focus) if self.focus in panes else 0
+        self.focus_on(panes[(here + by) % len(panes)])
+
+    def scroll(self, pane: str, rows: int) -> None:
+        """Scroll a pane, or move the cursor of the flow tables."""
+        model = self._model()
+        if pane == NETWORK:
+            last = len(flow_entries(model)) - 1
+            model.entry_cursor = max(0, min(model.entry_cursor + rows, last))
+        else:
+            self._scrolled[pane] = self._scrolled.get(pane, 0) + rows
+
+    def boxes(self, size: tuple[int, int]) -> list[Box]:
+        """Return the visible panes. One with the focus that finds no room is zoomed."""
+        model, panes = self._model(), self.panes
+        self.focus = self.focus if self.focus in panes else STEPS
+        cause_rows = len(cause_content(model, max(1, size[0] - 4)).rows)
+        wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
+        boxes = plan_panes(size, wanted, self._front, cause_rows, len(model.lines))
+        if all(box.pane != self.focus for box in boxes):
+            return plan_panes(size, [self.focus], self._front, 0, 0)
+        return boxes
+
+    def draw(self, boxes: Sequence[Box], cells: int, lane_titles: Row) -> list[Row]:
+        """Return the rows of all panes and the status line. The steps themselves are left blank."""
+        model = self._model()
+        if (shown := (model, model.step, model.frame_offset)) != self._scrolled_for:
+            self._scrolled_for, self._scrolled = shown, {}
+        rows = [Row("")] * max(box.y + box.height for box in boxes)
+        for box in boxes:
+            for y, row in enumerate(self._framed(box, lane_titles), box.y):
+                rows[y] = join_rows(rows[y], row)
+        return [*rows, self._status(boxes, cells)]
+
+    def _borders(self, box: Box) -> tuple[str, str]:
+        has_focus = box.pane == self.focus
+        return _BORDERS[self._model().plain, has_focus], "focus" if has_focus else "border"
+
+    def _content(self, box: Box) -> tuple[Content, int]:
+        """Return the part of a pane that is in sight, and the number of rows below it."""
+        model, (cells, height) = self._model(), box.inner
+        cells, scrolled = max(1, cells - 2), self._scrolled.get(box.pane, 0)
+        if box.pane == SOURCE:
+            return source_content(model, cells, height, scrolled), 0
+        if box.pane == NETWORK:
+            return network_content(model, cells, height), 0
+        if box.pane == DETAILS:
+            content = details_content(model, cells)
+        else:
+            content = cause_content(model, cells, None if self.focus == CAUSE else height)
+        first = self._scrolled[box.pane] = max(0, min(scrolled, len(content.rows) - height))
+        return content._replace(rows=content.rows[first:]), len(content.rows) - first - height
+
+    def _framed(self, box: Box, lane_titles: Row) -> list[Row]:
+        model, (cells, height) = self._model(), box.inner
+        signs, style = self._borders(box)
+        left, edge, right, side = list(signs[:4])
+        more, margin = "~" if model.plain else "…", Row(" ")
+        if box.pane == STEPS:
+            heading, corner = title(model)
+            content, margin = Content(heading, [lane_titles]), Row("")
+        else:
+            content, below = self._content(box)
+            tabs = [f"{PANES.index(tab) + 1} {tab}" for tab in box.tabs]
+            corner = f" {edge} ".join([f"{below} more"] * (below > 0) + tabs)
+        name = f" {PANES.index(box.pane) + 1} {'' if box.pane == CAUSE else box.pane + ' '}"
+        corner = f" {corner} " if corner and width(corner) + len(name) + 12 < cells else ""
+        heading = clip(
+            f"{content.title} " if content.title else "",
+            cells - len(name) - width(corner) - 2,
+            more,
+        )
+        top = join_rows(
+            styled_row(left + edge, style),
+            styled_row(name, "focus" if style == "focus" else "head"),
+            styled_row(heading, "bad" if box.pane == CAUSE else ""),
+            styled_row(edge * (cells - 1 - len(name) - width(heading) - width(corner)), style),
+            styled_row(corner, "dim"),
+            styled_row(right, style),
+        )
+        rows = [_fill(top, box.width, more)]
+        for row in [*content.rows, *[Row("")] * height][:height]:
+            inside = _fill(join_rows(margin, row), cells, more)
+            if box.pane == SOURCE and row.step:
+                inside = _mark_line(inside)
+            rows.append(join_rows(styled_row(side, style), inside, styled_row(side, style)))
+        return [_fill(row, box.width, "") for row in rows]
+
+    def _status(self, boxes: Sequence[Box], cells: int) -> Row:
+        """Return the bottom border of the lowest panes, or the note of the last key in its place."""
+        model = self._model()
+        if model.note:  # It may repeat what a target or a file says.
+            return styled_row(clip(f" {safe(model.note, model.plain)}", cells, ""), "timer")
+        lowest = [box for box in boxes if box.y == boxes[-1].y]
+        pieces = []
+        for box in lowest:
+            signs, style = self._borders(box)
+            pieces.append(styled_row(signs[4] + signs[1] * (box.width - 2) + signs[5], style))
+        return join_rows(*pieces)
+
+
+def _fill(row: Row, cells: int, more: str) -> Row:
+    """Return a row of exactly so many cells."""
+    row = clip_row(row, cells, more)
+    return Row(row.text + " " * (cells - width(row.text)), row.spans)
+
+
+def _mark_line(row: Row) -> Row:
+    """Return a row of code with a background, which a style asks for by ending in `+`."""
+    pieces, offset = [], 0
+    for span in row.spans:
+        pieces.append(styled_row(row.text[offset : span.start], "+"))
+        pieces.append(styled_row(row.text[span.start : span.end], f"{span.style}+"))
+        offset = span.end
+    return join_rows(*pieces, styled_row(row.text[offset:], "+"))

@@ -1,0 +1,137 @@
+"""Find the way of the packets that a violation is about, and describe the network for a trace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from demi.core.invariant import Violation
+from demi.core.target import Config
+from demi.core.topology import Hop, Link, NetworkReport, Way
+from demi.targets.sdn.check.fates import Fates, Pair
+from demi.targets.sdn.check.invariants import QUESTIONS
+from demi.targets.sdn.check.walk import End, Node, Walker
+from demi.targets.sdn.controllers.call_sites import Stack
+from demi.targets.sdn.openflow.messages import decode_flow_mod
+from demi.targets.sdn.openflow.wire import Malformed, unpack
+from demi.targets.sdn.settings import policy_of
+from demi.targets.sdn.view import flow_name
+
+if TYPE_CHECKING:
+    from demi.targets.sdn.world import NetworkWorld
+
+INITIAL_ENTRIES_MAX = 200
+PING = "Ping"
+_ENDINGS = {
+    "ForwardingLoop": ("loop",),
+    "BlackHole": ("lost",),
+    "Reachability": ("drop", "delivered"),
+    "Isolation": ("delivered",),
+    "Waypoint": ("delivered",),
+    PING: ("loop", "lost", "drop", "delivered"),
+}
+"""For each invariant, the endings of a packet that show its violation, the most telling first."""
+
+
+class Route(NamedTuple):
+    """The switches that some packets pass, each with their headers there, and how they end."""
+
+    pair: Pair
+    nodes: Sequence[Node]
+    end: End
+
+
+def current_fates(config: Config, world: NetworkWorld) -> Fates:
+    """Return where the packets of each pair of hosts end now."""
+    fates = Fates(policy_of(config, world.topology), QUESTIONS)
+    fates.update(world.wiring)
+    return fates
+
+
+def failing_pair(fates: Fates, invariant: str) -> Pair | None:
+    """Return the first pair of hosts that violates an invariant about forwarding, or None."""
+    index = fates.position(invariant) if invariant in QUESTIONS else None
+    return None if index is None else fates.pairs[index]
+
+
+def find_route(walker: Walker, pair: Pair, kind: str) -> Route | None:
+    """Search depth-first for an ending of a kind. A loop ends with the first node that it repeats."""
+    above: list[Node] = []
+    done: set[Node] = set()
+
+    def visit(node: Node) -> Route | None:
+        if node in above:
+            return Route(pair, [*above, node], End("loop", node[0])) if kind == "loop" else None
+        if node in done:
+            return None
+        done.add(node)
+        above.append(node)
+        hop = walker.hop(node)
+        for end in sorted(hop.ends):
+            if end.kind == kind:
+                return Route(pair, above, end)
+        for onward in hop.onward:
+            if (found := visit(onward)) is not None:
+                return found
+        above.pop()
+        return None
+
+    return visit(pair.start)
+
+
+def describe_topology(
+    config: Config, world: NetworkWorld, violation: Violation | None
+) -> NetworkReport:
+    """Return what a trace stores about the network of a run that has just ended."""
+    route = _failing_route(config, world, violation) if violation else None
+    return NetworkReport(
+        tuple(world.topology.switches),
+        tuple(Link(*link) for link in world.topology.links),
+        _describe_way(world, route) if route else None,
+        tuple(_initial_entries(world)) if violation else (),
+    )
+
+
+def _failing_route(config: Config, world: NetworkWorld, violation: Violation) -> Route | None:
+    if violation.invariant not in _ENDINGS:
+        return None
+    fates = current_fates(config, world)
+    if violation.invariant == PING:  # The request or the reply does not arrive.
+        pairs = [
+            pair
+            for pair, fate in fates.known()
+            if {pair.src.name, pair.dst.name} == {*violation.detail.nodes}
+            and not (fate.reaches(pair.dst.name) or fate.undecided())
+        ]
+    else:
+        pair = failing_pair(fates, violation.invariant)
+        pairs = [pair] if pair else []
+    routes = (
+        find_route(fates.walker, pair, kind)
+        for pair in pairs
+        for kind in _ENDINGS[violation.invariant]
+    )
+    return next(filter(None, routes), None)
+
+
+def _describe_way(world: NetworkWorld, route: Route) -> Way:
+    hops = []
+    for name, headers in route.nodes:
+        switch = world.wiring.switches[name]
+        names = []
+        for entry in switch.forwarding.process(headers).entries if switch else ():
+            names.append(flow_name(entry.mod.table, entry.priority, entry.match, world.hosts))
+        hops.append(Hop(name, tuple(names)))
+    end = route.end
+    why = end.at if end.kind == "delivered" else end.why
+    return Way(route.pair.src.name, route.pair.dst.name, tuple(hops), end.kind, why)
+
+
+def _initial_entries(world: NetworkWorld) -> Iterator[tuple[str, str, Stack]]:
+    for switch, data, stack in world.initial_flow_mods[-INITIAL_ENTRIES_MAX:]:
+        try:
+            mod = decode_flow_mod(unpack(data))
+        except Malformed:  # The switch has refused it.
+            continue
+        name = flow_name(mod.table, mod.priority, mod.match, world.hosts)
+        yield switch, name, stack
