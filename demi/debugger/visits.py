@@ -6,7 +6,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from demi.core.errors import UsageError, nearest
-from demi.core.locations import SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
+from demi.core.locations import CHANGES, SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.quoting import decode_length_prefixed
 from demi.render.cause import find_cause
 from demi.render.cells import brief
@@ -55,7 +55,7 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
 
 
 class Start(NamedTuple):
-    """Where a debugger opens: the `nth` time, from a step on, that a node reaches a line, if that is known."""
+    """Where a debugger opens: at a step, or the `nth` time from there on that a node reaches a line."""
 
     step: int
     node: str
@@ -71,6 +71,11 @@ def starting_point(trace: Trace) -> Start:
     entry = trace.entries[deciding.step - 1]
     node, line = deciding.node or entry.name.node, deciding.line
     steps = {earlier.id: step for step, earlier in enumerate(trace.entries, 1)}
+    is_resumed = deciding.basis == "race" and entry.is_timer and not location_of(entry, CHANGES)
+    if (
+        is_resumed and entry.cause in steps
+    ):  # The line has begun before its statement was held back.
+        return Start(steps[entry.cause], node, line)
     if node == entry.name.node or entry.cause not in steps:
         return Start(deciding.step, node, line)
     # The line has sent this step's message, perhaps after it has sent others in the same step.

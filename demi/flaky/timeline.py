@@ -10,6 +10,7 @@ import keyword
 import re
 from collections.abc import Iterator, Sequence
 from functools import cached_property
+from itertools import pairwise
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.holds.model import is_in_project
@@ -70,11 +71,19 @@ class _Timeline:
 
     def __init__(self, moments: Sequence[Moment], project: str) -> None:
         held = {moment.visit.path for moment in moments if moment.action == "held"}
-        self.moments = [
+        wanted = [
             moment
             for moment in moments
             if moment.visit.place.is_line
             and (moment.visit.path in held or is_in_project(moment.visit.path, project))
+        ]
+        # A compiler makes several pieces of one line, and each is visited.
+        self.moments = wanted[:1] + [
+            moment
+            for previous, moment in pairwise(wanted)
+            if moment.action != "runs"
+            or (moment.visit.who, moment.visit.place[:2])
+            != (previous.visit.who, previous.visit.place[:2])
         ]
         self._files = SourceFiles()
         self._locals: dict[tuple[str, str], frozenset[str] | None] = {}

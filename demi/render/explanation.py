@@ -126,7 +126,7 @@ class Explanation:
         deciding, violation = self.deciding, self.trace.violation
         is_last = violation is not None and step == violation.step + 1
         if deciding is not None and (deciding.step == step or (is_last and not deciding.step)):
-            yield Stack("the cause", deciding.frames, deciding.line)
+            yield Stack("the deciding step", deciding.frames, deciding.line)
         if (site := self._statements.get(step)) is not None:
             yield Stack(f"{site.what} sends this", site.frames, own_line(site.frames))
         for location in sorted(locations_in(entry.extra), key=lambda one: one.kind == SENT):

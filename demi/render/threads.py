@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from demi.core.events import valid_recorded_name
+from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
 from demi.core.locations import PREEMPTED, RUNS, WAITING
 from demi.render.cause import find_cause
@@ -22,7 +23,7 @@ from demi.trace.threads import CAPTION, ThreadLine
 LINES_MAX = 200
 TEST = "the test"
 _EVENTS = {"held": "pause", "resumes": "resume"}
-_SAID = {"held": "HELD before", "resumes": "resumes at", "fails": "FAILS at", "waits": "waits at"}
+_SAID = {"held": "HELD", "resumes": "resumes", "fails": "FAILS", "waits": "waits"}
 
 
 def thread_trace(trace: Trace) -> Trace | None:
@@ -97,7 +98,11 @@ def _entry(line: ThreadLine, node: str, step: int) -> Entry:
     function = frame.function.rpartition(".")[2] or frame.file.rpartition("/")[2]
     label = f"{_SAID.get(line.action, '')} {function}:{frame.line}".strip()
     remarks = [f"also uses {', '.join(line.shared)}"] if line.shared else []
-    remarks += [f"after {line.skipped} other lines"] if line.skipped and step > 1 else []
+    remarks += (
+        [f"({plural(line.skipped, 'line')} left out before it)"]
+        if line.skipped and step > 1
+        else []
+    )
     extra = {
         CAPTION: [label, frame.text, *remarks],
         LOCATIONS: as_stored([Location(RUNS, node, line.thread, (frame,))]),

@@ -61,7 +61,8 @@ def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> 
     if found is None:
         return Content("", [])
     title = f"{found.severity.label} {safe(found.group, model.plain)}"
-    title += f" at step {model.violating_step}" if model.violating_step else " while starting"
+    if model.recorded is None:
+        title += f" at step {model.violating_step}" if model.violating_step else " while starting"
     facts = model.explanation.summary()
     whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
     details = [
@@ -132,8 +133,8 @@ def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -
     for row in code:
         is_line = row.step == listing.line
         gutter = f"{here if is_line else ' '}{row.step:>{digits}} "
-        text = join_rows(styled_row(gutter, "bad" if is_line else "dim"), row, skip=indent)
-        rows.append(Row(text.text, text.spans, step=int(is_line)))
+        joined = join_rows(styled_row(gutter, "bad" if is_line else "dim"), row, skip=indent)
+        rows.append(Row(joined.text, joined.spans, step=int(is_line)))
     title = safe(describe_frame(frame), plain)
     title += f" ({chosen + 1}/{len(frames)})" if len(frames) > 1 and not stack_rows else ""
     return Content(title, rows + stack_rows)

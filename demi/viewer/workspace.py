@@ -56,6 +56,7 @@ class Workspace:
             CAUSE: explanation.trace.violation is None,
             SOURCE: not model.has_source,
             NETWORK: explanation.topology is None,
+            DETAILS: model.recorded is not None,  # The line of a thread has none.
         }
         return [pane for pane in PANES if not absent.get(pane)]
 

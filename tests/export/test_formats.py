@@ -18,7 +18,7 @@ from render.lane_samples import NASTY, hostile, ring, tour
 from demi.core.errors import UsageError
 from demi.core.invariant import Severity
 from demi.export import html
-from demi.export.mermaid import MERMAID_MAX
+from demi.export.mermaid import EARLY_MAX, MERMAID_MAX
 from demi.export.registry import FORMATS, find_format
 from demi.export.steps import Source, steps
 from demi.render.cells import safe
@@ -147,8 +147,10 @@ def test_mermaid_draws_messages_losses_and_the_violation() -> None:
 def test_mermaid_stops_at_what_renderers_bear_and_says_so() -> None:
     trace = load(ROOT / "traces/raft/raft-45.jsonl.gz")
     rows = FORMATS["mermaid"].write(Source(trace)).splitlines()
-    assert f"{len(trace) - MERMAID_MAX} earlier events are left out" in "\n".join(rows)
-    assert sum(1 for row in rows if re.search(r": \d+\. ", row)) == MERMAID_MAX
+    drawn = sum(1 for row in rows if re.search(r": \d+\. ", row))
+    early_inputs = sum(entry.is_external for entry in trace.entries[:-MERMAID_MAX])
+    assert drawn == MERMAID_MAX + min(early_inputs, EARLY_MAX)
+    assert f"{len(trace) - drawn} earlier events are left out" in "\n".join(rows)
 
 
 def test_mermaid_statements_are_ours_alone() -> None:

@@ -97,7 +97,7 @@ STRUCTURE: dict[str, Callable[[str], Any]] = {
 
 @pytest.fixture(scope="module")
 def pair() -> tuple[Trace, Trace]:
-    return filled("plain"), filled(ENEMY)
+    return filled("plain text"), filled(ENEMY)
 
 
 @pytest.mark.parametrize("name", FORMATS)

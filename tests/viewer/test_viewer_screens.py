@@ -63,15 +63,15 @@ def test_requests_and_logs_are_shown_on_80_columns(name: str) -> None:
 
 
 def test_a_first_reader_sees_the_votes_counted_twice_and_the_two_leaders() -> None:
-    """Raft-45 at 100 columns, as it opens, without a key pressed."""
-    text = screen(MCS, (), (100, 40))
-    lanes = text.split("── VIOLATED")[0]
+    """Raft-45 at 110 columns, as it opens, without a key pressed."""
+    text = screen(MCS, (), (110, 40))
+    lanes = text.split(" 2 steps ")[1]
     assert "● leader  term 2 ● leader  term 2" in lanes
     assert "n1 and n2 are both leader of term 2" in text
     for twice in ("n1 took VoteCandidate from n4 twice", "n2 took VoteCandidate from n3 twice"):
         assert twice in text
     for second, first in ((20, 18), (22, 21)):  # and the rows themselves say so
-        row = next(line for line in lanes.splitlines() if f" {second} " in line[:7])
+        row = next(line for line in lanes.splitlines() if f" {second} " in line[:8])
         assert f"= {first}" in row
 
 
@@ -98,6 +98,6 @@ def test_documents_show_screens_as_they_are(name: str) -> None:
 def test_a_livelock_is_a_way_to_a_state_and_a_loop(tmp_path: Path) -> None:
     found = demi.explore(runpy.run_path(str(ROOT / "examples" / "bgp.py"))["bgp"]).violations[0]
     text = screen(found.best.save(tmp_path / "bgp.jsonl"), (), (100, 40))
-    steps = [line for line in text.splitlines() if re.match(r"..\s+\d+ ◷", line)]
-    assert [line[1] for line in steps] == [*"   ║║║║║▌"]
+    steps = [line for line in text.splitlines() if re.match(r"...\s+\d+ ◷", line)]
+    assert [line[2] for line in steps] == [*"   ║║║║║▌"]
     assert "a fair run can repeat the last 6 steps for ever" in text

@@ -132,11 +132,13 @@ def debug(
             if code is not None:
                 return code
         if nodes is None:
-            place = _native_breakpoint(run, start) if not (break_ or do) else ""
-            first = [f"tbreak {place}", "continue"] if place else []
-            is_end = not at and not place
+            approach: list[str] = []
+            is_end = not at
+            if start is not None and not (break_ or do):
+                step, approach = _native_start(run, start)
+                visit, is_end = visit._replace(step=step or visit.step), not step
             return _debug_program(
-                job, visit, do or (), break_, end=is_end, lenient=lenient, first=first
+                job, visit, do or (), break_, end=is_end, lenient=lenient, first=approach
             )
         if listen:
             return _debug_in_editor(job, nodes, visit.step, listen)
@@ -180,16 +182,25 @@ def _racing_step(trace: Trace, node: str) -> int:
     return deciding.step if deciding and deciding.basis == "race" and not node else 0
 
 
-def _native_breakpoint(trace: Trace, start: Start | None) -> str:
-    """Return the line of the project at which gdb opens, or "" if it opens at the end of the run."""
+def _native_start(trace: Trace, start: Start) -> tuple[int, list[str]]:
+    """Return the step at which gdb opens, or 0 for the end of the run, and the commands that go on."""
     from demi.render.cause import find_cause
 
-    deciding, line = find_cause(trace).deciding, start.line if start else None
-    if deciding is None or line is None or line.external or deciding.basis in ("raised", "stopped"):
-        return ""
+    deciding, line = find_cause(trace).deciding, start.line
+    if deciding is None or deciding.basis in ("raised", "stopped"):
+        return 0, []
+    if (
+        deciding.basis == "held"
+    ):  # The hold has its own breakpoint, so gdb meets the thread as it resumes.
+        later = enumerate(trace.entries[start.step :], start.step + 1)
+        resumed = (
+            step for step, entry in later if any(text.endswith(" resumes") for text in entry.log)
+        )
+        return next(resumed, 0), []
     # The name comes from the trace, and must not become another command of gdb.
-    is_plain = re.fullmatch(r"[\w./+-]+", line.file) and not line.file.endswith(".py")
-    return f"{line.file}:{line.line}" if is_plain else ""
+    if line is None or line.external or not re.fullmatch(r"[\w./+-]+(?<!\.py)", line.file):
+        return start.step, []
+    return start.step, [f"tbreak {line.file}:{line.line}", "continue"]
 
 
 def _debug_request(
