@@ -450,7 +450,7 @@ def with_changing_lines(subject: Subject, trace: Trace) -> Trace:
 
 
 def with_step_lines(subject: Subject, trace: Trace) -> Trace:
-    """Return a violating trace with the line at which each step ends, and the stack of its exception."""
+    """Return a violating trace with a line for each step, and the stack of its exception."""
     nodes = inside(subject.world)
     if nodes is None or trace.violation is None or not 0 < len(trace) <= STEPS_MAX:
         return trace

@@ -1,9 +1,13 @@
-"""Find the line of the program at which each step of a run ends, by replaying it under a tracer."""
+"""Find a line of the program for each step of a run, by replaying it under a tracer.
+
+That is the last line of the function which has run most lines in the step, as a handler usually does.
+"""
 
 from __future__ import annotations
 
 import sys
-from types import FrameType
+from collections import Counter
+from types import CodeType, FrameType
 from typing import Any
 
 from demi.core.locations import RAISED, RUNS, CodePoint
@@ -22,7 +26,7 @@ StepLine = tuple[int, str, str, Stack]
 
 
 class _LineTracer:
-    """Notes the last line of the program in each step, and where the exception of a step was raised."""
+    """Notes the last line of each function in a step, and where the exception of a step was raised."""
 
     def __init__(self, trace: Trace, nodes: Inside, files: ProgramFiles) -> None:
         self._trace, self._nodes, self._files = trace, nodes, files
@@ -31,7 +35,8 @@ class _LineTracer:
 
     def before(self, step: int) -> None:
         self._outer_frames = set(stack_from(sys._getframe()))
-        self._last: Stack = ()
+        self._last: dict[CodeType, Stack] = {}
+        self._counts = Counter[CodeType]()
         self._raised: Stack = ()
         self._exception_id = self._lines = 0
         self._error = (self._trace.entries[step - 1].fail or {}).get("error")
@@ -45,14 +50,16 @@ class _LineTracer:
         if self._raised:
             self.found.append((step, RAISED, str(self._error), self._raised))
         elif self._last and self._lines <= LINES_MAX:
-            self.found.append((step, RUNS, "", self._last))
+            ((busiest, _),) = self._counts.most_common(1)
+            self.found.append((step, RUNS, "", self._last[busiest]))
 
     def _on_trace_event(self, frame: FrameType, event: str, argument: Any) -> object:
         if not self._files.has(frame.f_code.co_filename):
             return None
         if event == "line" and self._lines <= LINES_MAX and self._nodes.running():
             self._lines += 1
-            self._last = self._stack(frame)
+            self._counts[frame.f_code] += 1
+            self._last[frame.f_code] = self._stack(frame)
         elif event == "exception" and argument[0].__name__ == self._error:
             is_new = id(argument[1]) != self._exception_id  # It is reported again in each caller.
             self._exception_id = id(argument[1])

@@ -275,5 +275,5 @@ def _last_change(trace: Trace) -> DecidingStep | None:
         entry = trace.entries[step - 1]
         if entry.name.node != WORKLOAD_CLIENT and (fields := changed(entry)):
             what = f"{describe_step(trace, step)}, which changes {', '.join(fields[:FIELDS_MAX])}"
-            return _at(trace, step, "state", what, _line_of_step(trace, step))
+            return _at(trace, step, "state", what, location_of(entry, CHANGES))
     return None

@@ -25,9 +25,10 @@ from demi.trace.locations import (
 from demi.trace.model import Entry, Trace
 
 INPUTS_MAX = 12
+BASIS_RANK = 3
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
-UNKNOWN_LINE = "the trace does not say which line runs there"
+UNKNOWN_LINE = " (its line is unknown)"
 
 
 class Stack(NamedTuple):
@@ -83,21 +84,19 @@ class Explanation:
         if deciding is None:
             facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
         else:
-            facts.append(Fact("cause", f"{deciding.when}: {deciding.what}", "head"))
-            facts.append(self._describe_line())
-            facts.append(Fact("", f"({BASES[deciding.basis]})", "dim", 3))
+            line = deciding.line
+            unknown = "" if line else UNKNOWN_LINE
+            facts.append(Fact("cause", f"{deciding.when}: {deciding.what}{unknown}", "head"))
+            if line is not None:
+                code = f": {line.text}" if line.text else ""
+                facts.append(Fact("at", describe_frame(line) + code, "deliver"))
+            facts.append(Fact("", f"({BASES[deciding.basis]})", "dim", BASIS_RANK))
             facts += [Fact("then", sentence, rank=1) for sentence in deciding.sequel]
         if self.topology is not None and self.topology.way is not None:
             facts.append(Fact("way", describe_way(self.topology.way), rank=2))
         if inputs := self._describe_inputs():
             facts.append(Fact("inputs", inputs, "input"))
         return facts
-
-    def _describe_line(self) -> Fact:
-        line = self.deciding.line if self.deciding else None
-        if line is None:
-            return Fact("at", UNKNOWN_LINE, "dim", 1)
-        return Fact("at", describe_frame(line) + (f": {line.text}" if line.text else ""), "deliver")
 
     def _describe_inputs(self) -> str:
         """Return the inputs and faults in one line, each after its step."""
@@ -141,7 +140,7 @@ def _describe(location: Location, entry: Entry) -> str:
     node, task = location.node, location.task
     phrases = {
         SENT: f"{node} has sent {entry.name.label}",
-        RUNS: f"{task} runs this" if task else f"{node} ends this step",
+        RUNS: f"{task} runs this" if task else f"{node} handles this step",
         UNREACHED: f"{node} cannot connect to {task}",
         RAISED: f"{node} raises the error",
         READS: f"{node} reads {task}",

@@ -215,7 +215,8 @@ class Painter:
         self.plain = plain
         names, self._left_out = header.nodes, ""
         window = [*window]
-        text = TEXT_MIN_NARROW if window and caption_of(window[0].extra) else TEXT_FULL
+        self._has_code = bool(window and caption_of(window[0].extra))  # which is read in one column
+        text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
         self.layout: Layout = plan_layout(cells, names, labels, steps, self._clock, text)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
@@ -520,7 +521,7 @@ class Painter:
         column, cells = self.layout.side, self.layout.cells
         first = self.layout.lanes[-1] + 2 if self.layout.wide else column
         needed = sum(width(text) + 2 for text, _ in parts) - 2
-        if first <= cells - needed < column and strip.is_free(first, column):
+        if not self._has_code and first <= cells - needed < column and strip.is_free(first, column):
             column = first
         for text, style in parts:
             if cells - column < 2:

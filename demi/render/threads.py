@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import takewhile
 
 from demi.core.events import valid_recorded_name
 from demi.core.formatting import plural
@@ -21,6 +22,8 @@ from demi.trace.model import DECIDING, THREADS, TIME, Entry, Trace, as_stored, s
 from demi.trace.threads import CAPTION, ThreadLine
 
 LINES_MAX = 200
+MEANWHILE_MAX = 3
+_ASSIGNMENT = re.compile(r"[\]\w] [-+|]?= |\+\+|--")
 TEST = "the test"
 _EVENTS = {"held": "pause", "resumes": "resume"}
 _SAID = {"held": "HELD", "resumes": "resumes", "fails": "FAILS", "waits": "waits"}
@@ -112,12 +115,11 @@ def _entry(line: ThreadLine, node: str, step: int) -> Entry:
 
 
 def _describe_meanwhile(lines: Sequence[ThreadLine], held: int) -> Iterator[str]:
-    """Yield a sentence for the first lines during a hold that use what the held thread uses."""
-    thread, told = lines[held - 1].thread, 0
-    for step, line in enumerate(lines[held:], held + 1):
-        if line.thread == thread or told == 3:
-            return
-        if line.shared:
-            told += 1
-            place = f"{line.frame.function.rpartition('<locals>.')[2]}:{line.frame.line}"
-            yield f"step {step}: {line.thread} runs {place}: {line.frame.text}"
+    """Yield a sentence for a few lines during a hold that use what the held thread uses."""
+    thread = lines[held - 1].thread
+    during = takewhile(lambda one: one[1].thread != thread, enumerate(lines[held:], held + 1))
+    sharing = [(step, line) for step, line in during if line.shared]
+    writes_first = sorted(sharing, key=lambda one: not _ASSIGNMENT.search(one[1].frame.text))
+    for step, line in sorted(writes_first[:MEANWHILE_MAX], key=lambda one: one[0]):
+        place = f"{line.frame.function.rpartition('<locals>.')[2]}:{line.frame.line}"
+        yield f"step {step}: {line.thread} runs {place}: {line.frame.text}"

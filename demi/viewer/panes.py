@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from demi.render.cells import ASCII, UNICODE, Row, clip_row, join_rows, safe, styled_row
-from demi.render.explanation import Fact, Stack
+from demi.render.explanation import BASIS_RANK, Fact, Stack
 from demi.render.network import GONE
 from demi.render.network_picture import draw_network, flow_table, to_plain
 from demi.render.sites import describe_frame
@@ -70,6 +70,9 @@ def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> 
         for text, style in violation_details(model)
         for line in wrap_text(text, cells, _more(model))
     ]
+    if height is not None and details and sum(map(len, whole)) + len(details) > height:
+        whole = [rows for fact, rows in zip(facts, whole, strict=True) if fact.rank < BASIS_RANK]
+        facts = [fact for fact in facts if fact.rank < BASIS_RANK]
     if height is None or sum(map(len, whole)) <= height:
         return Content(title, [*(row for rows in whole for row in rows), *details])
     shares = [0] * len(facts)

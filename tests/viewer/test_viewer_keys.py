@@ -38,8 +38,8 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     # action: keys before, the key, what must be so then; the viewer opens at step 22, the violation
     "down": [(("g",), "j", at(2)), (("g",), "down", at(2)), ((), "j", at(22))],
     "up": [((), "k", at(21)), ((), "up", at(21)), (("g",), "k", at(1))],
-    "page_down": [(("g",), "pagedown", at(14)), (("g",), "space", at(14)), ((), "space", at(22))],
-    "page_up": [((), "pageup", at(9)), (("g",), "pageup", at(1))],
+    "page_down": [(("g",), "pagedown", at(5)), (("g",), "space", at(5)), ((), "space", at(22))],
+    "page_up": [((), "pageup", at(18)), (("g",), "pageup", at(1))],
     "first": [((), "g", at(1)), ((), "home", at(1))],
     "last": [(("g",), "G", at(22)), (("g",), "end", at(22))],
     "next_on_node": [(("g",), "J", at(2)), (("g",), "right", at(2)), ((), "J", at(22, "no later"))],
@@ -73,7 +73,7 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "next_panel": [((), "tab", shows("┏━ 5 details step 22  n3>n2:VoteCandidate#2"))],
     "previous_panel": [((), "shift+tab", shows("┏━ 1 VIOLATED"))],
     "zoom": [
-        ((), "plus", lambda s: "both leader" not in s.text() and "    3 " in s.text()),
+        ((), "plus", lambda s: "both leader" not in s.text() and " 2 steps " in s.text()),
         (("tab", "Z"), "Z", shows("both leader")),
         (("tab",), "Z", shows("── why it is needed")),
     ],
@@ -124,7 +124,7 @@ def test_the_tree_of_requests_keeps_the_selected_step() -> None:
     async def play(session: Session) -> None:
         model = session.model
         assert " t calls " in session.text()
-        await session.press("t")
+        await session.press("G", "t")
         assert (model.step, model.row, len(model.rows)) == (13, 0, 5)
         assert "POST /buy  buyer → shop  502" in session.text()
         await session.press("t")
@@ -192,7 +192,7 @@ def test_typing_a_goal_a_filter_and_a_search() -> None:
 def test_the_mouse_selects_scrolls_and_presses_the_bottom_line() -> None:
     async def play(session: Session) -> None:
         await session.pilot.click("#lanes", offset=(5, 3))
-        assert session.model.step == 12
+        assert session.model.step == 21
         await session.pilot.click("#hints", offset=(2, 0))
         await session.pilot.pause()
         assert isinstance(session.app.screen, Page)

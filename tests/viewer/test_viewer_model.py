@@ -72,7 +72,7 @@ def test_a_violation_in_the_middle_is_passed_in_both_directions(tmp_path: Path) 
     early = dataclasses.replace(whole.violation, step=9)
     odd = dataclasses.replace(whole, footer=dataclasses.replace(whole.footer, violation=early))
     model = model_of(odd, tmp_path / "odd.jsonl")
-    assert model.step == 10
+    model.goto("10")
     assert Picture(model, 80).line(10).row.text.endswith("VIOLATED ElectionSafety")
     model.move(1)
     assert model.step == 11

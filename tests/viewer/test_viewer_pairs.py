@@ -134,9 +134,9 @@ def test_of_the_two_rows_of_an_event_that_moved_one_looks_selected() -> None:
         await session.press("d", "k", "k", "k", "colon")
         await session.type("284")
         rows = [line for line in session.text().splitlines() if " 284    19 " in line]
-        assert [row[0] for row in rows] == ["▸", " "]
+        assert [row[1] for row in rows] == ["▸", " "]
 
-    drive(MCS, play)
+    drive(MCS, play, (80, 50))
 
 
 def test_d_compares_with_the_original_and_back() -> None:

@@ -18,8 +18,6 @@ def draw(path: Path) -> str:
     drawn = []
 
     async def play(session: Session) -> None:
-        # The panel of this long finding has no room for its cause, so the picture shows it in full.
-        await session.press(*["enter"] * (path == WORKER))
         drawn.append(session.app.export_screenshot(title="demi view"))
 
     with in_recorded_project(path):
