@@ -113,7 +113,7 @@ def _head(source: Source) -> str:
     """Return the HTML for a run's verdict, its cause, and what was run."""
     said = violation_line(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
-    facts_of_cause = Explanation(source.drawn, source.trace).summary()[1:]
+    facts_of_cause = Explanation(source.drawn, source.trace).summary[1:]
     rows = "".join(
         f'<dt>{fact.label}</dt><dd class="{fact.style}">{markup(safe(fact.text))}</dd>'
         for fact in facts_of_cause

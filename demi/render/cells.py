@@ -14,7 +14,6 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import repeat
 from typing import Any
 
 from rich.cells import cell_len
@@ -258,9 +257,17 @@ def _clusters(text: str) -> tuple[tuple[str, int], ...]:
     return tuple((cluster, cell_len(cluster)) for cluster in found)
 
 
+_NARROW = re.compile("[ -~·•…★✖\u2190-\u21ff\u2500-\u25fc]*")
+
+
+def _is_narrow(text: str) -> bool:
+    """Return whether each character fills one cell, as in ASCII and in the symbols of a picture."""
+    return text.isascii() or _NARROW.fullmatch(text) is not None
+
+
 def width(text: str) -> int:
     """Return the number of terminal cells that a text occupies."""
-    return len(text) if text.isascii() else sum([cells for _, cells in _clusters(text)])
+    return len(text) if _is_narrow(text) else sum([cells for _, cells in _clusters(text)])
 
 
 def clip(text: str, cells: int, more: str) -> str:
@@ -269,6 +276,8 @@ def clip(text: str, cells: int, more: str) -> str:
         return text
     if cells < 1:
         return ""
+    if text.isprintable() and _is_narrow(text):
+        return text[: max(0, cells - len(more))] + more
     kept, used = [], 0
     for cluster, wide in _clusters(text):
         used += wide
@@ -417,7 +426,16 @@ class Strip:
         """Paint a text from column `column` on, but not beyond `end`. Return the column after it."""
         limit = len(self._cells) if end is None else min(end, len(self._cells))
         cells = self._cells
-        for character, wide in zip(text, repeat(1)) if text.isascii() else _clusters(text):
+        if _is_narrow(text):
+            text = text[: max(0, limit - column)] if column >= 0 else ""
+            if text:
+                after = column + len(text)
+                self._erase(column)
+                self._erase(after - 1)
+                cells[column:after] = text
+                self._styles[column:after] = [style] * len(text)
+            return column + len(text)
+        for character, wide in _clusters(text):
             if column < 0 or column + wide > limit:
                 break
             for over in range(column, column + wide):

@@ -73,8 +73,9 @@ class Explanation:
         has_frames = bool(self.deciding and self.deciding.frames) or bool(self._statements)
         return has_frames or any(LOCATIONS in entry.extra for entry in self.trace)
 
+    @cached_property
     def summary(self) -> list[Fact]:
-        """Return the violation, its cause and the inputs."""
+        """The violation, its cause and the inputs."""
         violation, deciding = self.trace.violation, self.deciding
         if violation is None:
             return []

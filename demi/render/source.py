@@ -12,8 +12,9 @@ import site
 import sys
 import sysconfig
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path, PurePosixPath
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from demi.core.secrets import Masker, mask_literals
 from demi.render.cells import Row, StyledSpan, safe
@@ -90,6 +91,18 @@ def find_file(frame: SourceLine) -> Path | None:
     return None
 
 
+@cache
+def _lexer_for(language: str) -> Any:
+    from pygments.lexers import get_lexer_by_name  # type: ignore[import-untyped]
+
+    return get_lexer_by_name(language, stripnl=False, startinline=True)
+
+
+@cache
+def _style_of(token: object) -> str:
+    return next((style for kind, style in _TOKEN_STYLES if str(token).startswith(kind)), "")
+
+
 class SourceReader:
     """Reads each source file at most once, and masks the secrets in what it shows."""
 
@@ -145,18 +158,14 @@ class SourceReader:
         ]
 
     def _lex(self, file: str, lines: Sequence[str], first: int) -> list[Row]:
-        from pygments.lexers import get_lexer_by_name  # type: ignore[import-untyped]
-
         masked = (mask_literals(self._masker.text(line.rstrip())) for line in lines)
         texts = [safe(line.expandtabs(4), self._plain) for line in masked]
         language = LANGUAGES.get(PurePosixPath(file).suffix, "text")
-        lexer = get_lexer_by_name(language, stripnl=False, startinline=True)
+        lexer = _lexer_for(language)
         spans: list[list[StyledSpan]] = [[]]
         column = 0
         for token, value in lexer.get_tokens("\n".join(texts)):
-            style = next(
-                (style for kind, style in _TOKEN_STYLES if str(token).startswith(kind)), ""
-            )
+            style = _style_of(token)
             for index, piece in enumerate(value.split("\n")):
                 if index:
                     spans.append([])

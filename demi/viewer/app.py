@@ -75,6 +75,7 @@ class Viewer(ThemedApp[int]):
         self.failure: Exception | None = None
         self.workspace = Workspace(lambda: self.model)
         self._boxes: list[Box] = []
+        self._hinted: object = None
         self._looked = 0.0
 
     @property
@@ -147,7 +148,9 @@ class Viewer(ThemedApp[int]):
                 lanes.styles.width, lanes.styles.height = box.inner[0], max(0, box.inner[1] - 1)
                 screen.query_one(Prompt).styles.offset = 0, max(0, height - 2)
             lanes.renew()
-            screen.query_one(Hints).hints = hints(self.model)
+            if self._hinted != (self.model, self.model.version):
+                self._hinted = self.model, self.model.version
+                screen.query_one(Hints).hints = hints(self.model)
         for piece in (*screen.query(Sheet), *screen.query(Hints)):
             piece.refresh()
 

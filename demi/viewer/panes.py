@@ -63,7 +63,7 @@ def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> 
     title = f"{found.severity.label} {safe(found.group, model.plain)}"
     if model.recorded is None:
         title += f" at step {model.violating_step}" if model.violating_step else " while starting"
-    facts = model.explanation.summary()
+    facts = model.explanation.summary
     whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
     details = [
         styled_row(line, style)

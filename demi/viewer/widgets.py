@@ -243,7 +243,8 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
             above = max(0, line - margin)
             below = min(len(lines) - 1, last + margin)
             region = Region(0, above, 1, below - above + 1)
-            self.scroll_to_region(region, animate=False, force=True)
+            self.scroll_to_region(region, animate=False, force=True, immediate=True)
+            self.scroll_target_y = self.scroll_y  # The wheel moves on from there.
         self.refresh()
 
     class Placed(Message):

@@ -201,6 +201,7 @@ def test_the_mouse_selects_scrolls_and_presses_the_bottom_line() -> None:
         top = lanes.scroll_offset.y
         lanes.post_message(MouseScrollUp(lanes, 5, 3, 0, -1, 0, False, False, False))
         await session.pilot.pause()
+        await session.pilot.wait_for_scheduled_animations()
         assert lanes.scroll_offset.y < top
         session.app.show()
         assert lanes.scroll_offset.y < top, "what the wheel showed stays"

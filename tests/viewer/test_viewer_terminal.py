@@ -22,8 +22,10 @@ def test_it_opens_answers_and_gives_the_terminal_back() -> None:
     terminal.wait_for("both leader of term 2")
     terminal.send("c")
     terminal.wait_for("step 16/22")
-    terminal.send("\x1b[<0;10;4M\x1b[<0;10;4m")  # a click on the second row of the lanes
-    terminal.wait_for("step 6/22")
+    terminal.send("\x1b[<0;10;2M\x1b[<0;10;2m")  # a click into the pane of the cause
+    terminal.wait_for("┏━")
+    terminal.send("2g")
+    terminal.wait_for("step 1/22")
     terminal.send("q")
     assert terminal.end() == 0
     assert terminal.restored
