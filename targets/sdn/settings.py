@@ -30,5 +30,7 @@ def settle_seconds(config: Config) -> float:
 
 def policy_of(config: Config, topology: Topology) -> Policy:
     """Return the configured policy. Among real hosts, a missing one allows deliberate drops."""
+    if "policy" not in config:  # A target of the user's own has built the network.
+        return find_policy("", topology)
     policy = find_policy(config["policy"], topology)
     return replace(policy, allows_drops=has_real_hosts(config) and not config["policy"])
