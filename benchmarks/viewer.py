@@ -56,7 +56,9 @@ async def measure(path: Path) -> tuple[float, list[float]]:
     began = time.process_time()
     viewer: Viewer = make_viewer(path, ViewRequest())
     async with viewer.run_test(size=(160, 50)) as pilot:
-        await pilot.pause()
+        await pilot.pause(
+            0
+        )  # Without a delay, it would also wait for the reading in the background.
         opened, keys = time.process_time() - began, []
         viewer.model.pump(lambda: True)  # The rest is read in the background, between keys.
         for key in KEYS:

@@ -12,6 +12,7 @@ import dis
 import sys
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, lru_cache
 from itertools import groupby, islice, zip_longest
@@ -21,13 +22,20 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from demi.core.errors import is_user_file
+from demi.core.errors import TargetError, is_user_file
 from demi.core.locations import CANCELLED, CHANGES, PREEMPTED, READS, CodePoint, Suspension
 from demi.debugger.step_lines import find_step_lines
 from demi.debugger.tracing import Tracing
-from demi.interpose.python.inspection import Inside, WithoutTasks, inside, program_stack, stack_from
+from demi.interpose.python.inspection import (
+    Inside,
+    ObservedNodes,
+    WithoutTasks,
+    inside,
+    program_stack,
+    stack_from,
+)
 from demi.render.cause import find_sites, racing_statements
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.replay import replay
 from demi.scheduler.sources import is_installed
 from demi.trace.locations import LOCATIONS, Location, SourceFiles, locations_in
@@ -456,7 +464,13 @@ def with_step_lines(subject: Subject, trace: Trace) -> Trace:
         return trace
     if racing_statements(trace):  # They say more, and tracing a web framework is slow.
         return trace
-    return _with_findings(trace, map(_Finding._make, find_step_lines(subject, trace, nodes)))
+    if not (isinstance(nodes, ObservedNodes) and nodes.is_network):
+        return _with_findings(trace, map(_Finding._make, find_step_lines(subject, trace, nodes)))
+    # The minimizer may have made the network smaller.
+    with suppress(TargetError), with_config(subject, trace.header.config) as own:
+        lines = find_step_lines(own, trace, ObservedNodes(own.world))
+        return _with_findings(trace, map(_Finding._make, lines))
+    return trace
 
 
 def _with_findings(trace: Trace, findings: Iterable[_Finding]) -> Trace:

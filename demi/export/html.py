@@ -69,7 +69,10 @@ def write(source: Source) -> str:
             "MORE": _deciding_races_section(trace)
             + ("" if trace is not source.trace else _certificate(source, shown)),
         },
-        one_run(trace, shown) | source_data(explanation, source.masker) | network_data(explanation),
+        one_run(trace, shown)
+        | source_data(explanation, source.masker)
+        | network_data(explanation)
+        | {"isThreads": trace is not source.trace},
     )
 
 

@@ -531,7 +531,15 @@ def cause_lines(
 
     `with_deciding` is false for a view that states the deciding step itself.
     """
-    cause, files = find_cause(trace) if with_deciding else find_sites(trace), SourceFiles()
+    cause, files = find_cause(trace), SourceFiles()
+    if not with_deciding and cause.deciding is not None:
+        stated = cause.deciding.step, cause.deciding.frames
+        sites = (
+            site
+            for site in find_sites(trace).sites
+            if site.statement or (site.step, tuple(site.frames)) != stated
+        )
+        cause = Cause(None, [*sites])
     lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
     shown: set[SourceLine] = set()
     is_client = trace.violation is not None and is_client_failure(trace.violation)

@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 from demi.core.events import REST
 from demi.core.locations import CHANGES, RAISED, READS, RUNS, SENT, UNREACHED
-from demi.render.cause import find_cause, racing_statements
+from demi.render.cause import describe_pattern, find_cause, racing_statements
 from demi.render.cells import brief
 from demi.render.network import topology_of
 from demi.render.network_picture import describe_way
+from demi.render.origin import describe_requests, is_race_of_tests
 from demi.render.sites import Site, describe_frame, location_of, statement_steps
 from demi.trace.deciding import BASES
 from demi.trace.locations import (
@@ -55,7 +56,7 @@ class Explanation:
         """`recorded` is the run itself, if `trace` only shows the lines of its threads."""
         self.trace = trace
         self._recorded = recorded or trace
-        self.deciding = find_cause(trace).deciding
+        self._pattern, _, self.deciding = find_cause(trace)
         self.topology = topology_of(trace)
 
     @cached_property
@@ -93,6 +94,8 @@ class Explanation:
                 facts.append(Fact("at", describe_frame(line) + code, "deliver"))
             facts.append(Fact("", f"({BASES[deciding.basis]})", "dim", BASIS_RANK))
             facts += [Fact("then", sentence, rank=1) for sentence in deciding.sequel]
+        if self._pattern is not None and deciding is not None:
+            facts.append(Fact("pattern", describe_pattern(self._pattern), rank=1))
         if self.topology is not None and self.topology.way is not None:
             facts.append(Fact("way", describe_way(self.topology.way), rank=2))
         if inputs := self._describe_inputs():
@@ -101,6 +104,8 @@ class Explanation:
 
     def _describe_inputs(self) -> str:
         """Return the inputs and faults in one line, each after its step."""
+        if is_race_of_tests(self.trace.header):
+            return describe_requests(self.trace.header)
         entries, is_threads = self._recorded.entries, self._recorded is not self.trace
         steps = [
             step

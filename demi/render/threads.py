@@ -24,6 +24,7 @@ from demi.trace.threads import CAPTION, ThreadLine
 LINES_MAX = 200
 MEANWHILE_MAX = 3
 _ASSIGNMENT = re.compile(r"[\]\w] [-+|]?= |\+\+|--")
+SECONDS_MIN = 0.001  # Each system call takes a moment, which says nothing.
 TEST = "the test"
 _EVENTS = {"held": "pause", "resumes": "resume"}
 _SAID = {"held": "HELD", "resumes": "resumes", "fails": "FAILS", "waits": "waits"}
@@ -110,7 +111,7 @@ def _entry(line: ThreadLine, node: str, step: int) -> Entry:
         CAPTION: [label, frame.text, *remarks],
         LOCATIONS: as_stored([Location(RUNS, node, line.thread, (frame,))]),
     }
-    time = {TIME: line.seconds} if line.seconds else {}
+    time = {TIME: line.seconds} if line.seconds >= SECONDS_MIN else {}
     return Entry(f"ext:{_EVENTS.get(line.action, 'line')}({node})#{step}", extra=extra | time)
 
 

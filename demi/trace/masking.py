@@ -12,7 +12,8 @@ from demi.core.invariant import Violation
 from demi.core.secrets import MARKERS, Masker, secrets_in_rows
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
-_MAY_HOLD_SECRET = re.compile(MARKERS.pattern.encode(), re.I)
+_MAY_HOLD_SECRET = re.compile(MARKERS.pattern.encode())
+"""It is searched in lower-case text, which is several times faster than ignoring the case."""
 
 
 def learn_secrets(masker: Masker, header: RunHeader, entries: Sequence[Entry]) -> None:
@@ -89,6 +90,6 @@ def mask_violation(masker: Masker, violation: Violation) -> Violation:
 def _mentions_secret(data: object) -> bool:
     """Return whether data may contain a secret, by a quick search for sensitive header and field names."""
     try:
-        return _MAY_HOLD_SECRET.search(msgspec.json.encode(data)) is not None
+        return _MAY_HOLD_SECRET.search(msgspec.json.encode(data).lower()) is not None
     except (TypeError, ValueError, RecursionError):  # such as a lone surrogate: look closely
         return True

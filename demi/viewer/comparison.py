@@ -148,7 +148,7 @@ def nodes_of(left: RunHeader, right: RunHeader) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*left.nodes, *right.nodes]))
 
 
-AT_ONCE = 20_000  # steps that are folded before the first screen: half a second at most
+AT_ONCE = 3000  # steps that are folded before the first screen; more are read between keys
 
 
 def open_trace(path: Path) -> Story[TraceFile]:

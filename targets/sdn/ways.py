@@ -93,7 +93,7 @@ def describe_topology(
 
 
 def _failing_route(config: Config, world: NetworkWorld, violation: Violation) -> Route | None:
-    if violation.invariant not in _ENDINGS:
+    if violation.invariant not in _ENDINGS or "policy" not in config:  # Not every target has one.
         return None
     fates = current_fates(config, world)
     if violation.invariant == PING:  # The request or the reply does not arrive.

@@ -86,6 +86,7 @@ COLUMNS = {
         "fuzz ./my_openflow.py --seed 1 -j 1 --no-minimize",
         "my_openflow_program.py",
         ("if cfg.CONF.forgets", "if True"),
+        line="self.install(datapath, 1, match, out)",
     ),
     "cluster": Column(
         "cluster",
@@ -93,6 +94,7 @@ COLUMNS = {
         "fuzz ./my_cluster.py --seed 1 -j 1 --no-minimize",
         "my_cluster_program.py",
         ('"resend" in sys.argv', "True"),
+        line="socket.create_connection",
         needs=("ptrace",),
     ),
     "test-python": Column(

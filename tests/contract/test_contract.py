@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -76,14 +77,25 @@ def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None
     found = project.search("--out found")
     assert found.code == 1, found
     sarif, junit = exported_lines(project, found.number)
-    if not (reported := reported_lines(found.findings[0])):
-        assert sarif[0].endswith(".jsonl") and junit[0] is None  # They do not guess either.
-        return
     assert sarif == junit
-    assert sarif in reported
+    assert sarif in reported_lines(found.findings[0])
     assert exported_lines(project, "found")[0] == sarif
     if project.column.line and sarif[0] == project.column.file:
         assert project.column.line in project.source.splitlines()[sarif[1] - 1]
+    check_follow_ups(project, found.number, *sarif)
+
+
+def check_follow_ups(project: Project, number: int, file: str, line: int) -> None:
+    """The view, the page, Mermaid and the debugger begin at the same line, or the command is refused."""
+    for form in ("text", "html", "mermaid"):
+        (export,) = project.demi(f"export {number} --to {form}").of("export")
+        assert f"{file}:{line}" in export["text"].replace("#58;", ":"), form
+    debugged = project.demi(f"debug {number}" + (" --do where" if file.endswith(".py") else ""))
+    if project.column.file.endswith(".js"):
+        assert debugged.code == 2 and debugged.of("error"), debugged
+    elif file.endswith(".py") or shutil.which("gdb"):
+        text = debugged.of("debug")[0]["text"]
+        assert f"{file}({line})" in text or f"{file}:{line}" in text, text
 
 
 @columns()

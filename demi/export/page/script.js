@@ -222,7 +222,7 @@ function lower(at) {
 function event(parent, at, y) {
   const step = steps[at], side = sideOf(at), x = lanes.get(step.node), from = lanes.get(step.from);
   if (x === undefined) return;
-  const apart = chosen >= 0 && at !== chosen && at !== twinOf(chosen) && !past[at]
+  const apart = !data.isThreads && chosen >= 0 && at !== chosen && at !== twinOf(chosen) && !past[at]
     && (side === sideOf(chosen) || twinOf(chosen) >= 0);
   const kind = [
     "event", KINDS[step.kind], violations.includes(at) ? "bad" : "", at === chosen ? "selected" : "",
@@ -455,7 +455,7 @@ function tell() {
   const led = all.filter(at => past[at] && sideOf(at) === sideOf(chosen)), left = led.length - LED_MAX;
   const lines = led.slice(-LED_MAX).map(at => `${numberOf(at)}. ${steps[at].id}`);
   if (left > 0) lines.unshift(`… ${left} earlier`);
-  part(`What led to it: ${led.length} events`, lines, "past");
+  if (!data.isThreads) part(`What led to it: ${led.length} events`, lines, "past");
 }
 
 // ---- the diagram as a picture, such as for a ticket
