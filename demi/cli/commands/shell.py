@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from demi.cli.options import Sets, TargetOption, TraceFile
-from demi.console.messages import command
+from demi.console.messages import command, notice
 from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.core.identity import TESTS_PREFIX
 
 if TYPE_CHECKING:
     from demi.debugger.stopped_system import StoppedSystem
@@ -69,6 +70,9 @@ def shell(
     session: CommandSession = context.obj
     run = session.read(trace)
     visit = visit_of(run, at or str(len(run)), node)
+    if run.header.target.startswith(TESTS_PREFIX) and visit.node == "test" and not (ask or core):
+        text = "a test runs in your project and has no folder of its own, so this one is empty; use demi debug"
+        session.writer.emit(notice("note", text))
     _, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject:
         session.warn_of_other_version(run, subject)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -14,7 +14,11 @@ from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.core.identity import TESTS_PREFIX
 from demi.engine.verdict import completed_runs, decide
+
+if TYPE_CHECKING:
+    from demi.trace.model import Trace
 
 
 def what_if(
@@ -74,6 +78,8 @@ def what_if(
             others = [name for name in known.enabled if name != recorded]
             lines = [Line("recorded", recorded, wrap=False)]
             lines += [Line("" if n else "or", name, wrap=False) for n, name in enumerate(others)]
+            if not others:
+                lines.append(Line("or", _describe_no_choice(run)))
             data = {"step": step, "recorded": recorded, "enabled": others}
             session.writer.emit(Message("choices", data, tuple(lines)))
             return ExitCode.OK
@@ -103,3 +109,12 @@ def what_if(
         )
     )
     return code
+
+
+def _describe_no_choice(run: Trace) -> str:
+    """Say why a step has no alternative."""
+    if run.header.target.startswith(TESTS_PREFIX):
+        return (
+            "nothing else: holds, not events, order the threads of a test; demi test tries others"
+        )
+    return "nothing else, except an input or a fault"
