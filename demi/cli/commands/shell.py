@@ -71,7 +71,7 @@ def shell(
     run = session.read(trace)
     visit = visit_of(run, at or str(len(run)), node)
     if run.header.target.startswith(TESTS_PREFIX) and visit.node == "test" and not (ask or core):
-        text = "a test runs in your project and has no folder of its own, so this one is empty; use demi debug"
+        text = "a test runs in your project, so its own folder is empty; use demi debug"
         session.writer.emit(notice("note", text))
     _, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject:
