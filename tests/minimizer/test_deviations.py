@@ -115,7 +115,8 @@ def test_a_long_run_is_one_input_and_a_picture_of_one_screen(tmp_path: Path) -> 
     assert len(render(small, 100, first=2)) > 150
     save(small, tmp_path / "small.jsonl")
     model = ViewerModel(Story(TraceFile(tmp_path / "small.jsonl")))
-    assert len(model.rows) == SHOWN_MAX and model.step == len(small)
+    rows = [model.rows.ref_at(row) for row in range(len(model.rows))]
+    assert sum(not row.folded for row in rows) == SHOWN_MAX and model.step == len(small)
     model.fold()
     assert len(model.rows) == len(small) and model.step == len(small)
 
