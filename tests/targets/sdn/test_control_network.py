@@ -177,6 +177,7 @@ def beating(folder: Path) -> NetworkWorld:
         "topology": "line:2",
         "controllers": 2,
         "options": "--other {others}",
+        "hosts": "plain",
     }
     world = TARGET.make(configure(TARGET, "", settings))
     assert isinstance(world, NetworkWorld)

@@ -67,12 +67,12 @@ def found(under: Subject, runs: int) -> set[str]:
 
 @pytest.mark.slow
 def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path) -> None:
-    assert found(subject(tmp_path), 8) == {"crash/KeyError@packet"}
+    assert found(subject(tmp_path), 16) == {"crash/KeyError@packet"}
 
 
 @pytest.mark.slow
 def test_on_the_native_hub_the_application_is_not_told_of_it(tmp_path: Path) -> None:
-    assert found(subject(tmp_path, hub_kill=False), 8) == set()
+    assert found(subject(tmp_path, hub_kill=False), 16) == set()
 
 
 def test_old_connections_end_one_after_the_other(tmp_path: Path) -> None:
