@@ -358,7 +358,7 @@ def test_a_trace_of_which_little_can_still_happen_fails(project: Project) -> Non
     project.write("lock.py", source.replace('"acquire"', '"lock it"'))
     code, said = project.pytest("test_replays.py", "test_function.py")
     assert (code, "2 failed" in said) == (1, True), said
-    assert f"{small}: cannot be said: only 2 of its 7 events" in said, said
+    assert f"{small}: still there: the violation still occurs when its inputs run" in said, said
     assert "NothingTested: only 2 of 7 events could happen" in said
 
 

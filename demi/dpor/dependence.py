@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, cast, runtime_checkable
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
-from demi.core.world import Step, World
+from demi.core.world import Step, World, supports
 from demi.interpose.actors.faults import is_delay
 from demi.interpose.actors.world import actors
 from demi.interpose.network.model import is_continuation
@@ -104,6 +104,7 @@ class SupportsTables(Protocol):
         """Return what the last step did."""
 
 
+@runtime_checkable
 class SupportsContainment(Protocol):
     """A world that knows when a step under ordered timers has shared nothing with other nodes."""
 
@@ -156,7 +157,7 @@ class Relation:
         self.precise = actors(world) is not None
         self.clocked = can.timers != "free"
         self.between_timers = (
-            between_timers and can.timers == "ordered" and hasattr(world, "is_contained")
+            between_timers and can.timers == "ordered" and supports(world, SupportsContainment)
         )
         self._faults = not self.precise or any(is_delay(external) for external in externals)
         self._links = self.precise and bool(kinds & {Kind.CUT, Kind.HEAL})
