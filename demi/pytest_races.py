@@ -15,6 +15,7 @@ from demi.core.invariant import Severity
 from demi.engine.races import read_race_options
 from demi.webapp.scenes.handover import RunnerReport, hand_over
 from demi.webapp.scenes.messages import SceneReport, Skip
+from demi.webapp.scenes.runners import is_selected
 from demi.webapp.scenes.session import RaceSession
 
 PLUGIN_NAME = "demi-races"
@@ -46,6 +47,25 @@ class RacePlugin:
         """Tell a pytest-xdist worker where its races go as soon as they are found."""
         node.workerinput[PLUGIN_NAME] = self._session.spool_folder()
 
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, object, None]:
+        """Keep a replay in this process, whatever the project's own command asks of pytest-xdist."""
+        if self._session.is_replay and hasattr(config.option, "numprocesses"):
+            config.option.numprocesses = 0
+            config.option.dist = "no"
+            config.option.tx = []
+        yield
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        """Keep only the tests that a replay needs."""
+        if self._session.is_replay:
+            items[:] = [item for item in items if is_selected(self._name_of(item))]
+
+    def _name_of(self, item: pytest.Item) -> str:
+        """Return the name by which pytest selects a test in the folder where it was started."""
+        file = os.path.relpath(item.path, self._config.invocation_params.dir)
+        return f"{file}::{str(item.nodeid).partition('::')[2]}"
+
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self) -> None:
         """Start the race scheduler before the first test runs."""
@@ -54,8 +74,7 @@ class RacePlugin:
     @pytest.hookimpl(hookwrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, None]:
         """Start recording the requests of a test."""
-        file = os.path.relpath(item.path, self._config.invocation_params.dir)
-        self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}", str(item.path))
+        self.recorder.begin_test(self._name_of(item), str(item.path))
         yield
 
     @pytest.hookimpl(hookwrapper=True)

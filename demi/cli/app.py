@@ -46,7 +46,7 @@ ENTRY_POINT = ""
 
 GROUPS = {
     "Find a failure": {
-        "races": ("races:races", "Race the requests of your own tests, in any language."),
+        "races": ("races:races", "Race the requests of your tests, in Python or over HTTP."),
         "test": ("test:test", "Run your own tests under many schedules."),
         "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
         "explore": ("explore:explore", "Run every order of events within a bound."),

@@ -166,6 +166,17 @@ def connection_rules(*, supervised: bool, handover: int = -1) -> Iterator[Rule]:
     yield Rule("socket", _fail(errno.EACCES))
 
 
+def private_network_rules() -> Iterator[Rule]:
+    """Yield the rules for a process in a network namespace of its own, which does not cover all sockets."""
+    for family in (socket.AF_INET, socket.AF_INET6, _AF_NETLINK):
+        yield Rule("socket", _ALLOW, (_Equals(0, family),))
+    yield Rule("socket", _fail(errno.EACCES))
+    # Such a socket could send to the path of any other.
+    yield Rule("socketpair", _fail(errno.EACCES), (_Equals(1, socket.SOCK_DGRAM, _SOCKET_TYPE),))
+    for name in _IO_URING_CALLS:
+        yield Rule(name, _fail(errno.ENOSYS))
+
+
 def file_rules(abi: int, *, supervised: bool) -> Iterator[Rule]:
     """Yield the seccomp rules for what Landlock version `abi` cannot restrict, such as metadata changes,
     truncation and signals. With `supervised`, the supervisor decides some of these calls.

@@ -105,6 +105,8 @@ def _schedule_lines(finding: Finding) -> list[Line]:
     if run.schedule.seed:
         what = "order of messages" if run.messages else "choice among the ready cases of a select"
         lines.append(Line("needs", f"another {what}"))
+    if run.schedule.chance:
+        lines.append(Line("needs", "other random numbers than those of the default run"))
     if finding.condition:
         lines.append(Line("only if", finding.condition))
     for sleep in finding.sleeps:
@@ -175,6 +177,7 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
         ],
         "minimal": finding.is_minimal,
         "fault": run.schedule.fault.describe() if run.schedule.fault else None,
+        "other_random_numbers": bool(run.schedule.chance),
         "condition": finding.condition,
         "sleeps": [sleep._asdict() for sleep in finding.sleeps],
         "stacks": [

@@ -17,7 +17,7 @@ from demi.engine.loader import COMMAND_RACES_TARGET
 from demi.engine.project import Project
 from demi.engine.races import KeptRace, RaceResult, conclude_races
 from demi.engine.verdict import HuntVerdict
-from demi.racing.cost import cost_of
+from demi.racing.cost import Cost, cost_of
 from demi.racing.report import request_rows
 
 if TYPE_CHECKING:
@@ -142,6 +142,8 @@ def _grade(kept: KeptRace) -> str:
     """Return the kind of a race for the summary table, or `accepted` if the user has accepted it."""
     if kept.violation.severity is Severity.ACCEPTED:
         return "accepted"
+    if cost_of(kept.violation.detail) is Cost.DOUBLE_SUBMIT:
+        return "error on a double submit"
     return kept.violation.detail.key.partition(":")[0]
 
 

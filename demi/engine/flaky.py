@@ -7,11 +7,12 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from demi.core.errors import TargetError, UsageError
 from demi.core.exercise import Exercise
+from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX, identify
 from demi.core.invariant import Severity
 from demi.core.shards import Shard
@@ -34,16 +35,31 @@ from demi.flaky.search import (
     Result,
     Status,
 )
-from demi.flaky.target import FOLDER, TEST, WITH, Suite, load_tests, shares_start
+from demi.flaky.target import (
+    FOLDER,
+    RUNNER,
+    TEST,
+    WITH,
+    Suite,
+    load_tests,
+    runner_prefix,
+    shares_start,
+)
 from demi.flaky.world import WORLD_SEED, RunInput
+from demi.interpose.processes.holds.node import Announcement
 from demi.interpose.processes.start_date import START_DATE
 from demi.scheduler.execute import Subject
 from demi.scheduler.workers import Killed, Workers
+from demi.store.reached import add_reached, load_reached
 from demi.trace.codec import digest
 
 COST_PER_TEST, COST_PER_COMMAND = 1.5, 10.0
 """Without a limit, each test gets about so many seconds of processor time, but a few tests share more."""
 _TICK_SECONDS = 0.25
+_CONCURRENT_SHARE = 0.85
+"""Of the time after the first runs, the concurrent tests get this share if others read the clock."""
+_LISTING_CPU_SECONDS = 60.0
+"""A wrapper gets this much to reach all its runners, unless --max-time is shorter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +90,8 @@ class SuiteSearch:
 
     Attributes:
         groups: The findings so far.
+        notes: What the listing of the tests has to say about the command.
+        current: The test whose search was started last.
         added: How many entries `conclude` has added to the baseline, or None if it has not written it.
     """
 
@@ -90,8 +108,9 @@ class SuiteSearch:
         given = {
             FOLDER: os.path.relpath(self.suite.folder, root),
             WITH: " ".join(options.servers),
-            # Tests bring certificates and fixtures that are valid now.
-            START_DATE: datetime.now(UTC).date().isoformat(),
+            # Tests bring certificates and fixtures that are valid now. At the midnight that ends this
+            # day, no file of the checkout lies in the future.
+            START_DATE: (datetime.now(UTC) + timedelta(days=1)).date().isoformat(),
         }
         self._config = configure(self.target, "", given)
         is_random = settings.seed == RANDOM
@@ -99,6 +118,10 @@ class SuiteSearch:
         self.groups: dict[tuple[str, Severity, bool], Group] = {}
         self._exits = ExitStack()
         self._shared: Runner | None = None
+        self._runner_of: dict[str, int] = {}
+        self._uncollected: list[Result] = []
+        self.notes: list[str] = []
+        self.current = ""
 
     def __enter__(self) -> SuiteSearch:
         return self
@@ -117,20 +140,23 @@ class SuiteSearch:
                 f"{' '.join(self.suite.words)} collects no tests",
                 remedy="check the paths and patterns by which it chooses them",
             )
+        tests += [result.test for result in self._uncollected]
         return [test for test in dict.fromkeys(tests) if self._options.shard.has(test)]
 
     def _list(self, program: Program) -> list[str]:
         """Return a program's tests. Even listing them runs the project's code, so it is confined."""
+        if program.wrapper and (tests := self._list_runners(program)):
+            return tests
+        if program.limit and not program.remedy:
+            self.notes.append(program.limit)
         if program.harness is Harness.PYTHON:
             world = self._shared_runner().world
             world.reset(WORLD_SEED)
+            self._note_uncollected(world.holds.runners)
             return world.tests
         if shares_start(program):
             return [program.prefix + program.title]
-        listing = program.listing()
-        target = replace(self.target, make=lambda config: self.suite.make_world(listing, config))
-        with Runner(Subject(target, self._config)) as runner:
-            runner.world.shared.is_wanted = False
+        with self._lister(program.listing()) as runner:
             outcome = runner.run(RunInput(""), HoldSchedule(), FIRST_RUN_CPU_SECONDS).outcome
             if outcome.ending is not Ending.PASSED:
                 raise TargetError(
@@ -140,26 +166,81 @@ class SuiteSearch:
                 )
             return program.parse_listing(runner.world.speech[0].lines)
 
-    def _shared_runner(self) -> Runner:
+    def _lister(self, listing: Program) -> Runner:
+        """Return the runner for a program that only lists tests."""
+        target = replace(self.target, make=lambda config: self.suite.make_world(listing, config))
+        runner = Runner(Subject(target, self._config))
+        runner.world.shared.is_wanted = False
+        return runner
+
+    def _list_runners(self, wrapper: Program) -> list[str]:
+        """Run a command once, and return the tests of the runners that announce themselves below it."""
+        is_script = wrapper.harness is Harness.PYTHON
+        if is_script and not _may_start_runner(Path(wrapper.folder), wrapper.words):
+            return []
+        seconds = min(_LISTING_CPU_SECONDS, self.budget.seconds or _LISTING_CPU_SECONDS)
+        with self._lister(wrapper.with_runner(0)) as runner:
+            outcome = runner.run(RunInput(""), HoldSchedule(), seconds).outcome
+            announced = runner.world.holds.runners
+        if not announced:
+            if not is_script:
+                self.notes.append(
+                    f"{wrapper.title} has started neither pytest nor unittest, so it is searched as one test"
+                )
+            return []
+        for number, one in enumerate(announced, 1):
+            self._runner_of |= {runner_prefix(number) + test: number for test in one.tests}
+        if not self._runner_of:
+            raise TargetError(
+                f"{wrapper.title} starts {announced[0].runner}, which collects no tests",
+                where=", ".join(announced[0].broken) or outcome.summary,
+                remedy="check that the command runs its tests without demi",
+            )
+        found = [f"{one.runner} with {plural(len(one.tests), 'test')}" for one in announced]
+        self.notes.append(
+            f"{wrapper.title} starts {', and then '.join(found)}; what else it runs is not searched"
+        )
+        self._note_uncollected(announced)
+        if outcome.ending is not Ending.PASSED:
+            reason = f"it has not ended well after its last known runner ({outcome.summary})"
+            self._uncollected.append(
+                Result(f"the rest of {wrapper.title}", Status.UNTESTED, reason)
+            )
+        return [*self._runner_of]
+
+    def _note_uncollected(self, announced: Sequence[Announcement]) -> None:
+        """Count each module that a runner could not load as a test that was not searched."""
+        self._uncollected += [
+            Result(module, Status.UNTESTED, f"{one.runner} cannot collect it")
+            for one in announced
+            for module in one.broken
+        ]
+
+    def _shared_runner(self, number: int = 0) -> Runner:
+        """Return the world from whose checkpoint the tests of one runner start. One exists at a time."""
+        if self._shared is not None and self._shared.world.program.runner != number:
+            self.__exit__()
         if self._shared is None:
-            subject = Subject(self.target, self._config)
+            subject = Subject(self.target, {**self._config, RUNNER: number})
             self._shared = self._exits.enter_context(Runner(subject))
         return self._shared
 
-    def _budget(self, count: int, left: int, workers: int) -> Budget:
-        """Return the budget of the next test, if `left` of `count` tests have not been started."""
+    def _budget(self, count: int, share: float, runs: int) -> Budget:
+        """Return the budget of one of `count` tests, which gets a share of the time that is left."""
         options = self._options
         seconds = self.budget.seconds_left()
         return Budget(
-            self.settings.runs,
+            runs,
             self.seed,
             max(COST_PER_TEST, COST_PER_COMMAND / count) if self.budget.is_open else 0.0,
-            0.0 if seconds is None else seconds * min(1.0, workers / left),
+            0.0 if seconds is None else seconds * min(1.0, share),
             options.longest_delay,
             options.leaks,
             options.has_faults,
             self.ledger.baseline.identities,
             options.writes_baseline,
+            seconds or 0.0,
+            not self.budget.is_open,
         )
 
     def _search(self, test: str, budget: Budget, on_run: Callable[[int], object] = int) -> Result:
@@ -167,6 +248,8 @@ class SuiteSearch:
         if budget.seconds < 0:
             reason = "the time ran out before it; raise --max-time"
             return Result(test, Status.UNTESTED, reason, limit=limits.Limit.TIME.value)
+        if number := self._runner_of.get(test):
+            return HoldSearch(self._shared_runner(number), test, budget, on_run).run()
         program = self.suite.program_of(test)
         if shares_start(program) and not program.prefix:
             result = HoldSearch(self._shared_runner(), test, budget, on_run).run()
@@ -178,11 +261,54 @@ class SuiteSearch:
         return result
 
     def search(self, tests: Sequence[str], on_run: Callable[[int], object]) -> Iterator[Result]:
-        """Yield the result of each test, in order. `on_run` is called now and then with its runs so far."""
+        """Yield the result of each test. `on_run` is called now and then with the runs of the current one.
+
+        A limit of time is shared only after one run of each test has shown which of them can use it.
+        """
+        uncollected = {result.test: result for result in self._uncollected}
+        yield from (uncollected[test] for test in tests if test in uncollected)
+        tests = [test for test in tests if test not in uncollected]
+        runs = self.settings.runs
+        if self.budget.seconds is None or len(tests) < 2:
+            yield from self._search_each(tests, on_run, runs)
+            return
+        concurrent: list[str] = []
+        timed: dict[str, Result] = {}
+        for result in self._search_each(tests, on_run, 1, share=len(tests)):
+            if result.status is Status.PASSED and result.is_concurrent:
+                concurrent.append(result.test)
+            elif result.status is Status.PASSED and result.reads_clock:
+                timed[result.test] = result
+            else:
+                yield result
+        reached = load_reached(self.ledger.folder)
+        concurrent.sort(key=lambda test: reached.get(test, 0))
+        share = _CONCURRENT_SHARE if timed else 1.0
+        counts: dict[str, int] = {}
+        try:
+            for result in self._search_each(concurrent, on_run, runs, share):
+                counts[result.test] = result.runs
+                yield result
+        finally:
+            add_reached(self.ledger.folder, counts)
+        for result in self._search_each([*timed], on_run, runs):
+            # It has only one order, which has passed, although no time may be left for delays.
+            yield result if result.runs else timed[result.test]
+
+    def _search_each(
+        self, tests: Sequence[str], on_run: Callable[[int], object], runs: int, share: float = 1.0
+    ) -> Iterator[Result]:
+        """Yield the results of tests in order. Each gets `share` times its part of the time that is left."""
         workers = min(worker_count(self.settings), len(tests))
+
+        def start(index: int) -> tuple[str, Budget]:
+            self.current = tests[index]
+            part = share * workers / (len(tests) - index)
+            return tests[index], self._budget(len(tests), part, runs)
+
         if workers <= 1:
-            for index, test in enumerate(tests):
-                yield self._search(test, self._budget(len(tests), len(tests) - index, 1), on_run)
+            for index in range(len(tests)):
+                yield self._search(*start(index), on_run)
             return
         self.__exit__()  # Only the process that has started a program can trace it.
         done: dict[str, Result] = {}
@@ -193,8 +319,7 @@ class SuiteSearch:
             for test in tests:
                 while test not in done:
                     while started < len(tests) and len(pool.tasks) < workers:
-                        budget = self._budget(len(tests), len(tests) - started, workers)
-                        pool.submit((tests[started], budget))
+                        pool.submit(start(started))
                         started += 1
                     for (name, _), answer in pool.answers(_TICK_SECONDS):
                         if isinstance(answer, Killed):
@@ -247,7 +372,7 @@ class SuiteSearch:
         unchecked = {one.test: one.reason for one in results if one.status is Status.UNTESTED}
         for result in searched:
             # A script that only defines its tests also ends at once, and with exit code 0.
-            is_whole_command = result.test == self.suite.program_of(result.test).title
+            is_whole_command = result.test == self.suite.programs[0].title
             if is_whole_command and not result.is_concurrent:
                 unchecked[result.test] = (
                     "it is no known test runner, and no second thread or message offered another order"
@@ -259,3 +384,10 @@ class SuiteSearch:
             for summary in result.unconfirmed
         }
         return record
+
+
+def _may_start_runner(folder: Path, words: Sequence[str]) -> bool:
+    """Return whether a Python script is worth a run that looks for runners. Most scripts are one test."""
+    script = next(word for word in reversed(words) if word.endswith("demi_script.py"))
+    source = (folder / words[words.index(script) + 1]).read_bytes()
+    return b"test" in source.lower()

@@ -14,10 +14,13 @@ from contextlib import suppress
 from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from demi.core.errors import UsageError
+
+if TYPE_CHECKING:
+    from demi.webapp.scenes.runners import Runner
 
 DJANGO_RUNNER = "demi.django_runner.RaceRunner"
 PLUGIN = "demi.pytest_plugin"
@@ -103,6 +106,22 @@ def make_runnable(words: Sequence[str]) -> tuple[list[str], str]:
     if is_pytest and _needs_naming(words, found):
         words = [*words[: index + 1], "-p", PLUGIN, *words[index + 1 :]]
     return [*words], notice
+
+
+def check_wrapped_runners(
+    words: Sequence[str], runners: Sequence[Runner], has_report: bool
+) -> None:
+    """Raise UsageError if a wrapper has started no runner, or one that could not race."""
+    for runner in runners:
+        if not runner.has_demi:
+            raise _lacks_demi(_Environment(runner.words[0], False, False, has_pip=False))
+    if not has_report:
+        started = runners[0].runner if runners else "neither pytest nor Django's runner"
+        ending = ", which has ended before its tests" if runners else ""
+        remedy = "correct what its output says"
+        if not runners:
+            remedy = "leave out --since, which serves only these runners"
+        raise UsageError(f"{shlex.join(words)} has started {started}{ending}", remedy=remedy)
 
 
 def _probe(runner: Sequence[str]) -> _Environment | None:

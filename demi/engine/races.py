@@ -199,4 +199,7 @@ def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
         )
     reason, _ = Counter(skip.reason for skip in sorted(report.skips)).most_common(1)[0]
     operation = min(skip.operation for skip in report.skips if skip.reason == reason)
-    return f"{operation} was skipped because {reason}", "remove that cause, or select other tests"
+    remedy = "remove that cause, or select other tests"
+    if "permission denied to create database" in reason:
+        remedy = "let the tests' role make copies: ALTER ROLE its_name CREATEDB CREATEROLE;"
+    return f"{operation} was skipped because {reason}", remedy

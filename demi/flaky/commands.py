@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import json
 import os
 import re
@@ -15,7 +16,10 @@ from enum import StrEnum
 from hashlib import blake2b
 from pathlib import Path
 
+from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import TargetError, UsageError
+from demi.flaky import go_names
+from demi.flaky.captured import read_captured, write_recorder
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.holds.program_lines import read_program
 from demi.interpose.processes.program import search_path
@@ -26,12 +30,15 @@ _LEFT_OUT_VARIABLES = frozenset(
     {"_", "OLDPWD", "SHLVL", "TMPDIR", "GOMAXPROCS", "PYTEST_CURRENT_TEST", "COLUMNS", "LINES"}
 )
 """These describe the shell, or would undo what demi sets."""
-_GO_TEST_VALUES = {"run", "skip", "timeout", "count", "parallel", "cpu", "shuffle", "bench", "list"}
-_GO_TEST_FLAGS = {"v", "short", "failfast", "json", "fullpath"}
-_GO_BUILD_VALUES = {"tags", "mod", "modfile", "ldflags", "gcflags", "asmflags", "overlay", "p"}
-_GO_BUILD_VALUES |= {"vet", "covermode", "coverpkg", "coverprofile", "buildmode", "pgo"}
-_GO_KEPT = {"short", "skip", "parallel"}
+_GO_KEPT = "short", "skip", "parallel"
+"""The other flags of a test binary repeat, time or format its tests."""
+_GO_VALUES = "run", "skip", "parallel", "timeout", "count", "cpu", "shuffle", "bench", "list"
+_GO_WRITES = re.compile(r"--?(c|cover|(o|trace|outputdir|exec|cover\w+|\w+profile|fuzz)(=.*)?)")
+"""These flags make `go test` write into the project, or change what it builds or how it starts that."""
+_CARGO_RUNNERS = [f"CARGO_TARGET_X86_64_UNKNOWN_LINUX_{libc}_RUNNER" for libc in ("GNU", "MUSL")]
+_X86_64 = b"\x3e\0"  # as `e_machine`, which ends the first 20 bytes of an ELF file
 _RUST_HARNESS = b"RUST_TEST_THREADS"
+_GTEST_HARNESS = b"GTEST_SHARD_INDEX"
 _SHOWN_LINES = 12
 
 
@@ -42,6 +49,7 @@ class Harness(StrEnum):
     """The agent lists them, and runs share one start."""
     GO = "go"
     RUST = "rust"
+    GTEST = "gtest"
     COMMAND = "command"
     """The whole command is one test."""
     LISTING = "listing"
@@ -60,6 +68,8 @@ class Program:
         prefix: Begins the names of its tests, if the command has several programs.
         limit: What demi cannot schedule in it, or "".
         remedy: How to lift that limit. If there is a way, no test of it counts as passed.
+        wrapper: The command as it was given, if it may start test runners of its own.
+        runner: Which of the runners that it starts is meant, counted from 1, or 0 for the command itself.
     """
 
     harness: Harness
@@ -71,33 +81,70 @@ class Program:
     prefix: str = ""
     limit: str = ""
     remedy: str = ""
+    wrapper: tuple[str, ...] = ()
+    runner: int = 0
+
+    def with_runner(self, number: int, prefix: str = "") -> Program:
+        """Return the program for one of a wrapper's runners. With 0, all only list their tests."""
+        return Program(
+            Harness.PYTHON if number else Harness.LISTING,
+            self.wrapper or self.words,
+            self.folder,
+            self.title,
+            loading.with_agent(self.environment, loading.RUNNERS),
+            prefix=prefix,
+            runner=number,
+        )
 
     def listing(self) -> Program:
-        """Return the command that prints the names of the chosen tests of a Go or Rust program."""
+        """Return the command that prints the names of the chosen tests of a compiled program."""
         if self.harness is Harness.RUST:
             arguments = "--list", *self.selection
+        elif self.harness is Harness.GTEST:
+            arguments = ("--gtest_list_tests",)
         else:
-            arguments = (f"-test.list={''.join(self.selection).partition('/')[0] or '.'}",)
+            arguments = (f"-test.list={go_names.top_level(''.join(self.selection))}",)
         return replace(self, harness=Harness.LISTING, words=(*self.words, *arguments))
 
     def parse_listing(self, lines: Sequence[str]) -> list[str]:
         """Return the names of the tests in the output of `listing`."""
-        pattern = r"(.+): test" if self.harness is Harness.RUST else r"((?:Test|Example|Fuzz)\w*)"
-        return [self.prefix + match[1] for line in lines if (match := re.fullmatch(pattern, line))]
+        if self.harness is Harness.GTEST:
+            return _parse_gtest_listing(lines)
+        if self.harness is Harness.GO:
+            program = read_program(self.words[0], self.folder)
+            names = go_names.listed_tests(lines, program.symbols if program else ())
+            return [self.prefix + name for name in names]
+        return [
+            self.prefix + line.removesuffix(": test") for line in lines if line.endswith(": test")
+        ]
 
     def choosing(self, test: str) -> Program:
         """Return the program that runs only one test, if that is chosen on its command line."""
         name = test.removeprefix(self.prefix)
         if self.harness is Harness.GO:
-            _, slash, subtests = "".join(self.selection).partition("/")
+            pattern = go_names.only(name, "".join(self.selection))
             # With a timeout pending, the runtime leaves it to demi to report a deadlock.
-            arguments = [f"-test.run=^{name}${slash}{subtests}", "-test.v", "-test.timeout=1000h"]
+            arguments = [f"-test.run={pattern}", "-test.v", "-test.timeout=1000h"]
         elif self.harness is Harness.RUST:
             ignored = [word for word in self.selection if word.endswith("-ignored")]
             arguments = ["--exact", name, "--test-threads=1", "--nocapture", *ignored]
+        elif self.harness is Harness.GTEST and name:
+            arguments = [f"--gtest_filter={name}"]
         else:
             return self
         return replace(self, words=(*self.words, *arguments))
+
+
+def _parse_gtest_listing(lines: Sequence[str]) -> list[str]:
+    """Return the names in GoogleTest's list, which has each suite followed by its indented tests."""
+    names = []
+    suite = ""
+    for line in lines:
+        if match := re.fullmatch(r"(\S+\.)(  #.*)?", line):
+            suite = match[1]
+        elif suite and (match := re.match(r"  (\S+)", line)):
+            names.append(suite + match[1])
+    return [name for name in names if "DISABLED_" not in name]
 
 
 def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
@@ -123,7 +170,11 @@ def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
         return _build_go(whole)
     if [name, *words[1:2]] == ["cargo", "test"]:
         return _build_rust(whole)
-    return [_recognize_python(whole) or _recognize_binary(whole, is_named_by_path="/" in words[0])]
+    found = _recognize_python(whole) or _recognize_binary(whole, is_named_by_path="/" in words[0])
+    is_script = f"{loading.FOLDER}/demi_script.py" in found.words
+    is_tool = bool(found.limit and not found.remedy) and name not in ("java", "node")
+    is_foreign = is_tool or (found is whole and _PYTHON.fullmatch(name))
+    return [replace(found, wrapper=whole.words) if is_script or is_foreign else found]
 
 
 def _find_program(word: str, folder: Path) -> str:
@@ -178,7 +229,7 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
         )
         return replace(whole, limit=limit)
     if lines.is_go and "testing.tRunner" in lines.symbols:
-        _, chosen, kept = _split_go_arguments(whole.words[1:])
+        chosen, kept = _split_go_arguments(whole.words[1:])
         return replace(whole, harness=Harness.GO, words=(path, *kept), selection=chosen)
     if not lines.sites:
         whole = replace(
@@ -191,42 +242,38 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
             word for word in whole.words[1:] if not re.match(r"--(test-threads=|no-?capture)", word)
         )
         return replace(whole, harness=Harness.RUST, words=(path,), selection=chosen)
+    if _GTEST_HARNESS in lines.elf.section(".rodata"):
+        return replace(whole, harness=Harness.GTEST)
     return whole
 
 
-def _split_go_arguments(
-    words: Sequence[str],
-) -> tuple[list[str], tuple[str, ...], tuple[str, ...]]:
-    """Return the flags of `go test` itself, the pattern of `-run`, and the other arguments.
-
-    Flags that repeat, time or format tests are left out.
-    """
-    build: list[str] = []
+def _split_go_arguments(words: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the pattern of `-test.run` among the arguments of a test binary, and those that stay."""
     others: list[str] = []
     chosen: tuple[str, ...] = ()
     left = [*words]
     while left:
         word = left.pop(0)
-        name, equals, value = word.lstrip("-").removeprefix("test.").partition("=")
-        is_flag = word.startswith("-")
-        if is_flag and not equals and left and name in _GO_TEST_VALUES | _GO_BUILD_VALUES:
-            equals, value = "=", left.pop(0)
-        if is_flag and name == "run":
-            chosen = (value,)
-        elif is_flag and name in _GO_KEPT:
-            others.append(f"-test.{name}{equals}{value}")
-        elif is_flag and name in _GO_BUILD_VALUES | {"race", "trimpath", "a", "cover"}:
-            build += [] if name.startswith("cover") else [f"-{name}{equals}{value}"]
-        elif not (is_flag and name in _GO_TEST_VALUES | _GO_TEST_FLAGS):
+        flag = re.fullmatch(r"--?test\.([\w.]+)(?:=(.*))?", word, re.S)
+        if flag is None:
             others.append(word)
-    return build, chosen, tuple(others)
+            continue
+        name, value = flag.groups()
+        if value is None and left and name in _GO_VALUES:
+            value = left.pop(0)
+        if name == "run":
+            chosen = (value or "",)
+        elif name in _GO_KEPT:
+            others.append(f"-test.{name}" if value in (None, "true") else f"-test.{name}={value}")
+    return chosen, tuple(others)
 
 
-def _run_tool(whole: Program, *arguments: str) -> str:
+def _run_tool(whole: Program, arguments: Sequence[str], variables: Mapping[str, str]) -> str:
     """Run the command's own build tool, and return its output. Raises TargetError if it fails."""
     done = subprocess.run(
         [whole.words[0], *arguments],
         cwd=whole.folder,
+        env={**os.environ, **variables},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -234,81 +281,114 @@ def _run_tool(whole: Program, *arguments: str) -> str:
         check=False,
     )
     if done.returncode:
+        said = (done.stderr or done.stdout).strip().splitlines()
         raise TargetError(
             "the tests do not build",
-            where=" / ".join(done.stderr.strip().splitlines()[-_SHOWN_LINES:]),
+            where=" / ".join(said[-_SHOWN_LINES:]),
             remedy=f"correct that, so that {whole.title} builds without demi",
         )
     return done.stdout
 
 
+def _go_build_arguments(words: Sequence[str], recorder: str) -> list[str]:
+    """Return the arguments with which `go test` builds with symbols, and starts only the recorder."""
+    end = words.index("-args") if "-args" in words else len(words)
+    kept: list[str] = []
+    linker = ""
+    left = [*words[:end]]
+    while left:
+        word = left.pop(0)
+        if word.lstrip("-").partition("=")[0] == "ldflags" and word.startswith("-"):
+            linker = word.partition("=")[2] if "=" in word or not left else left.pop(0)
+        elif not (writes := _GO_WRITES.fullmatch(word)):
+            kept.append(word)
+        elif writes[2] and not writes[3]:
+            del left[:1]
+    own = [
+        f"-exec=sh '{recorder}'",
+        "-ldflags=" + f"{linker} -s=false -w=false".strip(),
+        "-trimpath=false",
+        "-vet=off",
+        "-count=1",  # A cached result would keep the recorder from running.
+    ]
+    return ["test", *own, *(word for word in kept if word.lstrip("-") != "trimpath"), *words[end:]]
+
+
 def _build_go(whole: Program) -> list[Program]:
     """Build the test binary of each package, with the symbols that `go test` would leave out."""
-    words = whole.words[2:]
-    end = words.index("-args") if "-args" in words else len(words)
-    flags, chosen, others = _split_go_arguments(words[:end])
-    packages = [word for word in others if not word.startswith("-")]
-    kept = *(word for word in others if word.startswith("-")), *words[end + 1 :]
-    template = "{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}"
-    selecting = [flag for flag in flags if flag.startswith(("-tags", "-mod", "-race", "-overlay"))]
-    folders = _run_tool(whole, "list", *selecting, "-f", template, *packages).splitlines()
-    files = [word for word in packages if word.endswith(".go")]
     programs = []
-    for folder in filter(None, folders):
-        key = blake2b(repr((whole.words[0], folder, flags, files)).encode(), digest_size=8)
-        binary = own_folder(tempfile.gettempdir()) / "tests" / key.hexdigest() / "go.test"
-        relative = os.path.relpath(folder, whole.folder)
-        package = files or [relative if relative.startswith(".") else f"./{relative}"]
-        _run_tool(whole, "test", "-c", *flags, "-trimpath=false", "-o", str(binary), *package)
-        read_program(str(binary), whole.folder)  # This refuses an unknown release.
-        programs.append(
-            replace(
-                whole,
-                harness=Harness.GO,
-                words=(str(binary), *kept),
-                folder=folder,
-                environment={**whole.environment, "PWD": folder},
-                selection=chosen,
-                prefix=f"{relative}:" if len(folders) > 1 else "",
+    with ScratchFolder("demi-build-") as scratch:
+        _run_tool(whole, _go_build_arguments(whole.words[2:], write_recorder(scratch)), {})
+        starts = read_captured(scratch)
+        for start in starts:
+            key = blake2b(repr((whole.words, start.folder)).encode(), digest_size=8)
+            binary = own_folder(tempfile.gettempdir()) / "tests" / key.hexdigest() / "go.test"
+            binary.parent.mkdir(parents=True, exist_ok=True)
+            # Another command may be running an equal binary, whose checkpoints refer to its file.
+            if not (binary.is_file() and filecmp.cmp(binary, start.copy, shallow=False)):
+                draft = binary.with_suffix(f".{os.getpid()}")
+                shutil.copy(start.copy, draft)
+                draft.replace(binary)
+            read_program(str(binary), whole.folder)  # This refuses an unknown release.
+            chosen, kept = _split_go_arguments(start.words[1:])
+            relative = os.path.relpath(start.folder, whole.folder)
+            programs.append(
+                replace(
+                    whole,
+                    harness=Harness.GO,
+                    words=(str(binary), *kept),
+                    folder=start.folder,
+                    environment={**whole.environment, "PWD": start.folder},
+                    selection=chosen,
+                    prefix=f"{relative}:" if len(starts) > 1 else "",
+                )
             )
-        )
     return programs
+
+
+def _require_own_runner(whole: Program, executables: Sequence[str]) -> None:
+    """Raise UsageError if Cargo would not start the recorder, but the tests themselves."""
+    if any(word.startswith("--config") for word in whole.words):
+        raise UsageError(
+            "`cargo test --config` can replace the runner that demi sets",
+            remedy="move that setting to .cargo/config.toml or to a variable",
+        )
+    for path in executables:
+        with open(path, "rb") as file:
+            header = file.read(20)
+        if not (header.startswith(b"\x7fELF") and header.endswith(_X86_64)):
+            raise UsageError(
+                f"{os.path.basename(path)} is not built for Linux on x86-64",
+                remedy="pass --target x86_64-unknown-linux-gnu",
+            )
 
 
 def _build_rust(whole: Program) -> list[Program]:
     """Build the test binaries of a Cargo project. Tests in its documentation are left out."""
-    words = whole.words[2:]
-    end = words.index("--") if "--" in words else len(words)
-    takes_value = (
-        "-p",
-        "--package",
-        "--test",
-        "--bin",
-        "--features",
-        "-F",
-        "--profile",
-        "--target",
-    )
-    takes_value += ("--manifest-path", "--exclude", "--example", "-j")  # type: ignore[assignment]
-    names = [
-        word
-        for before, word in zip(("", *words), words[:end], strict=False)
-        if not word.startswith("-") and before not in takes_value
-    ]
-    output = _run_tool(
-        whole, "test", *words[:end], "--no-run", "--message-format=json-render-diagnostics"
-    )
+    arguments = "test", "--message-format=json-render-diagnostics", *whole.words[2:]
+    output = _run_tool(whole, ["test", "--no-run", *arguments[1:]], {})
     messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    built = [one for one in messages if one.get("executable") and one["profile"]["test"]]
+    _require_own_runner(whole, [one["executable"] for one in messages if one.get("executable")])
+    with ScratchFolder("demi-build-") as scratch:
+        variables = dict.fromkeys(_CARGO_RUNNERS, f"sh {write_recorder(scratch)}")
+        variables["RUSTDOC"] = "true"  # It would run its tests itself.
+        _run_tool(whole, arguments, variables)
+        starts = {os.path.join(one.folder, one.words[0]): one for one in read_captured(scratch)}
+    built = [one for one in messages if one.get("executable") in starts]
     programs = []
     for one in sorted(built, key=lambda one: (one["target"]["name"], one["target"]["kind"])):
-        binary = replace(whole, words=(one["executable"], *names, *words[end + 1 :]))
-        folder, target = os.path.dirname(one["manifest_path"]), one["target"]
+        start, target = starts[one["executable"]], one["target"]
+        added = {
+            name: value
+            for name, value in start.environment.items()
+            if os.environ.get(name) != value and name not in (*variables, *_LEFT_OUT_VARIABLES)
+        }
+        binary = replace(whole, words=(one["executable"], *start.words[1:]))
         programs.append(
             replace(
                 _recognize_binary(binary, is_named_by_path=True),
-                folder=folder,
-                environment={**whole.environment, "PWD": folder, "CARGO_MANIFEST_DIR": folder},
+                folder=start.folder,
+                environment={**whole.environment, **added, "PWD": start.folder},
                 prefix=f"{target['kind'][0]} {target['name']}:" if len(built) > 1 else "",
             )
         )

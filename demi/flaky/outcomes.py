@@ -18,6 +18,7 @@ from demi.interpose.processes.holds.program_lines import ProgramLines
 
 _MAX_MESSAGE_LENGTH = 400
 _GO_LOG = re.compile(r"\s+([\w.\-]+\.go):(\d+): ?(.*)")
+_SKIPPED = re.compile(r"--- SKIP|test .* \.\.\. ignored|\[  SKIPPED \]")
 _GO_FRAME = re.compile(r"\s+(/\S+\.go):(\d+)")
 _GO_ASSERTS = re.compile(r"\.(Error|Fatal|Fail)|assert|require|[mM]ust|[eE]xpect")
 _GO_CRASH = re.compile(r"(panic|fatal error): (.*)")
@@ -26,6 +27,7 @@ _C_ASSERTION = re.compile(r"\S+: (\S+):(\d+): .*: (Assertion .* failed)\.")
 _C_TEST_FAILURE = re.compile(r"(\S+\.(?:c|cc|cpp|cxx|h|hpp)):(\d+): (?:Failure|FAILED|ERROR):?")
 _PYTHON_FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _EXCEPTION = re.compile(r"\b((?:\w+\.)*\w*(?:Error|Exception))\b(?: \[\w+\])?:? ?(.*)")
+NO_SUBTEST = "it has no subtest that -run selects; check the pattern"
 
 
 class Ending(StrEnum):
@@ -110,7 +112,10 @@ def parse_output(
 ) -> Outcome:
     """Return the outcome of a program that has exited with a status such as `exit 1` or `SIGABRT`."""
     if status == "exit 0":
-        is_skipped = any(re.match(r"--- SKIP|test .* \.\.\. ignored", line) for line in lines)
+        if any(line.startswith("testing: warning: no tests to run") for line in lines):
+            return Outcome(Ending.UNFINISHED, message=NO_SUBTEST)
+        subtests = {match[1] for line in lines if (match := re.match(r" +--- (\w+):", line))}
+        is_skipped = subtests == {"SKIP"} or any(map(_SKIPPED.match, lines))
         logged = [match[3] for line in lines if (match := _GO_LOG.fullmatch(line))]
         if is_skipped:
             return Outcome(Ending.SKIPPED, message=logged[-1] if logged else "")

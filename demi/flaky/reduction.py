@@ -54,9 +54,20 @@ class Reduction:
         """One hold for each that has taken effect in the best run."""
         return [*dict.fromkeys(taken.hold for taken in self.best.taken)]
 
+    def needs_sum_of_delays(self, plausible: float) -> bool:
+        """Bisect the delays of the run, and return whether it fails only by a sum that is not plausible.
+
+        Many delays share a run only to save runs. Together they exceed any timeout of a correct test.
+        """
+        while len(holds := self._holds) > 1 and sum(hold.seconds for hold in holds) > plausible:
+            half = len(holds) // 2
+            if not (self._fails_with(holds[half:]) or self._fails_with(holds[:half])):
+                return self.is_complete
+        return False
+
     def reduce(self, visits: Sequence[Visit]) -> Run:
         """Return the smallest failing run. `visits` are those of the default run."""
-        self._fails(self.best.schedule._replace(seed=0))
+        self._remove_draws()
         if self._fails_with(self._holds):
             self._remove_holds()
             self._shorten_delays()
@@ -73,8 +84,14 @@ class Reduction:
             )
         else:
             self.is_complete = False
-        self._fails(self.best.schedule._replace(seed=0))
+        self._remove_draws()
+        self._fails(self.best.schedule._replace(since=0.0))
         return self.best
+
+    def _remove_draws(self) -> None:
+        """Try the default random numbers, and the default order of messages."""
+        self._fails(self.best.schedule._replace(chance=0))
+        self._fails(self.best.schedule._replace(seed=0))
 
     def _is_own(self, visit: Visit) -> bool:
         return is_in_project(visit.path, self._project)

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import msgspec
@@ -17,8 +17,9 @@ from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, number
 from demi.core.invariant import Violation
 from demi.core.world import Step, World
+from demi.flaky.commands import Harness
 from demi.flaky.outcomes import Ending, Outcome, innermost_own
-from demi.flaky.world import NODE, WORLD_SEED, RunInput, SuiteWorld
+from demi.flaky.world import NODE, PREPARED, WORLD_SEED, RunInput, SuiteWorld
 from demi.interpose.processes.holds.model import Hold, Place, TakenHold
 from demi.interpose.processes.holds.node import Survey
 from demi.interpose.processes.holds.requests import find_python_loop
@@ -58,11 +59,15 @@ class HoldSchedule(NamedTuple):
 
     Attributes:
         seed: If it is not 0, it decides the order of messages and the choices of Go's `select`.
+        chance: If it is not 0, it decides the random numbers that the test draws.
+        since: The virtual time from which on the holds count the visits of lines in compiled code.
     """
 
     holds: tuple[Hold, ...] = ()
     seed: int = 0
     fault: ServerFault | None = None
+    chance: int = 0
+    since: float = 0.0
 
 
 def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[HoldSchedule]:
@@ -207,6 +212,28 @@ class Runner:
                 host.is_cancelled = False
         return was_cancelled
 
+    def prepare(self, test: str, cpu_seconds: float) -> None:
+        """Set up the lasting fixtures of a test once, for all its runs. Raises TargetError."""
+        world = self.world
+        world.shared.drop_prepared()
+        if world.program.harness is not Harness.PYTHON or world.prepared_test:
+            return
+        with world.batch():
+            if world.shared.checkpoint is None and not world.shared.obstacle:
+                world.reset(WORLD_SEED)
+            if world.shared.checkpoint is None or not world.has_fixtures(test):
+                return
+            world.reset(WORLD_SEED)
+            looks_for_spin_loops = self.looks_for_spin_loops
+            self.looks_for_spin_loops = False
+            self._limit(cpu_seconds)
+            try:
+                with suppress(StepCancelled, TargetError):
+                    world.prepare(test)
+            finally:
+                self._limit(None)
+                self.looks_for_spin_loops = looks_for_spin_loops
+
     def run(
         self,
         limits: RunInput,
@@ -218,7 +245,9 @@ class Runner:
     ) -> Run:
         """Run a test. Raises TargetError if its program does not start."""
         world, trace, violation = self.world, None, None
-        run = msgspec.structs.replace(limits, seed=schedule.seed)
+        run = msgspec.structs.replace(
+            limits, seed=schedule.seed, chance=schedule.chance, since=schedule.since
+        )
         strategy, session = _FollowSchedule(schedule, run, survey), self.subject.session(WORLD_SEED)
         recording = Recording(self.subject) if records else None
         with world.batch():
@@ -246,6 +275,9 @@ class Runner:
                 is_cut_short = self._is_silent and self.looks_for_spin_loops
                 if is_cancelled := self._limit(None):
                     problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
+            if trace is not None and world.shared.prepared_test:
+                config = {**trace.header.config, PREPARED: world.shared.prepared_test}
+                trace = replace(trace, header=replace(trace.header, config=config))
             outcome = world.outcome
             if problem or outcome is None:
                 outcome = self._describe_unfinished(problem, violation)

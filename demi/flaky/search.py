@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
+import resource
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from math import inf
 from zlib import crc32
 
@@ -17,12 +18,14 @@ import msgspec
 from demi.core.formatting import plural
 from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
-from demi.flaky.outcomes import Ending, Outcome
+from demi.flaky.natively import passes_natively
+from demi.flaky.outcomes import NO_SUBTEST, Ending, Outcome
 from demi.flaky.reduction import Reduction
 from demi.flaky.runs import HoldSchedule, Run, Runner, fault_schedules
 from demi.flaky.sleeps import Sleep, find_sleeps
-from demi.flaky.target import grade
+from demi.flaky.target import POSSIBLE_DELAY_SECONDS, grade
 from demi.flaky.timeline import select_lines
+from demi.flaky.windows import window_plans, window_starts
 from demi.flaky.world import AFTER_THE_END, RunInput
 from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
 from demi.fuzzer.plan import chosen_tactics
@@ -31,9 +34,13 @@ from demi.fuzzer.tactics import TACTICS
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Visit
 from demi.interpose.processes.holds.node import Moment, Survey
+from demi.interpose.processes.launch import hard_limit
+from demi.interpose.random_stream import Stream
+from demi.scheduler.strategies.holding import MIX
 from demi.trace.model import DISCOVERY, THREADS, Trace, with_footer_key
 
 FIRST_RUN_CPU_SECONDS = 10.0
+_FIXTURES_CPU_SECONDS, _SAFETY_CPU_SECONDS = 60.0, 120.0
 _ORDER_SHARE = 0.75
 """Changes of order get this share of a budget, and delays the rest."""
 _SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
@@ -45,12 +52,18 @@ _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
 _MAX_SPIN_LOOPS = 4
 _SURVEY_EVERY = 8
+_EARLY_PLANS = 6
+"""So many plans come before the first one for a later window of the test."""
+_SECOND_OPINIONS = 12
+"""A test that fails by default gets so many other schedules before demi doubts its own machine."""
+_CHANCE_BITS = 31
 _HANG_CALLS = 20_000
 """A test that polls may make this many system calls before a hang is reported."""
 _NO_NETWORK = re.compile(
     r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
 )
+_NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
 
 
 class Leaks(StrEnum):
@@ -83,6 +96,8 @@ class Budget:
         seconds: The same in real time.
         known: The findings of the baseline, past which the search goes on.
         finds_all: Whether it goes on past every finding, because all of them will become known.
+        seconds_left: What is left for all tests. A test may exceed its `seconds` to get its first runs.
+        uses_all_runs: Whether schedules are drawn until a limit is reached.
     """
 
     runs: int
@@ -94,11 +109,16 @@ class Budget:
     has_faults: bool = False
     known: tuple[Identity, ...] = ()
     finds_all: bool = False
+    seconds_left: float = 0.0
+    uses_all_runs: bool = False
 
     @property
     def cpu_limit(self) -> float:
-        """The real processor time that the test may use in all, since `cost` is only an estimate."""
-        return max(FIRST_RUN_CPU_SECONDS, 2 * self.cost) if self.cost else inf
+        """The real processor time that the test may use in all, since `cost` is only an estimate.
+
+        A test that reaches it is not tested, so that no pass depends on the speed of the machine.
+        """
+        return _SAFETY_CPU_SECONDS if self.cost else inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +146,7 @@ class Result:
         reason: Why it was skipped or not tested.
         unfinished: The runs that demi has given up, which show nothing.
         is_concurrent: Whether anything in it can happen in another order.
+        reads_clock: Whether a delay can matter to it, even if it is not concurrent.
         tactics: The number of runs of each tactic.
         is_cut_short: Whether it has reached the limit of real processor time before its budget was spent.
         limit: What has ended its search: a `finding`, `runs`, `max_time`, `cpu`, or `complete` if it has
@@ -146,6 +167,7 @@ class Result:
     is_cut_short: bool = False
     limit: str = "complete"
     unconfirmed: list[str] = field(default_factory=list)
+    reads_clock: bool = False
 
 
 def _schedules_of(plans: Iterator[HoldPlan]) -> Iterator[tuple[str, HoldSchedule]]:
@@ -164,7 +186,7 @@ class HoldSearch:
     ) -> None:
         self._runner, self._world, self._budget, self._on_run = runner, runner.world, budget, on_run
         self._limits = RunInput(test, leaks=None if budget.leaks is Leaks.NONE else ())
-        self._cpu_limit = budget.seconds or FIRST_RUN_CPU_SECONDS
+        self._cpu_limit = max(budget.seconds, FIRST_RUN_CPU_SECONDS)
         self._result, self._cost = Result(test), 0.0
         self._seen: set[tuple[str, bool]] = set()
         runner.looks_for_spin_loops = True
@@ -175,14 +197,16 @@ class HoldSearch:
         """Run the default schedule and then others. Raises TargetError if the program does not start."""
         result = self._result
         self._began, self._cpu_before = time.monotonic(), self._runner.cpu_seconds()
+        self._runner.prepare(result.test, max(self._cpu_limit, _FIXTURES_CPU_SECONDS))
+        cpu_of_fixtures = self._cpu_used()
         survey = Survey()
         first = self._run_default(survey)
         self._visits, outcome = survey.visits, first.outcome
         if outcome.ending is Ending.PASSED:
-            self._search(first, self._cpu_used())
+            self._search(first, survey, self._cpu_used() - cpu_of_fixtures)
         elif outcome.ending is Ending.SKIPPED:
             result.status, result.reason = Status.SKIPPED, outcome.summary
-        elif reason := self._find_obstacle(outcome):
+        elif reason := self._find_obstacle(outcome) or self._blame_machine(first):
             result.status, result.reason = Status.UNTESTED, reason
         else:
             result.status = Status.FAILS
@@ -251,6 +275,8 @@ class HoldSearch:
 
     def _find_obstacle(self, outcome: Outcome) -> str:
         """Return why a test that has not passed is not to blame, or ""."""
+        if outcome.message == NO_SUBTEST:
+            return NO_SUBTEST
         if outcome.ending is Ending.UNFINISHED:
             point = outcome.point
             place = f", in {point.function} at line {point.line}" if point else ""
@@ -259,11 +285,29 @@ class HoldSearch:
             return ""
         if _NO_NETWORK.search(outcome.message):
             return f"it looks up a host, but tests have no internet ({outcome.summary})"
+        if _NO_MEMORY.search(outcome.summary) and (most := hard_limit(resource.RLIMIT_DATA)):
+            return f"it needs more than the {most >> 20} MB of `ulimit -d` ({outcome.summary})"
         obstacles = "; ".join(self._world.obstacles[:2])
         return obstacles and f"{obstacles} ({outcome.summary})"
 
-    def _search(self, first: Run, cpu_seconds: float) -> None:
-        """Try other orders, and then delays."""
+    def _blame_machine(self, first: Run) -> str:
+        """Return a reason if a test fails under each of some schedules, but not on the real kernel."""
+        world = self._world
+        if first.outcome.ending is Ending.LEAK or len(world.names) > 1:
+            return ""
+        self._make_planner(first, self._cpu_used())
+        for _, schedule in islice(_schedules_of(self._planner.by_order()), _SECOND_OPINIONS):
+            if self._run(schedule).outcome.ending is Ending.PASSED:
+                return ""
+        if not passes_natively(world.program, self._result.test, world.project, first.seconds):
+            return ""
+        return (
+            "it passes on the real kernel, and fails only alone on demi's machine"
+            f" ({first.outcome.summary})"
+        )
+
+    def _make_planner(self, first: Run, cpu_seconds: float) -> None:
+        """Derive the limits of further runs and their planner from the default run."""
         budget, result, world = self._budget, self._result, self._world
         self._cpu_limit = 1.0 + 5 * min(cpu_seconds, FIRST_RUN_CPU_SECONDS)
         self._limits = msgspec.structs.replace(
@@ -274,33 +318,77 @@ class HoldSearch:
         )
         traps = world.main_traps
         self._is_compiled = traps is not None
-        seed = budget.seed ^ crc32(result.test.encode(errors="replace")) << 16
-        planner = self._planner = HoldPlanner(
+        self._seed = budget.seed ^ crc32(result.test.encode(errors="replace")) << 16
+        self._planner = HoldPlanner(
             self._visits,
-            seed,
+            self._seed,
             is_compiled=self._is_compiled,
             has_choices=first.messages > 0 or isinstance(traps, GoroutineTraps),
+            is_endless=budget.uses_all_runs,
         )
+
+    def _by_order(self, first: Run, survey: Survey) -> Iterator[tuple[str, HoldSchedule]]:
+        """Yield the schedules in which no time is lost, over the whole length of the test."""
+        if not self._planner.is_concurrent:
+            return
+        random = Stream(self._seed + 1)
+        early = (
+            # The other tactics aim at the visits of the default run, which other numbers would change.
+            (tactic, one._replace(chance=random.getrandbits(_CHANCE_BITS)))
+            if tactic == MIX and random.random() < 0.5
+            else (tactic, one)
+            for tactic, one in _schedules_of(self._planner.by_order())
+        )
+        yield from islice(early, _EARLY_PLANS)
+        starts = window_starts(survey, first.seconds, self._seed)
+        late = (
+            (tactic, one._replace(since=start))
+            for start, plan in window_plans(starts, self._survey_from, self._seed)
+            for tactic, one in _schedules_of(iter([plan]))
+        )
+        for pair in zip_longest(late, early):
+            yield from filter(None, pair)
+
+    def _survey_from(self, start: float) -> list[Visit]:
+        """Return the visits of the default run, counted from a virtual time on."""
+        survey = Survey()
+        self._charge(self._run(HoldSchedule(since=start), survey))
+        return survey.visits
+
+    def _search(self, first: Run, survey: Survey, cpu_seconds: float) -> None:
+        """Try other orders, and then delays."""
+        budget, result, world = self._budget, self._result, self._world
+        self._make_planner(first, cpu_seconds)
+        planner, seed = self._planner, self._seed
         result.is_concurrent = planner.is_concurrent
-        by_order = _schedules_of(planner.by_order())
+        result.reads_clock = any(visit.follows_clock for visit in self._visits[1:])
+        by_order = self._by_order(first, survey)
         if budget.has_faults:
             faults = (("", one) for one in fault_schedules(world.names[1:], first.messages, seed))
             pairs = zip_longest(by_order, faults)
             by_order = (schedule for pair in pairs for schedule in pair if schedule)
         self._try(by_order, _ORDER_SHARE if budget.longest_delay else 1.0)
-        self._try(
-            _schedules_of(planner.by_delay(budget.longest_delay)), 1.0, until=Severity.POSSIBLE
-        )
+        by_delay = planner.by_delay(budget.longest_delay, sorted(DELAYS))
+        self._try(_schedules_of(by_delay), 1.0, until=Severity.POSSIBLE)
+        # A test's own timeout must not hide a failure that a much shorter delay causes.
+        delays = [sum(taken.seconds for taken in one.run.taken) for one in result.findings]
+        if self._has(Severity.POSSIBLE) and min(delays) > min(DELAYS):
+            self._try(_schedules_of(planner.by_delay(min(DELAYS))), 1.0)
         self._try(by_order, 1.0)
         if self._has(Severity.FAILURE):
             result.limit = "finding"
         if any(finding.severity is Severity.FAILURE for finding in result.findings):
             result.status = Status.FLAKY
-        elif (
-            result.is_concurrent and result.limit in ("max_time", "cpu") and result.runs < _MIN_RUNS
-        ):
+        elif result.is_concurrent and result.is_cut_short:
             result.status = Status.UNTESTED
-            result.reason = f"it got only {plural(result.runs, 'run')}; raise --max-time"
+            result.reason = (
+                f"its {plural(result.runs, 'run')} took far more processor time than expected;"
+                " give -n or --max-time"
+            )
+        elif result.is_concurrent and self._is_starved():
+            result.status = Status.UNTESTED
+            finished = plural(result.runs - result.unfinished, "run")
+            result.reason = f"it got only {finished}; raise --max-time"
         # Of the findings that need a delay, the one with the shortest says the most.
         result.findings.sort(
             key=lambda one: (
@@ -310,6 +398,11 @@ class HoldSearch:
         )
         new = [finding for finding in result.findings if self._is_new(finding)]
         result.findings = new[:1] + [one for one in result.findings if not self._is_new(one)]
+
+    def _is_starved(self) -> bool:
+        """Return whether time has ended the search before enough runs have finished."""
+        result = self._result
+        return result.limit in ("max_time", "cpu") and result.runs - result.unfinished < _MIN_RUNS
 
     def _is_new(self, finding: Finding) -> bool:
         """Return whether a finding is one that the search was to look for."""
@@ -329,7 +422,7 @@ class HoldSearch:
             result.limit = "runs"
         elif 0 < share * budget.cost < self._cost and result.runs >= share * _MIN_RUNS:
             result.limit = "cpu"
-        elif 0 < share * budget.seconds < time.monotonic() - self._began:
+        elif 0 < share * self._seconds_allowed(share) < time.monotonic() - self._began:
             result.limit = "max_time"
         elif self._cpu_used() > share * _SEARCH_SHARE * budget.cpu_limit:
             result.limit = "cpu"
@@ -337,6 +430,17 @@ class HoldSearch:
         else:
             result.limit = "complete"
         return result.limit != "complete"
+
+    def _seconds_allowed(self, share: float) -> float:
+        """Return the test's real time. A few tests that are searched say more than many that starve."""
+        result = self._result
+        is_starving = result.is_concurrent and result.runs < share * _MIN_RUNS
+        return max(self._budget.seconds, self._budget.seconds_left if is_starving else 0.0)
+
+    def _charge(self, run: Run) -> None:
+        """Add the estimated cost of a run."""
+        self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
+        self._cost += (run.calls + 2 * run.stops) * _CALL_COST + len(run.taken) * _HOLD_COST
 
     def _try(
         self,
@@ -357,12 +461,11 @@ class HoldSearch:
             self._tried.add(unordered)
             result.runs += 1
             result.tactics.update([tactic] if tactic else [])
-            is_surveyed = self._is_compiled and not result.runs % _SURVEY_EVERY
+            is_surveyed = self._is_compiled and not (result.runs % _SURVEY_EVERY or schedule.since)
             survey = Survey(known=self._planner.places) if is_surveyed else None
             run = self._run(schedule, survey)
             self._planner.learn(survey.visits if survey else ())
-            self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
-            self._cost += (run.calls + 2 * run.stops) * _CALL_COST + len(run.taken) * _HOLD_COST
+            self._charge(run)
             if run.outcome.ending is Ending.UNFINISHED:
                 result.unfinished += 1
                 self._cost += self._budget.cost / (2 * _MAX_UNFINISHED_RUNS)
@@ -383,6 +486,10 @@ class HoldSearch:
             ),
             self._world.project,
         )
+        if reduction.needs_sum_of_delays(POSSIBLE_DELAY_SECONDS):
+            # One delay elsewhere may still cause the same failure.
+            self._seen.discard((failure.outcome.key, True))
+            return
         best = reduction.reduce(self._visits)
         limits, cpu_limit = self._limits, self._cpu_limit
         if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import EVERY_VISIT, MAX_REPEATS, Hold, TakenHold
 from demi.interpose.processes.holds.statements import statements_of
@@ -25,21 +27,34 @@ def find_sleeps(failure: Run, run: Callable[[HoldSchedule], Run]) -> list[Sleep]
     """Return sleeps that make the test fail in the same way in the simulation, or nothing if none do."""
     if not failure.taken or not all(taken.visit.place.is_line for taken in failure.taken):
         return []
+    # No sleep makes a test fail for a leak, or chooses its random numbers.
+    if failure.outcome.ending is Ending.LEAK or failure.schedule.chance:
+        return []
     for holds in _candidates(failure):
-        tried = run(failure.schedule._replace(holds=holds))
+        tried = run(failure.schedule._replace(holds=holds, since=0.0))
         # A sleep in the source would also take effect at the visits that no hold reaches.
-        if tried.outcome.key == failure.outcome.key and len(tried.taken) < MAX_REPEATS:
+        if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
             pairs = zip(failure.taken, holds, strict=True)
             return [*dict.fromkeys(_sleep_for(taken, hold) for taken, hold in pairs)]
     return []
+
+
+def _is_same(one: Outcome, other: Outcome) -> bool:
+    """Return whether two runs fail at one place and for one reason. Addresses and times may differ."""
+    first, second = (re.sub(r"0x[0-9a-f]+|\d+\.\d+", "", each.message) for each in (one, other))
+    return one.key == other.key and (first == second or one.ending is Ending.HANG)
 
 
 def _candidates(failure: Run) -> Iterator[tuple[Hold, ...]]:
     """Yield holds that act like sleeps: of any thread, at every visit or else at a counted one."""
     # Held threads resume in the order of their ranks, and sleeping ones in that of their sleeps.
     order = sorted(range(len(failure.taken)), key=lambda index: failure.taken[index].rank)
+    # A counter in the source starts with the program, and anew in each process.
+    can_count = not any(
+        taken.visit.since or taken.visit.who.startswith("process ") for taken in failure.taken
+    )
     for seconds in _SLEEP_SECONDS:
-        for is_counted in (False, True):
+        for is_counted in (False, True) if can_count else (False,):
             yield tuple(
                 Hold(
                     *taken.visit.place,

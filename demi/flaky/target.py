@@ -15,7 +15,7 @@ from demi.core.invariant import Detail, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
 from demi.flaky.commands import Harness, Program, prepare_programs
 from demi.flaky.outcomes import Outcome
-from demi.flaky.world import AFTER_THE_END, NODE, OutcomeView, SuiteWorld
+from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, SuiteWorld
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
 from demi.interpose.processes.launch import require_support
 from demi.interpose.processes.program import Server
@@ -24,6 +24,8 @@ from demi.servers import ready_made
 
 INVARIANT = "test"
 TEST, FOLDER, WITH = "test", "folder", "with"
+RUNNER = "runner"
+"""The setting that chooses one of the runners below a wrapper. Without it the wrapper is one test."""
 POSSIBLE_DELAY_SECONDS = 0.1
 """A busy machine delays a thread by this much now and then. A failure that needs more is only a note."""
 _MAX_ROWS = 6
@@ -53,7 +55,9 @@ class Suite:
         """Build the world of a program, with the servers that a configuration names."""
         servers, variables = _make_servers(str(config[WITH]).split())
         program = replace(program, environment={**program.environment, **variables})
-        return SuiteWorld(program, str(self.folder), servers, str(config[START_DATE]))
+        return SuiteWorld(
+            program, str(self.folder), servers, str(config[START_DATE]), str(config[PREPARED])
+        )
 
 
 def _make_servers(names: Sequence[str]) -> tuple[dict[str, Server], dict[str, str]]:
@@ -72,6 +76,11 @@ def shares_start(program: Program) -> bool:
     return program.harness in (Harness.PYTHON, Harness.COMMAND)
 
 
+def runner_prefix(number: int) -> str:
+    """Return what the names of a runner's tests begin with, since two runners may have the same tests."""
+    return f"runner {number}:" if number > 1 else ""
+
+
 def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
     """Return the target called `tests: COMMAND`. The command runs in its `folder`, below `root`."""
     try:
@@ -86,7 +95,11 @@ def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
             remedy = "run the command in the project of the tests"
             raise TargetError(f"this project has no folder {config[FOLDER]!r}", remedy=remedy)
         suite = suites.setdefault(folder, Suite(words, folder))
-        return suite.make_world(suite.program_of(str(config[TEST])), config)
+        if number := int(str(config[RUNNER])):
+            program = suite.programs[0].with_runner(number, runner_prefix(number))
+        else:
+            program = suite.program_of(str(config[TEST]))
+        return suite.make_world(program, config)
 
     doc = "A test passes, ends, and leaves no more goroutines behind than it usually does."
     return Target(
@@ -95,7 +108,7 @@ def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
         make,
         lambda config: [StateInvariant(INVARIANT, doc, _check)],
         lambda config: Profile(strategy="fifo"),
-        {TEST: "", FOLDER: ".", WITH: "", START_DATE: ""},
+        {TEST: "", FOLDER: ".", WITH: "", START_DATE: "", RUNNER: 0, PREPARED: ""},
     )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -26,11 +27,12 @@ from demi.flaky.outcomes import Ending, Outcome, innermost_own, parse_output, pa
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.file_times import FileTimes
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.goroutines import DRAIN_SECONDS, GoroutineTraps, Leak
 from demi.interpose.processes.holds.model import HOLD, Place, is_in_project, parse_hold
 from demi.interpose.processes.holds.node import NodeHolds
-from demi.interpose.processes.holds.programs import follow_plan
+from demi.interpose.processes.holds.programs import count_visits_later, follow_plan
 from demi.interpose.processes.holds.requests import open_gate, send_to_gate
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.lifecycle import ProcessView, format_exit
@@ -42,12 +44,19 @@ from demi.interpose.processes.startup_state import StartupState
 from demi.interpose.processes.world import BOOT, DELIVER, ProcessWorld
 
 NODE, RUN = "test", "run"
+PREPARED = "prepared"
+"""The setting that names the test whose lasting fixtures are part of the start."""
 WORLD_SEED = 1
 """Every run has this seed, so that all share one start. With an odd one, reads return whole messages."""
 AFTER_THE_END = "the program goes on after its last test"
 _START_SECONDS = 600
 _FOR_EVER_SECONDS = 24 * 3600
 _SHOWN_LINES = 8
+_PROCESSORS = 4
+"""With one, pools that are sized by this number would have a single worker."""
+_PYTHON_READ_COST_NS = 1000
+"""`datetime` counts microseconds, and real Python code takes one between two looks at the clock."""
+_CHANCE_NS = 1_000_000
 _HARNESS = loading.FOLDER, "/_pytest/", "/pluggy/", "/site-packages/pytest/", "/bin/pytest"
 
 
@@ -61,6 +70,8 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         busy_seconds: If this much virtual time has passed by then, that counts as a hang, too.
         leaks: The functions of goroutines that may be left behind, or None if any may.
         spin_loops: Where threads that never wait are preempted regularly.
+        chance: If it is not 0, it decides the random numbers that the test draws.
+        since: The virtual time from which on the visits of lines in compiled code count.
     """
 
     test: str
@@ -70,6 +81,8 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     busy_seconds: float = 600.0
     leaks: tuple[str, ...] | None = None
     spin_loops: tuple[Place, ...] = ()
+    chance: int = 0
+    since: float = 0.0
 
     def external(self) -> External:
         """Return the event with these arguments."""
@@ -78,11 +91,24 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
 
 @dataclass(slots=True)
 class SharedStart:
-    """The checkpoint from which runs continue. It is no part of the state that it restores."""
+    """The checkpoint from which runs continue. It is no part of the state that it restores.
+
+    Attributes:
+        prepared: A later checkpoint, at which `prepared_test` has its lasting fixtures.
+    """
 
     is_wanted: bool = False
     checkpoint: ClusterCheckpoint | None = None
     obstacle: str = ""
+    prepared: ClusterCheckpoint | None = None
+    prepared_test: str = ""
+
+    def drop_prepared(self) -> None:
+        """Let runs continue from the first checkpoint again."""
+        if self.prepared is not None:
+            self.prepared.close()
+        self.prepared = None
+        self.prepared_test = ""
 
 
 class OutcomeView(ProcessView):
@@ -99,6 +125,7 @@ class SuiteWorld(ProcessWorld):
 
     Attributes:
         project: The folder in which the command was given.
+        prepared_test: The test whose lasting fixtures are part of the start, if there is one.
         holds: Those of the test's node, which last beyond the end of its program.
         outcome: How the test has ended, once it has.
         obstacles: What the test has asked for in vain, such as a port at which nothing listens.
@@ -110,10 +137,12 @@ class SuiteWorld(ProcessWorld):
         project: str,
         servers: Mapping[str, Server],
         start_date: str,
+        prepared_test: str = "",
     ) -> None:
         own = Server(program.words, environment=program.environment, ends=True, private_files=True)
         super().__init__({NODE: own, **servers}, one_machine=True, start_date=start_date)
         self.program, self.project = program, project
+        self.prepared_test = prepared_test
         self.shared = SharedStart()
         self.outcome: Outcome | None = None
         self._host = self.kernel.hosts[0]
@@ -137,7 +166,7 @@ class SuiteWorld(ProcessWorld):
                     if shared.checkpoint is None:
                         shared.checkpoint = ClusterCheckpoint(self)
                         shared.checkpoint.freeze(None)
-                    shared.checkpoint.restore()
+                    (shared.prepared or shared.checkpoint).restore()
             except (CheckpointError, OSError) as error:
                 self._drop_checkpoint()
                 shared.obstacle = str(error)
@@ -165,14 +194,45 @@ class SuiteWorld(ProcessWorld):
             if has_main or self.program.harness is Harness.PYTHON:
                 open_gate(self.holds)
                 self.settle(0)
-            while self.outcome is None and (self.holds.is_open or self._has_messages()):
-                if not (events := self._start_events()):
-                    self.outcome = self._describe_hang()
-                else:
-                    self.take(events[0])
-            self._log.clear()
+            self._run_to_gate()
+            if self.outcome is None and self.has_fixtures(self.prepared_test):
+                self._set_up_fixtures(self.prepared_test)
         if self.outcome is not None:
             raise self._start_error(self.outcome)
+
+    def _run_to_gate(self) -> None:
+        while self.outcome is None and (self.holds.is_open or self._has_messages()):
+            if not (events := self._start_events()):
+                self.outcome = self._describe_hang()
+            else:
+                self.take(events[0])
+        self._log.clear()
+
+    def has_fixtures(self, test: str) -> bool:
+        """Return whether a test has fixtures that outlast it."""
+        return test.removeprefix(self.program.prefix) in self.holds.with_fixtures
+
+    def _set_up_fixtures(self, test: str) -> None:
+        """Run a test from the gate until it has its lasting fixtures, and waits at the gate again."""
+        self.holds.test = test.removeprefix(self.program.prefix)
+        self.holds.is_preparing = self.holds.lacks_plan = True
+        open_gate(self.holds)
+        self.settle(0)
+        self._run_to_gate()
+
+    def prepare(self, test: str) -> None:
+        """Go on from the start through a test's lasting fixtures, and let runs continue from there.
+
+        If that fails, the runs include the fixtures, and show why.
+        """
+        shared = self.shared
+        self._set_up_fixtures(test)
+        if self.outcome is None:
+            with suppress(CheckpointError, OSError):
+                checkpoint = ClusterCheckpoint(self)
+                checkpoint.freeze(shared.checkpoint)
+                shared.prepared = checkpoint
+                shared.prepared_test = test
 
     def _start_events(self) -> Sequence[Event]:
         return self.enabled() if self.now < _START_SECONDS else ()
@@ -195,11 +255,18 @@ class SuiteWorld(ProcessWorld):
         return TargetError(what, where=said, remedy=remedy)
 
     def _prepare(self, node: int, folder: Path, fresh: bool) -> None:
+        if not node and not self.rules.tests_have_plain_machine:
+            self._host.processors = _PROCESSORS
+            self._host.file_times = FileTimes()
+            if self.program.harness is Harness.PYTHON:
+                self.kernel.clock.read_cost = _PYTHON_READ_COST_NS
         super()._prepare(node, folder, fresh)
         if not node:
             has_lines = partial(_is_under_test, self.program, self.project)
             self.holds = self._host.holds = NodeHolds(self._host, self.project, has_lines)
             self.holds.is_in_target = False
+            is_listing = self.program.harness is Harness.LISTING
+            self.holds.chosen_runner = 0 if is_listing else self.program.runner or 1
 
     def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
         """Start the program in the project's folder, and keep it at the gate until the servers are ready."""
@@ -207,9 +274,13 @@ class SuiteWorld(ProcessWorld):
             return super()._launch(host, command, startup)
         temporary = self.workspace.path / f"{NODE}.tmp"
         temporary.mkdir()
+        words = self.program.words
+        if self.program.harness is Harness.GO and host.processors > 1:
+            # Its default is GOMAXPROCS, which must be 1. The user's own value comes later, and counts.
+            words = words[0], f"-test.parallel={host.processors}", *words[1:]
         command = replace(
             command,
-            argv=self.program.words,
+            argv=words,
             working_folder=self.program.folder,
             folders={"TMPDIR": temporary.name},
         )
@@ -244,9 +315,19 @@ class SuiteWorld(ProcessWorld):
         if node or self._run is not None:
             raise TargetError(f"only one test can run, on the node {NODE}", where=external.id)
         run = self._run = self.input(external)
+        if run.chance:
+            self._host.reseed(run.chance)
+            # Many programs seed their generators with the time.
+            self.kernel.clock.now += run.chance % _CHANCE_NS
         self._began, self._calls_at_start = self.now, self.kernel.traps
+        self.holds.began = self.kernel.clock.now
+        self.holds.chance = run.chance
+        self.holds.lacks_plan = False
+        if run.since:
+            count_visits_later(self.holds, run.since)
         self.speech[0].lines.clear()
-        self.holds.test, self.holds.checks_leaks = run.test, run.leaks is not None
+        self.holds.test = run.test.removeprefix(self.program.prefix)
+        self.holds.checks_leaks = run.leaks is not None
         self.holds.spin_loops = run.spin_loops
         follow_plan(self.holds)
         self.main_traps = self._host.processes[0].hold_traps
@@ -441,6 +522,7 @@ class SuiteWorld(ProcessWorld):
         return [Suspension(WAITING, 0, name, stack) for name, stack in stacks]
 
     def _drop_checkpoint(self) -> None:
+        self.shared.drop_prepared()
         if self.shared.checkpoint is not None:
             self.shared.checkpoint.close()
             self.shared.checkpoint = None

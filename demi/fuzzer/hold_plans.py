@@ -48,6 +48,7 @@ class HoldPlanner:
         visits: Those of the default run.
         is_compiled: The places are in machine code, where runs are cheap and a survey counts every visit.
         has_choices: A seed changes the run, through messages or through Go's `select`.
+        is_endless: The user has said when to stop, so the draws never run out.
     """
 
     def __init__(
@@ -57,9 +58,11 @@ class HoldPlanner:
         *,
         is_compiled: bool,
         has_choices: bool,
+        is_endless: bool = False,
     ) -> None:
         self._visits, self._random = visits, Stream(seed)
         self._is_compiled, self._has_choices = is_compiled, has_choices
+        self._is_endless = is_endless
         self._latest: dict[tuple[Place, str], Visit] = {}
         self.learn(visits)
 
@@ -179,7 +182,7 @@ class HoldPlanner:
         """Combine holds at random, also at visits that only another hold makes contended."""
         random, made = self._random, 0
         per_place = _DRAWS_PER_PLACE if self._is_compiled else _DRAWS_PER_PLACE // 10
-        while made < per_place * max(len(self._latest), 1):
+        while self._is_endless or made < per_place * max(len(self._latest), 1):
             made += 1
             known = [*self._latest.values()]
             weights = [
@@ -197,9 +200,9 @@ class HoldPlanner:
                 holds.append(self._visits[-1].hold(rank=_RANKS))
             yield HoldPlan(MIX, tuple(holds), self._seed())
 
-    def by_delay(self, longest: float) -> Iterator[HoldPlan]:
+    def by_delay(self, longest: float, order: Sequence[float] = DELAYS) -> Iterator[HoldPlan]:
         """Yield plans in which threads lose time: after a wake-up or a look at the clock, where a piece
-        of work begins, and in the project's own lines.
+        of work begins, and in the project's own lines. The lengths in `order` take turns.
         """
         early = [visit for visit in self._visits if visit.nth < 3]
         timed = [
@@ -209,12 +212,12 @@ class HoldPlanner:
         chosen = [*dict.fromkeys([*timed, *starts, *(one for one in early if one.is_own)])]
         if not (self.is_concurrent or any(one.follows_clock for one in early[1:])):
             return
-        passes = [self._delaying(chosen, delay) for delay in DELAYS if delay <= longest]
+        passes = [self._delaying(chosen, delay) for delay in order if delay <= longest]
         for plans in zip_longest(*passes):
             yield from filter(None, plans)
         # An early delay can keep a thread from ever reaching the later ones of its run.
         for visit in self._random.sample(chosen, len(chosen)) if passes else ():
-            yield HoldPlan(LAG, (visit.hold(DELAYS[0]),))
+            yield HoldPlan(LAG, (visit.hold(min(DELAYS[0], longest)),))
 
     def _delaying(self, visits: Sequence[Visit], delay: float) -> Iterator[HoldPlan]:
         """Delay at each visit once. Delays of several threads can cancel each other, so a run has few."""

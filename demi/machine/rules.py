@@ -30,6 +30,13 @@ class Rules:
     """The servers of `demi.replicated` change the real files outside their folders."""
     buffers_output: bool = False
     """What Python and C's stdio print to standard output stays in their buffers, as it does for a pipe."""
+    tests_have_plain_machine: bool = False
+    """Tests see one processor, the files that they write all have the run's start date, and two looks of
+    Python at the clock can give the same microsecond."""
+    renames_across_mounts: bool = False
+    """A rename between a node's own folders and its private copy of other files fails with EXDEV."""
+    jvm_waits_at_exit: bool = False
+    """A JVM cannot exit while one of its threads waits in a system call."""
 
     # ---- the behaviour of versions 1 to 3
 
@@ -167,6 +174,9 @@ _VERSION_4 = Rules(
     machine=4,
     buffers_output=True,
     replicas_write_outside=True,
+    tests_have_plain_machine=True,
+    renames_across_mounts=True,
+    jvm_waits_at_exit=True,
 )
 _VERSION_3 = replace(
     _VERSION_4,

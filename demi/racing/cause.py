@@ -288,7 +288,20 @@ def _cause(
         )
     wrong = [entry.table for entry in anomaly.differences if entry.table]
     shown = _select_statements(statements, [*dict.fromkeys([*tables[:1], *wrong, *tables])])
+    if shown and anomaly.grade is Grade.ERROR:
+        shown = _with_last_statements(anomaly, shown, tables)
     return Cause(headline, anomaly, sorted(tables), [_without(entry, wrappers) for entry in shown])
+
+
+def _with_last_statements(
+    anomaly: Anomaly, shown: Sequence[Statement], tables: Sequence[str]
+) -> list[Statement]:
+    """Add the last statement on some tables of each request that ended in an error. It may have failed."""
+    used = [entry for entry in anomaly.seen.statements if entry.access.tables & {*tables}]
+    last = {entry.request: entry for entry in used}
+    results = anomaly.seen.at_once
+    failed = [one for at, one in last.items() if (result := results[at]) and result.is_error]
+    return [entry for entry in dict.fromkeys(used) if entry in shown or entry in failed]
 
 
 def _select_statements(statements: Sequence[Statement], tables: Sequence[str]) -> list[Statement]:

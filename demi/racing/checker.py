@@ -16,7 +16,7 @@ from demi.racing.cause import DATABASE_LOCKED, Cause, find_causes
 from demi.racing.excuses import excuses_under
 from demi.racing.grading import GradedChecker
 from demi.racing.report import describe_cause, describe_generated_requests
-from demi.racing.rules import COMMON_RULES, GRADED_RULES
+from demi.racing.rules import COMMON_RULES, GRADED_RULES, REFUSAL_RULES
 
 INVARIANT = "Serial"
 
@@ -62,6 +62,8 @@ class CapturedRequests:
     """Returns the last rows of a report."""
     client: str = ""
     """The kind of client that sends the second request, if it is not the first one's."""
+    asks_row_locks: Callable[[], bool] = bool
+    """Returns whether, in the latest run, each request asked for a row lock before it wrote."""
 
 
 class RaceChecker:
@@ -162,7 +164,10 @@ class RaceChecker:
         advice = self._accepted.advice_on(anomaly)
         if cause.headline.endswith(DATABASE_LOCKED) and not anomaly.is_accepted:
             anomaly = self._for_all_operations(anomaly)
-            advice = re.sub(r"(?m)^operations = .*\n", "", self._accepted.advice_on(anomaly))
+            advice = self._accepted.advice_on(anomaly)
+            # An entry for all operations would hide every later race inside a transaction.
+            if self.rules < REFUSAL_RULES:
+                advice = re.sub(r"(?m)^operations = .*\n", "", advice)
         severity = Severity.NOTE if anomaly.grade is Grade.NOTE else Severity.FAILURE
         by_operations = captured is None and anomaly.grade > Grade.NOTE
         key = whole.operations_key if by_operations else cause.write or cause.headline
@@ -173,6 +178,17 @@ class RaceChecker:
             exception = next(iter(anomaly.seen.errors.values())).text.partition(":")[0]
             grade = f"{grade}: {exception.rpartition('.')[2]}"
         text = anomaly.text
+        is_lock_ignored = bool(
+            self.rules >= REFUSAL_RULES
+            and cause.headline.endswith(DATABASE_LOCKED)
+            and captured
+            and captured.asks_row_locks()
+        )
+        if is_lock_ignored:
+            severity = Severity.NOTE
+            text += (
+                " This is only a note, because the code asks for a row lock, which SQLite ignores."
+            )
         if (
             anomaly.grade is Grade.STATE
             and cause.tables
@@ -185,7 +201,7 @@ class RaceChecker:
             key,
             rows=tuple(rows),
             severity=Severity.ACCEPTED if anomaly.is_accepted else severity,
-            rank=int(anomaly.grade),
+            rank=int(Grade.NOTE if is_lock_ignored else anomaly.grade),
             advice=advice,
             group=cause.headline if cause.headline != key else "",
             behaviour=cause.anomaly.behaviour(

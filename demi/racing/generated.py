@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from demi.racing.signed_values import signed_payload
+from demi.racing.signed_values import signed_payload, signed_text
 
 Document = Mapping[str, Any]
 """The comparable parts of an outcome by name: responses, tables, variables and effects."""
@@ -144,7 +144,7 @@ def decode_json(value: object) -> object:
         except (ValueError, RecursionError):
             return value
     payload = signed_payload(value)
-    return value if payload is None else payload
+    return (signed_text(value) or value) if payload is None else payload
 
 
 _KEYS = "{keys}"

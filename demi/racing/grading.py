@@ -48,8 +48,8 @@ from demi.racing.outcomes import (
     response_name,
     state_names,
 )
-from demi.racing.rules import COMMON_RULES
-from demi.racing.signed_values import signed_payload
+from demi.racing.rules import COMMON_RULES, REFUSAL_RULES
+from demi.racing.signed_values import signed_text
 
 Acceptance = Callable[[Difference, Sequence[str]], bool]
 """Tells whether the user accepts a difference between concurrent requests of the given operations."""
@@ -110,7 +110,7 @@ class GradedChecker:
             self._latest = ScenarioRuns(self.runs, scenario, self._seeded, self._rules)
         try:
             grader = _RunGrader(
-                self._latest, self.runs.share_rows(seen), self._accepts, self._excuses
+                self._latest, self.runs.share_rows(seen), self._accepts, self._excuses, self._rules
             )
             return grader.grade(self._variants)
         except UnsteadyScenario:
@@ -132,13 +132,19 @@ class _RunGrader:
     """Finds the sequential order nearest to one concurrent run, and grades the differences by severity."""
 
     def __init__(
-        self, runs: ScenarioRuns, seen: ServiceRun, accepts: Acceptance, excuses: Sequence[Excuse]
+        self,
+        runs: ScenarioRuns,
+        seen: ServiceRun,
+        accepts: Acceptance,
+        excuses: Sequence[Excuse],
+        rules: int,
     ) -> None:
         """Prepare to compare the concurrent run `seen` with the sequential `runs`. `accepts` says which
         differences the user has accepted.
         """
         self._runs, self._scenario, self._seen = runs, runs.scenario, seen
         self._accepts, self._excuses = accepts, excuses
+        self._rules = rules
         self._results = {index: result for index, result in enumerate(seen.at_once) if result}
         self._operations = [request["operation"] for request in runs.scenario.at_once]
         self._all_orders = [*permutations(self._results)]
@@ -209,7 +215,7 @@ class _RunGrader:
         """
         result = self._results[position]
         if not result.succeeded:
-            return True
+            return not (self._rules >= REFUSAL_RULES and self._is_counted_refusal(position))
         is_page = result.status >= 300 or isinstance(result.body, str)
         if is_page and self._seen.statements and not self._executed_write(position):
             return True  # a form that refuses often looks the same as one that succeeds
@@ -221,6 +227,17 @@ class _RunGrader:
         if alike and self._state_is_hidden:
             return False
         return not any(self._takes_effect(position, order) for order in alike)
+
+    def _is_counted_refusal(self, position: int) -> bool:
+        """Return whether a refused request has written, as it does with this status in every order."""
+        result = self._results[position]
+        if result.is_error or not self._executed_write(position):
+            return False
+        return all(
+            _status(self._runs.get(order).at_once[position]) == result.status
+            and self._takes_effect(position, order)
+            for order in self._all_orders
+        )
 
     def _executed_write(self, position: int) -> bool:
         """Return whether the request at `position` ran an SQL statement that changed a table."""
@@ -518,7 +535,7 @@ def _identifiers(body: object, prefix: str = "") -> Iterator[tuple[str, object]]
 
 def _is_signed(value: object) -> bool:
     """Return whether a value is signed. Two such values are equal if they were made in the same second."""
-    return is_web_token(value) or signed_payload(str(value)) is not None
+    return is_web_token(value) or signed_text(str(value)) is not None
 
 
 def _outline(result: HttpResult | None) -> object:

@@ -20,9 +20,19 @@ _FORMATS = (
 )
 
 
+def _match(text: str) -> re.Match[str] | None:
+    return next(filter(None, (form.fullmatch(text) for form in _FORMATS)), None)
+
+
+def signed_text(text: str) -> str | None:
+    """Return the part of a signed value before its time and signature, or None for any other text."""
+    match = _match(text)
+    return match[1] if match else None
+
+
 def signed_payload(text: str) -> object:
     """Return the JSON object or array that a text signs, or None if it is no such text."""
-    match = next(filter(None, (form.fullmatch(text) for form in _FORMATS)), None)
+    match = _match(text)
     if match is None:
         return None
     try:

@@ -1,4 +1,4 @@
-"""`demi races -- COMMAND`: race the requests of a project's own tests, in any language."""
+"""`demi races -- COMMAND`: race the requests of a project's own tests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.shards import Shard
-from demi.engine.python_runners import make_runnable, with_races
+from demi.engine.python_runners import check_wrapped_runners, make_runnable, with_races
 from demi.engine.verdict import decide
 from demi.interpose.python.sandbox import allowed
 from demi.store.baseline import Baseline
@@ -131,12 +131,12 @@ def races(
         typer.Option("--proxies", help="Treat pytest or Django's runner like any other command."),
     ] = False,
 ) -> int:
-    """Race the writing requests of your own tests, in any language.
+    """Race the writing requests of your own tests: in Python, or with real HTTP.
 
     Each request that writes is sent again, concurrently with itself and with related requests, and the
     outcome is compared with their sequential orders. pytest and `manage.py test` are raced inside their
-    own process. Any other command runs on scratch databases, behind demi's proxies; the options from
-    --with on are for that.
+    own process, also below make or tox. Any other command runs on scratch databases, behind demi's
+    proxies; the options from --with on are for that.
 
     \b
     Examples:
@@ -163,6 +163,7 @@ def races(
     Baseline.load(Path.cwd())
     # Only behind the proxies can a repeated request reach a real service, so these two ask for them.
     guards_real_calls = skip and "socket" in allowed()
+    options = None
     if not (proxies or with_ or env or copy or server or start or port or guards_real_calls):
         options = [
             f"--demi-races-{name}" + ("" if value is True else f"={value}")
@@ -177,6 +178,8 @@ def races(
             if text:
                 session.writer.emit(notice("note", text, "warn"))
             return _run_python(session, words, chosen_settings)
+        if since and command:
+            return _run_python(session, command, chosen_settings, options)
     if since:
         raise UsageError(
             "--since works only for pytest and Django's runner",
@@ -197,7 +200,7 @@ def races(
         "socket" in allowed(),
         os.getcwd(),
     )
-    return _run_behind_proxies(session, chosen, given, chosen_settings)
+    return _run_behind_proxies(session, chosen, given, chosen_settings, options)
 
 
 def _output_of(session: CommandSession) -> int | None:
@@ -205,21 +208,42 @@ def _output_of(session: CommandSession) -> int | None:
     return sys.stderr.fileno() if isinstance(session.writer, JsonWriter) else None
 
 
-def _run_python(session: CommandSession, words: Sequence[str], given: Mapping[str, object]) -> int:
-    """Run a test runner that races by itself, and report what it hands over."""
+def _run_python(
+    session: CommandSession,
+    words: Sequence[str],
+    given: Mapping[str, object],
+    wrapped_options: Sequence[str] | None = None,
+) -> int:
+    """Run a test runner that races by itself, and report what it hands over.
+
+    With `wrapped_options`, the command is a wrapper, and each runner below it races with these.
+    """
     from demi.confinement.scratch import ScratchFolder
     from demi.engine.project import Project
     from demi.engine.races import conclude_races
-    from demi.webapp.scenes import handover
+    from demi.webapp.scenes import handover, runners
 
+    is_wrapper = wrapped_options is not None
     with ScratchFolder("demi-reports-") as folder:
-        code = _wait_for_runner(session, words, {**os.environ, handover.VARIABLE: str(folder)})
+        variables = {**os.environ, handover.VARIABLE: str(folder)}
+        if is_wrapper:
+            variables |= runners.agent_variables(variables, folder, wrapped_options)
+        code = _wait_for_runner(session, words, variables)
         runner = handover.receive(folder)
-    if (
-        runner is None
-    ):  # It has ended early, or it runs in a container and has printed its own report.
+        announced = runners.announced_runners(folder)
+    if is_wrapper and code is not ExitCode.INTERRUPTED:
+        check_wrapped_runners(words, announced, has_report=runner is not None)
+        # make ends with 2 whatever has failed.
+        code = ExitCode.VIOLATION if code else code
+    # It has ended early, or it runs in a container and has printed its own report.
+    if runner is None:
         session.writer.emit(summary(_VERDICTS.get(code, "error"), code))
         return int(code)
+    try:
+        runners.remember_runners(Path.cwd(), (race.test for race in runner.report.races), announced)
+    except OSError as error:
+        text = f"the command was not stored, so its races may not replay: {error}"
+        session.writer.emit(notice("note", text, "warn"))
     project = Project(runner.profile)
     of_runner = {"out": runner.out, "strict": runner.strict}
     given = {**given, **{key: value for key, value in of_runner.items() if value is not None}}
@@ -289,8 +313,13 @@ def _run_behind_proxies(
     options: CommandOptions,
     given: Mapping[str, Any],
     settings: Mapping[str, object],
+    runner_options: Sequence[str] | None,
 ) -> int:
-    """Race the requests of any command, and report them."""
+    """Race the requests of any command, and report them.
+
+    Given `runner_options`, a command that turns out to start Python tests without real HTTP is run once
+    more, with its runners racing in their own processes.
+    """
     from demi.console.progress import ProgressLine
     from demi.engine.races import conclude_races, exercise_of
     from demi.webapp.scenes.messages import RaceOptions
@@ -324,6 +353,14 @@ def _run_behind_proxies(
         search.run(_output_of(session))
     except KeyboardInterrupt:
         is_interrupted = bool(options.command)  # Without a command, that is the regular end.
+    in_process = [runner.runner for runner in search.runners if runner.has_application]
+    if runner_options is not None and in_process and not (is_interrupted or search.report.requests):
+        notify(
+            "again",
+            f"{options.title} starts {' and '.join(dict.fromkeys(in_process))} and sends no real HTTP"
+            " request, so it runs again, without the proxies, and is raced inside its own process.",
+        )
+        return _run_python(session, options.command, settings, runner_options)
     if search.report.races:
         try:
             options.keep(Path(session.configuration.folder))

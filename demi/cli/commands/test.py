@@ -113,15 +113,14 @@ def test(
         session.writer.note(report.started_message(search, tests))
         if unused := describe_unused(settings, "test"):
             session.show_notices([unused])
-        programs = search.suite.programs
-        session.show_notices([one.limit for one in programs if one.limit and not one.remedy])
+        session.show_notices(search.notes)
         with suppress(KeyboardInterrupt), session.progress() as progress:
 
             def on_run(count: int) -> None:
                 run = f"  run {count}" if count else ""
                 progress.update(
                     f"test {len(results) + 1} of {len(tests)}{run}  {progress.elapsed:.0f} s"
-                    f"  {tests[len(results)].rpartition('::')[2]}"
+                    f"  {search.current.rpartition('::')[2]}"
                 )
 
             for result in search.search(tests, on_run):

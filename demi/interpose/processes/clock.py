@@ -76,10 +76,11 @@ class ProcessClock:
         descriptor: The memfd of the page.
         page: The page as bytes. The space after the time is used by `own_answers.py`.
         words: The page as 64-bit words.
+        read_cost: The nanoseconds from one read to the next. A read itself shows only the usual part.
         step_began: The time at which the running node began to run.
     """
 
-    __slots__ = ("_now", "address", "descriptor", "page", "step_began", "words")
+    __slots__ = ("_now", "address", "descriptor", "page", "read_cost", "step_began", "words")
 
     def __init__(self) -> None:
         """Create and map the one-page memory file through which traced processes read the virtual time."""
@@ -91,6 +92,7 @@ class ProcessClock:
         self.address = ctypes.addressof(ctypes.c_char.from_buffer(self.page))
         self._now = ctypes.c_ulonglong.from_address(self.address)
         self.step_began = 0
+        self.read_cost = CLOCK_READ_COST_NS
 
     if TYPE_CHECKING:
 
@@ -109,8 +111,9 @@ class ProcessClock:
 
     def read_and_advance(self) -> int:
         """Read the clock as a program would, which advances it slightly."""
-        self.words[0] += CLOCK_READ_COST_NS
-        return self.words[0]
+        before = self.words[0]
+        self.words[0] = before + self.read_cost
+        return before + CLOCK_READ_COST_NS
 
     def reach(self, moment: int) -> None:
         """Advance the clock to `moment`, unless it is already later."""
@@ -151,7 +154,13 @@ def functions() -> dict[str, tuple[int, int]]:
 
 
 def install(
-    machine: Registers, memory: int, vdso: int, clocks: list[int], *, trapped: bool = False
+    machine: Registers,
+    memory: int,
+    vdso: int,
+    clocks: list[int],
+    *,
+    trapped: bool = False,
+    read_cost: int = CLOCK_READ_COST_NS,
 ) -> int:
     """Map the clock page into a process that is stopped before its first instruction, and patch its vDSO.
 
@@ -162,6 +171,7 @@ def install(
         vdso: The address of its vDSO.
         clocks: What each clock shows at virtual time 0.
         trapped: Whether clock reads stay system calls until `untrap`.
+        read_cost: See `ProcessClock`.
     """
     known = functions()
     start, room = known.get("clock_gettime", (0, 0))
@@ -169,7 +179,8 @@ def install(
         return 0
     start += _JUMP
     table = vdso + start + len(_CODE)
-    os.pwrite(memory, _CODE, vdso + start)
+    usual, wanted = (b"\xba" + struct.pack("<I", cost) for cost in (CLOCK_READ_COST_NS, read_cost))
+    os.pwrite(memory, _CODE.replace(usual, wanted), vdso + start)  # mov edx, COST
     write_clocks(memory, table, clocks)
     for name, entry in _ENTRIES.items():
         if name in known:  # a jump into the code

@@ -18,7 +18,9 @@ from typing import NamedTuple
 
 from demi.confinement import seccomp
 from demi.confinement.shadow import Access, Shadow, is_device
+from demi.interpose.processes.file_identity import portable_path
 from demi.interpose.processes.launch import Command
+from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import (
     CHANGES_RIGHTS,
@@ -151,6 +153,7 @@ def _answer_redirected(
 ) -> int | None:
     """Answer a system call after replacing its paths with their physical ones in the shadow."""
     process, physical = thread.process, dict[int, str]()
+    changed_files: dict[int, str] = {}
     for path in _paths_of(name, arguments):
         if path.access is _READ and shadow.is_empty:
             continue
@@ -172,6 +175,11 @@ def _answer_redirected(
         )
         if found is not None and path.argument is not None:
             physical[path.argument] = found
+        if path.access is not _READ and path.argument is not None:
+            changed_files[path.argument] = found or os.path.normpath(os.path.join(start, text))
+    _date_files(node_of(thread), name, [*changed_files.values()])
+    if physical and not node_of(thread).network.rules.renames_across_mounts:
+        physical |= _through_one_mount(node_of(thread), changed_files)
     if not physical:
         return answer(thread, *arguments)
     node_of(thread).changed = True
@@ -180,6 +188,38 @@ def _answer_redirected(
     with _replaced(thread, arguments, physical) as changed:
         result = answer(thread, *changed)
         return thread.machine.perform() if result == PASS else result
+
+
+def _date_files(node: ProcessNode, name: str, paths: Sequence[str]) -> None:
+    """Note the virtual time at which a call changes the files at these physical paths."""
+    times = node.file_times
+    if times is None or not paths:
+        return
+    names = [portable_path(path, node.own[:2]) for path in paths]
+    now = node.time.now
+    if name.startswith(("open", "creat", "truncate", "utime", "futime", "mkdir")):
+        times.note_write(names[0], now)
+    if name.startswith("rename") and len(names) == 2:
+        times.note_rename(names[0], names[1])
+    is_new_file = name.startswith(("open", "creat")) and not os.path.lexists(
+        _in_real_folder(node, paths[0])
+    )
+    if is_new_file or name.startswith(("mk", "rename", "link", "symlink", "unlink", "rmdir")):
+        for one in names:
+            times.note_entry(one, now)
+
+
+def _in_real_folder(node: ProcessNode, path: str) -> str:
+    """Return the real path for one below the run's folder, which programs may see at another."""
+    shown, real = node.own[:2]
+    return real + path.removeprefix(shown) if path.startswith(shown) else path
+
+
+def _through_one_mount(node: ProcessNode, paths: dict[int, str]) -> dict[int, str]:
+    """Return the paths of a rename or link so that they lie in one mount, as the kernel requires."""
+    if len(paths) < 2:
+        return {}
+    return {position: _in_real_folder(node, path) for position, path in paths.items()}
 
 
 def _paths_of(name: str, arguments: Sequence[int]) -> Iterator[_Path]:

@@ -41,6 +41,7 @@ _IOCTL, _TIOCNOTTY = 16, 0x5422
 _SETPGID, _PERSONALITY, _PRCTL, _PRLIMIT = 109, 135, 157, 302
 _SETGROUPS, _SETRESUID, _SETRESGID = 116, 117, 119
 BUSY_SECONDS = 4  # A thread that uses more CPU time without a system call is spinning.
+_MOST_CPU_SECONDS = 1000 * BUSY_SECONDS
 _WHY = {
     errno.ENOENT: "its interpreter or loader is missing; check its first line, or run `ldd` on it",
     errno.ENOEXEC: "it is not an executable for this machine",
@@ -192,15 +193,22 @@ class _LaunchResources:
             os.close(descriptor)
 
 
+def hard_limit(kind: int) -> int | None:
+    """Return the hard limit of a resource that demi has inherited, or None if it has none."""
+    most = resource.getrlimit(kind)[1]
+    return None if most == resource.RLIM_INFINITY else most
+
+
 def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[tuple[int, ...]]:
     """Return the list of system calls that a new process makes, ending with `execve`."""
     put = kept.put
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+    memory = min(memory, hard_limit(resource.RLIMIT_DATA) or memory)
     limits = {
         resource.RLIMIT_NOFILE: (FIRST_FD, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
         resource.RLIMIT_CORE: (0, 0),
         resource.RLIMIT_DATA: (memory, memory),
-        resource.RLIMIT_CPU: (BUSY_SECONDS, 1000 * BUSY_SECONDS),
+        resource.RLIMIT_CPU: (BUSY_SECONDS, _MOST_CPU_SECONDS),
     }
     place, name = os.path.split(command.folder)
     folder, mounts = command.folder, []
@@ -376,6 +384,15 @@ def missing() -> tuple[str, str]:
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
     if scope.is_file() and scope.read_text().strip() == "3":
         return "ptrace is switched off on this machine (kernel.yama.ptrace_scope is 3)", _ELSEWHERE
+    for kind, flag, needed in (
+        (resource.RLIMIT_CPU, "t", _MOST_CPU_SECONDS),
+        (resource.RLIMIT_NOFILE, "n", 2 * FIRST_FD),
+    ):
+        if (most := hard_limit(kind)) is not None and most < needed:
+            return (
+                f"the hard limit of `ulimit -{flag}` is {most}, but intercepted processes need {needed}",
+                "raise or remove that limit where the shell or the container is started",
+            )
     return _probe_tracing()
 
 

@@ -108,6 +108,19 @@ def _draw_uuid(stream: Stream, *, version_4: bool) -> str:
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}\n"
 
 
+def _processor_files(count: int) -> dict[str, str]:
+    """Return the files from which programs learn that there are several processors."""
+    one = SAME_EVERYWHERE["/proc/cpuinfo"].replace("cores\t: 1", f"cores\t: {count}")
+    first, counters, rest = SAME_EVERYWHERE["/proc/stat"].split("\n", 2)
+    lines = [counters.replace("cpu0", f"cpu{number}") for number in range(count)]
+    return {
+        "/sys/devices/system/cpu/online": f"0-{count - 1}\n",
+        "/sys/devices/system/cpu/possible": f"0-{count - 1}\n",
+        "/proc/cpuinfo": "".join(one.replace(": 0", f": {number}", 1) for number in range(count)),
+        "/proc/stat": "\n".join([first, *lines, rest]),
+    }
+
+
 def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, str]) -> None:
     """Make a node open files in `folder` in place of the host's. Each is written on its first use."""
     is_old = node.network.rules.host_shows_through
@@ -115,6 +128,7 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
     texts = {
         **SAME_EVERYWHERE,
         **({} if is_old else CONSTANT_COUNTERS),
+        **(_processor_files(node.processors) if node.processors > 1 else {}),
         "/etc/hosts": "".join(["127.0.0.1 localhost\n", *hosts]),
         "/etc/hostname": f"{node.name}\n",
     }

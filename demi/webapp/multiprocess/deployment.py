@@ -137,7 +137,11 @@ class Deployment:
     def place(self) -> str:
         """The `module:attribute` of a Python application that its own command serves, or ""."""
         said = "" if self.has_own_server else " ".join(self.servers[self.service].words)
-        named = re.search(r"(?:uvicorn|gunicorn|hypercorn|flask).*?\s([\w.]+:[\w.()]+)", said, re.S)
+        # An address such as `127.0.0.1:8000` has a colon too, but no name begins with a digit.
+        application = r"(?!\d)[\w.]+:(?!\d)[\w.()]+(?![\w.()/:])"
+        named = re.search(
+            rf"(?:uvicorn|gunicorn|hypercorn|flask).*?\s(?!unix:)({application})", said, re.S
+        )
         if named:
             return named[1] + "()" * ("--factory" in said)
         if module := re.search(r"flask.*?--app[ =](\w[\w.]*?)(?:\.py)?\s", said):

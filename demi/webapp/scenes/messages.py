@@ -147,6 +147,11 @@ class Observation(Struct):
         return bool(self.writes) and 0 < self.status < FIRST_REFUSAL_STATUS
 
     @property
+    def is_refused_write(self) -> bool:
+        """Whether the request was refused, but has sent a writing statement, as for a count of misses."""
+        return bool(self.writes) and FIRST_REFUSAL_STATUS <= self.status < FIRST_ERROR_STATUS
+
+    @property
     def has_effects(self) -> bool:
         """Whether the request wrote or sent something, and was not refused."""
         return bool(self.writes or self.sends) and 0 < self.status < FIRST_REFUSAL_STATUS

@@ -135,6 +135,16 @@ class PairOutcomes:
             yield CAVEAT, remark, ""
         yield from request_rows(self.commands())
 
+    def asks_row_locks(self) -> bool:
+        """Return whether each request of the latest concurrent run asked for a row lock before it wrote."""
+        locked: set[int] = set()
+        for access in self._latest.accesses:
+            if access.call.asks_row_lock:
+                locked.add(access.request)
+            elif access.statement.writes and access.request not in locked:
+                return False
+        return bool(locked)
+
     def commands(self) -> list[str]:
         """Return the shell commands that send the requests."""
         return [_as_command(request) for request in self._requests if request.is_http]

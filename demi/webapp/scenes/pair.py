@@ -16,7 +16,7 @@ from demi.core.target import Config, Profile, Target
 from demi.history.serial import Scenario, ServiceRun
 from demi.racing.accepted import AcceptedList
 from demi.racing.checker import INVARIANT, CapturedRequests, Finding, RaceChecker
-from demi.racing.rules import COMMON_RULES, GRADED_RULES
+from demi.racing.rules import GRADED_RULES, REFUSAL_RULES
 from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
 from demi.webapp.scenes.messages import COMMAND, ROUTES_ONLY, TARGET_NAME, WITH_EFFECTS, Request
 from demi.webapp.scenes.outcomes import PairOutcomes
@@ -56,7 +56,7 @@ class PairConfig(msgspec.Struct):
     """The script that runs the test, if that is not pytest."""
     finding: str = ""
     """If the run shows several defects, the headline of the one that the trace is about."""
-    rules: int = COMMON_RULES
+    rules: int = REFUSAL_RULES
     capture: int = WITH_EFFECTS
     second_client: str = ""
     """If B is A as a second client sends it, whether that has a new `session` or is a new `user`."""
@@ -143,7 +143,9 @@ class Pair:
         )
         self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
         self.scenario = self.outcomes.scenario
-        captured = CapturedRequests(REQUEST_NODES, self.outcomes.remarks, config.second_client)
+        captured = CapturedRequests(
+            REQUEST_NODES, self.outcomes.remarks, config.second_client, self.outcomes.asks_row_locks
+        )
         self.checker = _PairChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
         self.checker.condition = _condition(*self.requests)
         self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}

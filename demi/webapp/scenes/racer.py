@@ -137,7 +137,8 @@ class Racer:
         operation = observed.request.operation
         if not options.shard.has(operation):
             self._report.elsewhere.add(operation)
-            if observed.writes:  # This shard races its own operations against it.
+            # This shard races its own operations against it.
+            if observed.writes and not observed.is_refused_write:
                 self._donors.append(make_donor(self._scene))
             return False
         if 0 < options.max_time < time.monotonic() - self._began:
@@ -155,12 +156,18 @@ class Racer:
         """The tables that a second request of the same operation has written too."""
         self._unfinished: list[_Unfinished] = []
         if scene.is_other_body:
+            if scene.observed.is_refused_write:
+                return
             self._race_partners(own)
             self._use_remaining_runs()
             self._donors.append(make_donor(scene))
             return
         twice = own.sequential((0, 1))
         self._check_copy(twice)
+        if scene.observed.is_refused_write:
+            self._search(own)
+            self._use_remaining_runs()
+            return
         if not scene.observed.writes:
             self._inject_faults(own)
             return
@@ -431,9 +438,8 @@ class Racer:
             return False
         if record.responses[1].status != partner.donor.observed.status:
             return False
-        if is_reader:  # A single query sees the state before or after each commit.
-            written = own.sequential((0, 1)).writes_of(0)
-            if sum(bool(entry.statement.reads & written) for entry in record.accesses_of(1)) < 2:
+        if is_reader:
+            if not _may_see_half(own.sequential((0, 1)).accesses_of(0), record.accesses_of(1)):
                 return True
         elif not _succeeds(record, 1):
             return False
@@ -535,6 +541,15 @@ class Racer:
         """Add a finding to the report, or list it as unconfirmed. `RaceLog.add` explains the arguments."""
         if not self._log.add(self._report, detail, pair.config.test, record, commands):
             self._skip(f"{INVARIANT}/{detail.key} appeared once and did not repeat")
+
+
+def _may_see_half(writer: Sequence[Access], reader: Sequence[Access]) -> bool:
+    """Return whether a reader can see a state that is neither before nor after all of a writer's work."""
+    written = {table for access in writer for table in access.statement.writes}
+    queries = [access.statement.reads & written for access in reader]
+    read = {table for tables in queries for table in tables}
+    changes = sum(bool(access.statement.writes & read) for access in writer)
+    return sum(map(bool, queries)) > 1 or changes > 1
 
 
 def _is_about_session(suspect: Suspect) -> bool:

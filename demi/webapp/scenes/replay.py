@@ -38,6 +38,7 @@ from demi.webapp.scenes.pair import (
     make_profile,
 )
 from demi.webapp.scenes.partners import Donor, Partner, make_donor
+from demi.webapp.scenes.runners import SELECTION, agent_variables, stored_runner
 from demi.webapp.scenes.scene import Copies, Scene
 from demi.webapp.scenes.second_client import build_second_client
 from demi.webapp.scenes.world import SceneWorld
@@ -52,7 +53,13 @@ class PausedTest:
 
     def __init__(self, config: PairConfig, selection: Sequence[str]) -> None:
         """Start the test runner on `selection`, telling it to capture the requests that `config` names."""
-        command = _test_command(config, selection)
+        variables = dict(os.environ)
+        if runner := stored_runner(Path.cwd(), config.test):
+            command = [*runner.words]
+            variables |= runner.variables
+            variables |= agent_variables(variables, None, ()) | {SELECTION: json.dumps(selection)}
+        else:
+            command = _test_command(config, selection)
         self._owner = os.getpid()
         self._config = config
         self._copies = Copies()
@@ -65,7 +72,8 @@ class PausedTest:
             wanted.append((config.partner_test, config.partner_request))
         self._process = subprocess.Popen(
             command,
-            env=os.environ
+            cwd=runner.folder if runner else None,
+            env=variables
             | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted, config.capture])},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,

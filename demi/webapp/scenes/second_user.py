@@ -173,6 +173,13 @@ def _clone(copy: DatabaseCopy, table: str, row: Row, links: Row) -> Row:
                 if isinstance(value, str) and value and column not in changes
                 if re.search(rf"[.(]{re.escape(column)}\b|'{re.escape(value)}'", error.reason)
             }
+            if "too long" in error.reason.lower():  # Then a name must keep its length.
+                refused = {
+                    column: "2nd" + row_text[3:]
+                    for column, value in changes.items()
+                    if isinstance(row_text := row[column], str)
+                    and len(str(value)) > len(row_text) > 3
+                }
             if not refused:
                 raise
             changes |= refused

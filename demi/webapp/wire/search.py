@@ -16,6 +16,7 @@ from demi.trace.codec import encode, loads
 from demi.webapp.scenes.capture.recorder import FRUITLESS_WRITES, SCENES_PER_OPERATION
 from demi.webapp.scenes.messages import SKIPPED, Observation, Race, RaceOptions, SceneReport, Skip
 from demi.webapp.scenes.racer import Racer
+from demi.webapp.scenes.runners import Runner, announced_runners
 from demi.webapp.wire.launcher import NOT_STARTED
 from demi.webapp.wire.options import CONSENT, TARGET_NAME, CommandOptions
 from demi.webapp.wire.scene import ServerScene
@@ -63,6 +64,8 @@ class CommandSearch:
         self._notify, self._on_tick = notify, on_tick
         self._racer = Racer(race_options)
         self.report = CommandReport(skip_pattern=options.skip)
+        self.runners: list[Runner] = []
+        """The Python runners that the command has started."""
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._fruitless, self._attempts = Counter[str](), Counter[str]()
 
@@ -80,6 +83,8 @@ class CommandSearch:
                             self._race(scene)
                 finally:
                     self._conclude(run)
+            if run.missing_server and not any(one.has_application for one in self.runners):
+                raise run.missing_server
             if (
                 not (run.exit_code and run.has_repeated)
                 or options.is_self_started
@@ -192,6 +197,7 @@ class CommandSearch:
         """Add to the report how a run of the command has ended, and what did not pass through demi."""
         report = self.report
         report.exit_code = run.exit_code
+        self.runners = announced_runners(run.scratch)
         report.skips |= {Skip(reason, operation) for operation, reason in run.passed_on.items()}
         notes = [*run.traffic.problems][:ADDRESSES_SHOWN]
         if run.impatient:

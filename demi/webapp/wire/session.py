@@ -17,7 +17,7 @@ from typing import Protocol
 
 from demi.confinement.child import available_enforcement
 from demi.confinement.scratch import ScratchFolder
-from demi.core.errors import UsageError
+from demi.core.errors import TargetError, UsageError
 from demi.databases.links import wait_readable
 from demi.databases.model import REDIS, SceneError
 from demi.databases.sql_parser import load_parser
@@ -30,6 +30,7 @@ from demi.webapp.outside.rules import load_rules
 from demi.webapp.outside.stub import Stub
 from demi.webapp.scenes.execution import RunRecord
 from demi.webapp.scenes.messages import Observation
+from demi.webapp.scenes.runners import agent_variables
 from demi.webapp.scenes.scene import Tables
 from demi.webapp.wire.command import RunningCommand
 from demi.webapp.wire.front import Exchange, HttpFront
@@ -82,6 +83,8 @@ class CommandRun:
         self._options, self._output = options, output
         self._is_routed = _check_confinement(options)
         self._cleanup = ExitStack()
+        self.missing_server: TargetError | None = None
+        """Why the server that demi has guessed did not start. Python tests may not need it."""
         try:
             self._set_up()
         except BaseException:
@@ -124,8 +127,14 @@ class CommandRun:
         self.variables = make_variables(self.stores, self.proxy, known, options.variables)
         for store in self.stores:
             if store.kind.name in is_named:
-                store.open()
-        self._preload = Preload(self._cleanup.enter_context(ScratchFolder("demi-races-")))
+                try:
+                    store.open()
+                except TargetError as error:
+                    if options.servers or not options.command:
+                        raise
+                    self.missing_server = error
+        self.scratch = self._cleanup.enter_context(ScratchFolder("demi-races-"))
+        self._preload = Preload(self.scratch)
         traffic = Traffic(self.stores, front, self._preload, options.folder)
         self.traffic = self._cleanup.enter_context(closing(traffic))
 
@@ -147,6 +156,7 @@ class CommandRun:
         own = self._preload.variables(
             options.folder, ports, self._is_routed, options.allows_outside
         )
+        own |= agent_variables(os.environ, self.scratch, None)
         ports += self._front.port, self._front.mail_port
         route = self._route if self._is_routed else None
         command = RunningCommand(options, self.variables | own, ports, route, self._output)

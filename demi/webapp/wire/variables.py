@@ -45,7 +45,7 @@ def guess_sql_server(folder: Path, known: Mapping[str, str]) -> str:
         return address.kind
     paths = filter(Path.is_file, map(folder.joinpath, _MANIFESTS))
     text = " ".join(read_loosely(path, TargetError)[0] for path in paths).lower()
-    has_postgres = re.search(r"postgr|psycopg|\b(pg|pgx|pq)\b", text)
+    has_postgres = re.search(r"postgre|postgis|psycopg|\b(pg|pgx|pq)\b", text)
     return "mariadb" if re.search("mysql|mariadb", text) and not has_postgres else "postgres"
 
 

@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 
 DESCRIPTOR = 0x64656D69
 SEPARATOR = "\0"
+PREPARE = "prepare"
+"""In a reply, this says that fixtures are being set up, and that the plan comes later."""
+NATIVE_TEST, NATIVE_RESULT = "DEMI_NATIVE_TEST", "DEMI_NATIVE_RESULT"
+"""Without a tracer, these variables name the test to run, and the file for its outcome."""
 CLOCK_PAGE, RUNNABLE_WORD = 0x6FFF_0000_0000, 17
 """Where demi publishes the virtual time, and in which word the number of other threads that could run."""
 MAX_VISITS = 300
@@ -37,6 +41,7 @@ _NOT_UNDER_TEST = (
 LIBRARY_PLACES = {"Thread.run", "_WorkItem.run", "Handle._run", "BaseProcess.run"}
 """Where the standard library begins a piece of the program's work."""
 _NO_DIGITS = dict.fromkeys(range(ord("0"), ord("9") + 1))
+native_test, _native_result = os.environ.get(NATIVE_TEST), os.environ.get(NATIVE_RESULT, "")
 _readv, _get_frame, _encode, _decode = os.readv, sys._getframe, os.fsencode, os.fsdecode
 
 
@@ -139,6 +144,9 @@ class _Agent:
     def __init__(self) -> None:
         self.main_thread = get_ident()
         self.listener = 0  # the thread that waits for changes of the plan, if there is one
+        self.is_preparing = False
+        self.has_older_threads = False
+        self.chance = 0
         self._is_tracing = False
         self._counts: dict[object, int] = {}
         self._codes: dict[int, tuple[CodeType, dict[int | None, int] | None]] = {}
@@ -146,6 +154,9 @@ class _Agent:
     def follow_plan(self, kind: str = "plan") -> None:
         """Ask demi what to report from now on. With `next plan`, wait until that changes, and count on."""
         plan = [entry.partition(" ") for entry in request(kind)]
+        self.is_preparing = plan == [(PREPARE, "", "")]
+        if self.is_preparing:
+            plan = []
         if kind == "plan":
             self._counts = {}
         named = [rest.partition(" ") for kind, _, rest in plan if kind == "file"]
@@ -271,7 +282,7 @@ class _Agent:
 
         threading.settrace(on_call)
         sys.settrace(on_call)
-        if self.listener:
+        if self.listener or self.has_older_threads:
             _trace_running_threads(on_call)
 
 
@@ -280,8 +291,19 @@ _agent = _Agent()
 
 def install() -> None:
     """Follow demi's plan in this process and in its forks. Outside demi, do nothing."""
-    if _can_follow_plan():
-        os.register_at_fork(after_in_child=_agent.follow_plan)
+    if _join_test():
+        os.register_at_fork(after_in_child=_join_test)
+
+
+def _join_test() -> bool:
+    """Ask for the plan, and return whether demi has answered. A fixture's process must wait for it."""
+    _agent.listener = 0
+    if not _can_follow_plan():
+        return False
+    if _agent.is_preparing:
+        _import_for_listener()
+        _start_listener()
+    return True
 
 
 def _can_follow_plan() -> bool:
@@ -299,17 +321,18 @@ def listen() -> None:
 
     A thread waits for that, so the program runs at full speed until then.
     """
-    for name in (
-        "_signal",
-        "threading",
-        "ctypes",
-    ):  # Later, a held thread may have the import lock.
+    _import_for_listener()
+    if _start_listener():
+        os.register_at_fork(after_in_child=_start_listener)
+
+
+def _import_for_listener() -> None:
+    """Import what a change of the plan needs. Later, a held thread may have the import lock."""
+    for name in ("_signal", "threading", "ctypes"):
         try:  # noqa: SIM105 - contextlib is not imported yet
             __import__(name)
         except ImportError:
             pass
-    if _start_listener():
-        os.register_at_fork(after_in_child=_start_listener)
 
 
 def _start_listener() -> bool:
@@ -329,6 +352,15 @@ def _follow_plans() -> None:
         _agent.follow_plan("next plan")
 
 
+def is_chosen(runner: str, names: Sequence[str], broken: Sequence[str] = ()) -> bool:
+    """Announce a runner with its tests and the modules that it could not load, and return whether demi
+    wants to run one of these tests. Otherwise the runner ends as if they had passed.
+    """
+    if native_test is not None:
+        return native_test in names
+    return not request("runner", runner, str(len(broken)), *broken, *names)
+
+
 def wait_for_test(names: Sequence[str]) -> int:
     """Tell demi which tests there are, wait until it has chosen one, and return the index of that.
 
@@ -336,19 +368,47 @@ def wait_for_test(names: Sequence[str]) -> int:
     """
     import gc
 
+    if native_test is not None:
+        return names.index(native_test)
     gc.collect()
     gc.freeze()  # The collector would write to every page that runs could otherwise share.
-    (chosen,) = request("tests", *names)
+    chosen, word = request("tests", *names)
     _agent.follow_plan()
+    _agent.chance = 0 if word == PREPARE else int(word)
     known = [name.encode("utf-8", "backslashreplace").decode() for name in names]
     if chosen not in known:
         report("missing", message=f"there is no test {chosen}")
     return known.index(chosen)
 
 
+def note_fixtures(names: Sequence[str]) -> None:
+    """Tell demi which tests have fixtures that are worth a checkpoint of their own."""
+    if native_test is None:
+        request("fixtures", *names)
+
+
+def end_preparation() -> int:
+    """Say that the lasting fixtures are set up, and return the seed for random numbers, or 0.
+
+    If demi has asked for it, every run continues from here.
+    """
+    if _agent.is_preparing:
+        import gc
+
+        _import_for_listener()
+        gc.freeze()
+        _agent.chance = int(request("prepared")[1])
+        _agent.has_older_threads = _count() > 0
+        _agent.follow_plan()
+    return _agent.chance
+
+
 def report(outcome: str, error: BaseException | None = None, message: str = "") -> None:
     """Tell demi how the test has ended, which ends the run."""
     sys.settrace(None)
+    if native_test is not None:
+        os.write(os.open(_native_result, os.O_WRONLY | os.O_CREAT, 0o600), outcome.encode())
+        os._exit(0)
     while error is not None and isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     fields = [outcome, type(error).__name__ if error is not None else ""]

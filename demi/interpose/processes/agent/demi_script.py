@@ -31,7 +31,7 @@ def _run_script() -> None:
     main = sys.modules["__main__"] = ModuleType("__main__")
     vars(main).update(__file__=path, __builtins__=builtins)
     exec(imports, vars(main))
-    demi_holds.wait_for_test([name])
+    demi_holds.wait_for_test([demi_holds.native_test or name])
     try:
         exec(rest, vars(main))
     except Exception as error:

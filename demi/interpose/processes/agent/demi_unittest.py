@@ -26,20 +26,32 @@ def _flatten(suite: Any) -> Iterator[unittest.TestCase]:
         yield from _flatten(member) if isinstance(member, unittest.TestSuite) else [member]
 
 
+def run_chosen(suite: unittest.TestSuite) -> None:
+    """Run the chosen test with the fixtures of its class and module. Return if it is another runner's."""
+    tests = [*_flatten(suite)]
+    if errors := unittest.defaultTestLoader.errors:
+        demi_holds.is_chosen("unittest", [], ["a module"])
+        sys.exit("\n".join(map(str, errors)))
+    names = [test.id() for test in tests]
+    if not demi_holds.is_chosen("unittest", names):
+        return
+    index = demi_holds.wait_for_test(names)
+    test = tests[index]
+    if demi_holds.native_test is not None:
+        earlier = [one for one in tests[:index] if type(one).__module__ == type(test).__module__]
+        unittest.TestSuite(earlier).run(_Result())
+    result = _Result()
+    unittest.TestSuite([test]).run(result)
+    if not result.wasSuccessful():
+        demi_holds.report("failed", result.first_error, "it was expected to fail")
+    elif result.skipped or result.expectedFailures:
+        reason = result.skipped[0][1] if result.skipped else "expected to fail"
+        demi_holds.report("skipped", message=reason)
+    demi_holds.report("passed")
+
+
 class _Runner:
-    def run(self, suite: unittest.TestSuite) -> None:
-        """Run the chosen test with the fixtures of its class and module."""
-        tests = [*_flatten(suite)]
-        if errors := unittest.defaultTestLoader.errors:
-            sys.exit("\n".join(map(str, errors)))
-        test, result = tests[demi_holds.wait_for_test([test.id() for test in tests])], _Result()
-        unittest.TestSuite([test]).run(result)
-        if not result.wasSuccessful():
-            demi_holds.report("failed", result.first_error, "it was expected to fail")
-        elif result.skipped or result.expectedFailures:
-            reason = result.skipped[0][1] if result.skipped else "expected to fail"
-            demi_holds.report("skipped", message=reason)
-        demi_holds.report("passed")
+    run = staticmethod(run_chosen)
 
 
 if __name__ == "__main__":

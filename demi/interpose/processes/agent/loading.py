@@ -8,6 +8,8 @@ from collections.abc import Mapping
 FOLDER = os.path.dirname(__file__)
 TESTS, HOLDS, DEBUGGER = "demi_holds:install", "demi_holds:listen", "demi_pdb:install"
 """The functions that start the agents of `demi test`, of a target's holds, and of `demi debug`."""
+RUNNERS = "demi_runners:for_tests"
+"""With this one, the test runners below a command announce themselves to `demi test`."""
 
 
 def with_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:

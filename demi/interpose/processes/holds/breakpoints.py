@@ -13,11 +13,11 @@ from collections import Counter
 from collections.abc import Iterable
 
 from demi.core.locations import CodePoint
-from demi.interpose.processes.holds.model import MAX_REPEATS, Place, TakenHold, Visit
+from demi.interpose.processes.holds.model import MAX_REPEATS, Place, TakenHold, Visit, is_in_project
 from demi.interpose.processes.holds.node import NodeHolds
-from demi.interpose.processes.holds.program_lines import ProgramLines
+from demi.interpose.processes.holds.program_lines import ProgramLines, read_program, with_libraries
 from demi.interpose.processes.holds.requests import send_to_gate
-from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.process import Process, Thread, mapped, mapped_file
 from demi.interpose.processes.ptrace import RIP, RSP
 from demi.interpose.processes.stacks import FRAMES_SHOWN, ends_with_call
 
@@ -45,6 +45,7 @@ class ThreadTraps:
         self._visits: dict[int, int] = {}
         self._returning: set[tuple[int, int]] = set()
         self._gate = 0
+        self._main = 0
 
     def for_child(self, child: Process) -> ThreadTraps:
         """Return the breakpoints that a forked process inherits. Its visits count with its parent's."""
@@ -56,7 +57,7 @@ class ThreadTraps:
         """Set breakpoints at link-time addresses."""
         new = sorted({*addresses} - self._planted)
         self._planted.update(new)
-        if len(new) < _SMALL_PROGRAM_PLACES:
+        if len(new) < _SMALL_PROGRAM_PLACES or self.program.libraries:
             for address in new:
                 self.process.write(address + self.bias, bytes([_BREAKPOINT]))
             return
@@ -77,12 +78,33 @@ class ThreadTraps:
         self.plant([self._gate] if self._gate else [])
         return bool(self._gate)
 
+    def await_libraries(self) -> None:
+        """Stop at `main`, by when the program has loaded the shared libraries that it is linked with."""
+        self._main = self.program.symbols.get("main", 0)
+        self.plant([self._main] if self._main else [])
+
+    def _add_libraries(self) -> None:
+        """Add the places of the project's own shared libraries to those of the program."""
+        holds, pid = self.holds, self.process.pid
+        libraries = []
+        for mapping in mapped(pid, ".so"):
+            if not mapping.offset and is_in_project(mapping.path, holds.project):
+                library = read_program(mapped_file(pid, mapping), holds.project)
+                if library is not None and library.sites and library is not self.program:
+                    libraries.append((library.elf.load_bias(mapping) - self.bias, library))
+        if libraries:
+            self.program = with_libraries(self.program, (*libraries,))
+
     def follow_plan(self) -> None:
         """Set the breakpoints that the node's holds and its survey need."""
         addresses, survey = self.program.addresses, self.holds.survey
-        places = *self.holds.armed, *self.holds.spin_loops
+        is_early = self.holds.is_early
+        # Holds are armed before the run says when their visits count.
+        for address in sorted(self._planted & self.program.sites.keys()) if is_early else ():
+            self.lift(address)
+        places = *(() if is_early else self.holds.armed), *self.holds.spin_loops
         self.plant(addresses[place] for place in places if place in addresses)
-        if survey is not None:
+        if survey is not None and not is_early:
             self.plant(at for place, at in addresses.items() if place not in survey.known)
 
     def visits_of(self, place: Place) -> int:
@@ -99,6 +121,13 @@ class ThreadTraps:
         registers[RIP] -= 1
         address = registers[RIP] - self.bias
         self.holds.stops += 1
+        if address == self._main:
+            self._main = 0
+            self._add_libraries()
+            if address != self._gate:
+                self.lift(address)
+                self.follow_plan()
+                return thread.machine.go_on(changed=True)
         if address == self._gate:
             self._gate = 0
             self.lift(address)
@@ -133,9 +162,8 @@ class ThreadTraps:
         nth = self._visits[address] = self._visits.get(address, 0) + 1
         who = self.holds.prefix_of(self.process) + self._name_of(number)
         switched = self.holds.is_switch(who)
-        return Visit(
-            place, "", nth, nth, who, path, self._is_contended(), switched, False, synchronizes
-        )
+        facts = self._is_contended(), switched, False, synchronizes
+        return Visit(place, "", nth, nth, who, path, *facts, since=self.holds.since)
 
     def _is_needed(self, address: int) -> bool:
         """Return whether a further visit of a place matters."""
@@ -148,6 +176,8 @@ class ThreadTraps:
         has_timeline = survey is not None and survey.timeline is not None
         most = _SURVEYED_VISITS_IF_SMALL if is_small or has_timeline else _SURVEYED_VISITS
         is_surveyed = survey is not None and place not in survey.known and visits < most
+        if survey is not None and visits == most and survey.full_since is None:
+            survey.full_since = self.holds.elapsed
         return is_surveyed or self.holds.is_awaited(place, visits)
 
     def find_spin_loop(self, thread: Thread) -> Place | None:

@@ -122,6 +122,8 @@ class Visit(NamedTuple):
         follows_clock: A clock has been read, or time has passed, since the last visit.
         synchronizes: The line is known to use a lock, a channel or an atomic instruction.
         is_own: The line is in the project, and not in an installed package.
+        seconds: In a survey, the virtual time since the test began.
+        since: If it is not 0, visits have been counted only from this time on.
     """
 
     place: Place
@@ -135,6 +137,8 @@ class Visit(NamedTuple):
     follows_clock: bool = False
     synchronizes: bool = False
     is_own: bool = False
+    seconds: float = 0.0
+    since: float = 0.0
 
     def hold(self, seconds: float = 0.0, rank: int = 0) -> Hold:
         """Return the hold that takes effect at exactly this visit."""
@@ -142,6 +146,8 @@ class Visit(NamedTuple):
 
     def describe(self) -> str:
         """Return the place, with the number of the visit unless it is the first."""
+        if self.since:
+            return f"{self.place}, visit {self.nth} from {self.since:g} s on"
         return f"{self.place}" + (f", visit {self.nth}" if self.nth > 1 else "")
 
 

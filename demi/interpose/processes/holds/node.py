@@ -49,11 +49,21 @@ class Survey:
     Attributes:
         known: Places in machine code that need no breakpoint, since an earlier run has reached them.
         timeline: If it is given, it receives all visits in their order, also of lines that are no places.
+        full_since: When the first place in machine code had all the visits that a survey follows.
     """
 
     visits: list[Visit] = field(default_factory=list)
     known: frozenset[Place] = frozenset()
     timeline: list[Moment] | None = None
+    full_since: float | None = None
+
+
+class Announcement(NamedTuple):
+    """A test runner has collected its tests. `broken` names the modules that it could not load."""
+
+    runner: str
+    tests: tuple[str, ...]
+    broken: tuple[str, ...]
 
 
 class _Waiting(NamedTuple):
@@ -85,6 +95,15 @@ class NodeHolds:
         taken: The holds that have taken effect, in order.
         main: The process whose threads are named without a prefix.
         is_open: Whether programs may pass the gate; see `requests.py`.
+        runners: The test runners that have announced themselves before the gate.
+        chosen_runner: The number of the one that waits at the gate, counted from 1, or 0 if none does.
+        with_fixtures: The tests that use a fixture of the project's whose scope is a module or more.
+        is_preparing: Whether the test is to stop at the gate again, once it has those fixtures.
+        lacks_plan: Whether fixtures have run, but the test has not begun. Their processes wait for it.
+        chance: If it is not 0, the seed for the test's random numbers.
+        began: The virtual time at which the test began, in nanoseconds.
+        since: How many seconds after that the visits of places in machine code begin to count.
+        is_early: Whether that time is still to come.
     """
 
     def __init__(
@@ -111,6 +130,15 @@ class NodeHolds:
         self.gate: Thread | None = None
         self.gate_state: tuple[list[Any], bytes] | None = None
         self.tests: list[str] | None = None
+        self.runners: list[Announcement] = []
+        self.chosen_runner = 1
+        self.with_fixtures: frozenset[str] = frozenset()
+        self.is_preparing = False
+        self.lacks_plan = False
+        self.chance = 0
+        self.began = 0
+        self.since = 0.0
+        self.is_early = False
         self.test = ""
         self.result: list[str] | None = None
         self.checks_leaks = False
@@ -121,6 +149,11 @@ class NodeHolds:
 
     def __bool__(self) -> bool:
         return self.has_lines is not None
+
+    @property
+    def elapsed(self) -> float:
+        """The virtual seconds since the test began."""
+        return (self.node.time.now - self.began) / 1e9
 
     def arm(self, hold: Hold) -> None:
         """Let a hold take effect when its visit comes."""
@@ -146,9 +179,8 @@ class NodeHolds:
     def visit(self, visit: Visit) -> TakenHold | None:
         """Record a visit, and return the hold that takes effect at it. The caller makes the thread wait."""
         if self.survey is not None and len(self.survey.visits) < MAX_SURVEYED_VISITS:
-            self._record(
-                self.survey, visit._replace(is_own=is_in_project(visit.path, self.project))
-            )
+            is_own = is_in_project(visit.path, self.project)
+            self._record(self.survey, visit._replace(is_own=is_own, seconds=self.elapsed))
         hold = self._find_hold(visit)
         self.note_moment("runs" if hold is None else "held", visit)
         if hold is None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 from bisect import bisect_right
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError
@@ -51,6 +53,7 @@ class ProgramLines:
     Attributes:
         symbols: The addresses of its functions, and for Go of the runtime's variables.
         offsets: For Go, those of some fields in the runtime's structures, such as `g.goid`.
+        libraries: Shared libraries whose places it includes, each with the distance of its addresses.
     """
 
     def __init__(self, path: str, project: str) -> None:
@@ -64,19 +67,36 @@ class ProgramLines:
         self.symbols = self.elf.functions()
         self.sites: dict[int, Site] = {}
         self.addresses: dict[Place, int] = {}
+        self.libraries: tuple[tuple[int, ProgramLines], ...] = ()
         for address, point, synchronizes in self._read_go() if self.is_go else self._read_dwarf():
             place = Place(portable_name(point.path, project), point.line, point.function)
-            while place in self.addresses:
-                place = place._replace(part=place.part + 1)
-            self.sites[address] = Site(place, point.path, synchronizes)
-            self.addresses[place] = address
+            self.add_site(address, Site(place, point.path, synchronizes))
+
+    def add_site(self, address: int, site: Site) -> None:
+        """Add a place, as a further part of its line if that has one already."""
+        place = site.place
+        while place in self.addresses:
+            place = place._replace(part=place.part + 1)
+        self.sites[address] = site._replace(place=place)
+        self.addresses[place] = address
+
+    def _library_at(self, address: int) -> tuple[int, ProgramLines] | None:
+        """Return the address within the shared library whose code has an address, and that library."""
+        for distance, library in self.libraries:
+            if 0 <= address - distance - library._text_start < len(library._text):
+                return address - distance, library
+        return None
 
     def code_at(self, address: int, size: int = 1) -> bytes:
         """Return the program's machine code as it is without breakpoints."""
+        if found := self._library_at(address):
+            return found[1].code_at(found[0], size)
         return self._text[address - self._text_start : address - self._text_start + size]
 
     def point_at(self, address: int) -> CodePoint | None:
         """Return the source line of an address, if it is known."""
+        if found := self._library_at(address):
+            return found[1].point_at(found[0])
         if self._go_table is not None:
             point = self._go_table.point_at(address)
             return point and point._replace(function=_short_go_name(point.function))
@@ -167,6 +187,21 @@ class ProgramLines:
         self._rows = sorted(rows.items(), key=lambda row: row[0])
         for address in sorted(statements):
             yield address, statements[address], False
+
+
+@lru_cache(16)
+def with_libraries(
+    program: ProgramLines, libraries: tuple[tuple[int, ProgramLines], ...]
+) -> ProgramLines:
+    """Return a program that has the places of some shared libraries, too."""
+    joined = copy.copy(program)
+    joined.libraries = libraries
+    joined.sites = dict(program.sites)
+    joined.addresses = dict(program.addresses)
+    for distance, library in libraries:
+        for address, site in library.sites.items():
+            joined.add_site(address + distance, site)
+    return joined
 
 
 def _short_go_name(name: str) -> str:

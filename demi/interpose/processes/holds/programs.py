@@ -28,6 +28,8 @@ def attach(holds: NodeHolds, process: Process) -> None:
         kind = GoroutineTraps if program.is_go else ThreadTraps
         process.hold_traps = kind(holds, program, process)
         process.hold_traps.follow_plan()
+        if not (program.is_go or holds.is_in_target):
+            process.hold_traps.await_libraries()
 
 
 def follow_plan(holds: NodeHolds) -> None:
@@ -49,3 +51,25 @@ def follow_plan(holds: NodeHolds) -> None:
             and thread.process.threads.get(thread.machine.tid) is thread
         ):
             holds.node.ready(thread)
+
+
+class _WindowAlarm:
+    """An alarm of a node that sets its breakpoints."""
+
+    def __init__(self, holds: NodeHolds, at: int) -> None:
+        self._holds = holds
+        self.at: int | None = at
+
+    def ring(self, now: int) -> None:
+        """Let the visits of places in machine code count from now on, if their time has come."""
+        if self.at is not None and self.at <= now:
+            self.at = None
+            self._holds.is_early = False
+            follow_plan(self._holds)
+
+
+def count_visits_later(holds: NodeHolds, seconds: float) -> None:
+    """Let compiled programs run at full speed for some virtual time, and count visits only afterwards."""
+    holds.since = seconds
+    holds.is_early = True
+    holds.node.alarms.append(_WindowAlarm(holds, holds.began + round(seconds * 1e9)))

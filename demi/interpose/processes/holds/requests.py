@@ -14,9 +14,9 @@ import struct
 
 from msgspec.structs import replace
 
-from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, SEPARATOR
+from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, PREPARE, SEPARATOR
 from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
-from demi.interpose.processes.holds.node import SLICE_RANK, NodeHolds
+from demi.interpose.processes.holds.node import SLICE_RANK, Announcement, NodeHolds
 from demi.interpose.processes.holds.statements import find_loop_body, may_hold
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NR, NUMBERS, RAX, RDI, RIP, RSI, SKIPPED
@@ -79,12 +79,15 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
         reply = _plan_of(holds, process)
     elif kind == "files":
         holds.loaded_files.update(dict.fromkeys(holds.locate(thread, path) for path in fields))
-    elif kind == "tests":
-        if holds.tests is None:
-            holds.tests, holds.main, holds.is_open = fields, process, False
+    elif kind == "runner":
+        reply = _answer_runner(holds, fields)
+    elif kind == "fixtures":
+        holds.with_fixtures = frozenset(fields)
+    elif kind in ("tests", "prepared"):
+        _close_gate(holds, process, fields if kind == "tests" else None)
         if _waits_at_gate(holds, thread):
             return None
-        reply = [holds.test]
+        reply = [holds.test, PREPARE if holds.is_preparing else str(holds.chance)]
     elif kind == "result":
         holds.result = fields
         holds.node.ended = "a result"
@@ -92,6 +95,25 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
     data = os.fsencode(SEPARATOR.join(reply))[:room]
     process.write(reply_at, data)
     return machine.answer(len(data))
+
+
+def _close_gate(holds: NodeHolds, process: Process, tests: list[str] | None) -> None:
+    """Close the gate when a runner first names its tests, or without any, has set up fixtures."""
+    if tests is not None and holds.tests is None:
+        holds.tests = tests
+        holds.main = process
+        holds.is_open = False
+    elif tests is None and holds.is_preparing:
+        holds.is_preparing = False
+        holds.is_open = False
+
+
+def _answer_runner(holds: NodeHolds, fields: list[str]) -> list[str]:
+    """Note a test runner. The reply is empty if it is to wait at the gate."""
+    runner, count, *names = fields
+    broken = names[: int(count)]
+    holds.runners.append(Announcement(runner, tuple(names[len(broken) :]), tuple(broken)))
+    return [] if len(holds.runners) == holds.chosen_runner else ["skip"]
 
 
 def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
@@ -115,6 +137,8 @@ def _waits_at_gate(holds: NodeHolds, thread: Thread) -> bool:
 
 def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
     """Return which visits the agent of a process must report."""
+    if holds.lacks_plan:
+        return [PREPARE]
     prefix = holds.prefix_of(process)
     plan = ["survey"] * (holds.survey is not None)
     if holds.survey is not None and holds.survey.timeline is not None:

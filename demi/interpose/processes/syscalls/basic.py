@@ -314,12 +314,12 @@ def priority(of_process: int) -> Answer:
 
 
 def sched_getaffinity(thread: Thread, who: int, size: int, address: int, *_: int) -> int:
-    """Answer `sched_getaffinity` with a single core."""
+    """Answer `sched_getaffinity` with the node's processors."""
     if not _has_thread(thread, who):
         return -errno.ESRCH
     if size < 8:
         return -errno.EINVAL
-    thread.process.put(address, 1, 8)
+    thread.process.put(address, (1 << node_of(thread).processors) - 1, 8)
     return 8
 
 

@@ -113,10 +113,7 @@ def answer_status(
         return 0
     status = bytearray(original)
     is_unchanged = is_hidden and _hide_file_system(thread, status, layout, folder, path)
-    born = divmod(node.born, _SECOND)
-    for offset in layout.times:
-        if _TIME.unpack_from(status, offset) >= born:
-            _TIME.pack_into(status, offset, node.start_date, 0)
+    _hide_times(thread, status, layout, folder, path)
     if is_unchanged and _KEEPS_OWN_INODES:
         seconds, nanoseconds = max(_TIME.unpack_from(original, offset) for offset in layout.times)
         if (latest := seconds * _SECOND + nanoseconds) < node.born:
@@ -124,6 +121,37 @@ def answer_status(
     if status != original:
         process.write(address, bytes(status))
     return 0
+
+
+def _hide_times(thread: Thread, status: bytearray, layout: Layout, folder: int, path: str) -> None:
+    """Replace the times that the kernel has given to a file during the run."""
+    node = node_of(thread)
+    born = divmod(node.born, _SECOND)
+    offsets = [offset for offset in layout.times if _TIME.unpack_from(status, offset) >= born]
+    virtual = node.start_date, 0
+    if offsets and node.file_times is not None:
+        # A time after that of the last change is one that a program has set.
+        changed = _TIME.unpack_from(status, layout.change_time)
+        offsets = [offset for offset in offsets if _TIME.unpack_from(status, offset) <= changed]
+        (mode,) = _MODE.unpack_from(status, layout.mode)
+        (size,) = _WORD.unpack_from(status, layout.size)
+        _, name = _virtual_inode(thread, number(folder), path, stat.S_ISLNK(mode))
+        if name:
+            time = node.file_times.time_of(name, size, node.time.now, lambda: _is_open(node, name))
+            virtual = divmod(node.offset(0) + time, _SECOND)
+    for offset in offsets:
+        _TIME.pack_into(status, offset, *virtual)
+
+
+def _is_open(node: ProcessNode, name: str) -> bool:
+    """Return whether a process of a node has a file, given by its `portable_path`, open for writing."""
+    for process in node.processes:
+        with suppress(OSError), os.scandir(f"/proc/{process.pid}/fd") as links:
+            for link in links:
+                is_writer = link.stat(follow_symlinks=False).st_mode & stat.S_IWUSR
+                if is_writer and portable_path(os.readlink(link), node.own[:2]) == name:
+                    return True
+    return False
 
 
 def _hide_file_system(

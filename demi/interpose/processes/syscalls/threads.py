@@ -215,6 +215,7 @@ _ALL = 0xFFFFFFFF
 
 
 _GO_IDLE_NS = 60 * 10**9  # the sleep of Go's monitor while no goroutine can run
+_JVM_EXIT_NS = 10**7  # At its exit, a JVM waits this long, some times, for threads in native code.
 
 
 def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
@@ -224,7 +225,11 @@ def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
     """
     if operation & 127 == _WAIT:
         return duration == _GO_IDLE_NS
-    return thread.is_jvm_service()
+    if not thread.is_jvm_service():
+        return False
+    node = node_of(thread)
+    left = duration - node.offset(0 if operation & _REALTIME else 1) - node.time.now
+    return left > _JVM_EXIT_NS or node.network.rules.jvm_waits_at_exit
 
 
 def futex(

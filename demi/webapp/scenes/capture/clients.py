@@ -150,7 +150,9 @@ class ClientHooks:
         for name, value in environ.items():
             if not isinstance(value, str) or (not value.isascii() and not _is_encodable(value)):
                 continue
-            if name.startswith("HTTP_") or name in _UNPREFIXED_HEADERS:
+            if name.startswith("HTTP_") and name[5:] in _UNPREFIXED_HEADERS and name[5:] in environ:
+                request.environ[name] = value  # It must not replace the variable that counts.
+            elif name.startswith("HTTP_") or name in _UNPREFIXED_HEADERS:
                 request.headers.append(
                     (name.removeprefix("HTTP_").replace("_", "-").lower(), value)
                 )

@@ -238,6 +238,7 @@ class Recorder:
         is_explicit = observed.request.method == FUNCTION
         without = self._options.without
         is_wanted = observed.is_successful_write or (observed.has_effects and FAULTS not in without)
+        is_wanted |= observed.is_refused_write
         if observed.request.is_task and TASKS in without:
             return False
         if is_wanted and self._is_unchanged():
@@ -330,7 +331,8 @@ class Recorder:
 
 def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
     """Return what a request writes and sends, by which the scenes of its operation are told apart."""
-    return frozenset([*observed.writes, *(("send", name) for name in observed.sends)])
+    refusal = [("refused", "")] if observed.is_refused_write else []
+    return frozenset([*observed.writes, *(("send", name) for name in observed.sends), *refusal])
 
 
 def _updated_fields(observed: Observation) -> frozenset[str]:

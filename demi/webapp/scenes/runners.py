@@ -1,0 +1,127 @@
+"""Reach the Python runners below a wrapper such as `make test`, and remember how they were started."""
+
+from __future__ import annotations
+
+import json
+import os
+import site
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from demi.interpose.processes.agent import loading
+from demi.interpose.processes.agent.demi_races import REPORTS, REQUEST
+
+STORED_RUNNERS = ".demi/commands/runners.json"
+SELECTION = "DEMI_RACES_TESTS"
+"""Names, in JSON, the tests or their files or classes that a runner keeps for a replay."""
+_AGENT = "demi_races:install"
+_PACKAGE_FOLDER = Path(__file__).parents[3]
+
+
+class Runner(msgspec.Struct, frozen=True):
+    """A test runner, as it has announced itself.
+
+    Attributes:
+        words: The command line of its process.
+        variables: Its environment. Once stored, only what the wrapper has set.
+        has_demi: Whether it could import demi.
+        has_application: Whether it has imported a web framework.
+    """
+
+    runner: str
+    words: tuple[str, ...]
+    folder: str
+    variables: dict[str, str]
+    has_demi: bool = True
+    has_application: bool = True
+
+
+def agent_variables(
+    environment: Mapping[str, str], folder: Path | None, options: Sequence[str] | None
+) -> dict[str, str]:
+    """Return the variables with which runners announce themselves in a folder, and race with some options."""
+    variables = loading.with_agent(environment, _AGENT)
+    variables = {name: variables[name] for name in ("PYTHONPATH", "DEMI_AGENTS")}
+    if folder is not None:
+        variables[REPORTS] = str(folder)
+    if options is not None:
+        request = {
+            "options": options,
+            "python": sys.implementation.cache_tag,
+            "path": [*site.getsitepackages(), str(_PACKAGE_FOLDER)],
+        }
+        variables[REQUEST] = json.dumps(request)
+    return variables
+
+
+def announced_runners(folder: Path) -> list[Runner]:
+    """Return the runners that have announced themselves in a folder, in the order of their ends."""
+    files = sorted(folder.glob("*.runner"))
+    return [msgspec.convert(json.loads(file.read_bytes()), Runner) for file in files]
+
+
+def is_selected(test: str) -> bool:
+    """Return whether a runner is to keep a test. Only a replay selects."""
+    selection = json.loads(os.environ.get(SELECTION, "null"))
+    return selection is None or any(
+        test == name or test.startswith((f"{name}::", f"{name}.")) for name in selection
+    )
+
+
+def remember_runners(root: Path, tests: Iterable[str], runners: Sequence[Runner]) -> None:
+    """Store how the runner of each test was started, for its replay. Without runners, forget that.
+
+    A trace is data that anybody may have written, so a command comes only from this file. Raises OSError.
+    """
+    stored = _load(root)
+    before = dict(stored)
+    for test in tests:
+        stored.pop(test, None)
+        if runner := next((one for one in runners if _may_have_run(one, test)), None):
+            stored[test] = replace(
+                runner,
+                folder=os.path.relpath(runner.folder, root),
+                variables=_own_variables(runner),
+            )
+    if stored != before:
+        path = root / STORED_RUNNERS
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)  # A variable may be a password.
+        path.write_text(json.dumps(msgspec.to_builtins(stored)), encoding="utf-8")
+
+
+def stored_runner(root: Path, test: str) -> Runner | None:
+    """Return the runner that has last raced a test below a wrapper, unless its interpreter has gone."""
+    runner = _load(root).get(test)
+    return runner if runner is not None and os.path.isfile(runner.words[0]) else None
+
+
+def _load(root: Path) -> dict[str, Runner]:
+    with suppress(OSError, ValueError, msgspec.ValidationError):
+        return msgspec.convert(json.loads((root / STORED_RUNNERS).read_bytes()), dict[str, Runner])
+    return {}
+
+
+def _may_have_run(runner: Runner, test: str) -> bool:
+    """Return whether a test's name fits a runner. Only pytest's begin with a file."""
+    file, separator, _ = test.partition("::")
+    if runner.runner != "pytest":
+        return not separator
+    return Path(runner.folder, file).is_file()
+
+
+def _own_variables(runner: Runner) -> dict[str, str]:
+    """Return the variables that a wrapper has set for its runner, without demi's."""
+    own = {
+        name: value
+        for name, value in runner.variables.items()
+        if os.environ.get(name) != value and not name.startswith(("DEMI_RACES", "DEMI_AGENTS"))
+    }
+    folders = own.pop("PYTHONPATH", "").split(os.pathsep)
+    if path := os.pathsep.join(one for one in folders if one and one != loading.FOLDER):
+        own["PYTHONPATH"] = path
+    return own

@@ -1,0 +1,117 @@
+"""Runners announce themselves below any command, and build tools interpret their own flags."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+
+import pytest
+
+from demi.flaky import go_names
+from demi.flaky.commands import Harness, Program
+
+from .conftest import CASES, Project
+
+PYTHON = sys.executable
+GO_TESTS = """package x
+
+import ("flag"; "fmt"; "os"; "testing")
+
+var mode = flag.String("mode", "", "")
+
+func TestMain(m *testing.M) { fmt.Print("setting up"); os.Exit(m.Run()) }
+func TestFirst(t *testing.T) { t.Run("a", func(t *testing.T) { if *mode != "fast" { t.Fatal("slow") } }) }
+func TestBad(t *testing.T) { t.Run("b", func(t *testing.T) { t.Fatal("bad") }) }
+func TestTypo(t *testing.T) { t.Run("c", func(t *testing.T) {}) }
+func TestSkips(t *testing.T) { t.Run("d", func(t *testing.T) { t.Skip("no") }) }
+"""
+
+
+@pytest.mark.parametrize(
+    ("pattern", "listed", "chosen"),
+    [
+        ("", ".", "^TestA$"),
+        ("A/one|B/two", "A|B", "^TestA$/one"),
+        ("(A|B)/x/[/|]", "(A|B)", "^TestA$/x/[/|]"),
+        ("A/one|Test/two", "A|Test", "^TestA$/one|^TestA$/two"),
+    ],
+)
+def test_a_pattern_of_go_is_narrowed_to_one_test(pattern: str, listed: str, chosen: str) -> None:
+    assert (go_names.top_level(pattern), go_names.only("TestA", pattern)) == (listed, chosen)
+
+
+def test_the_tests_of_googletest_are_listed_and_chosen() -> None:
+    program = Program(Harness.GTEST, ("unit",), ".", "unit")
+    lines = [
+        "Running main()",
+        "Pool.",
+        "  Takes",
+        "  DISABLED_Old",
+        "Sizes/Queue.",
+        "  Fits/0  # 3",
+    ]
+    assert program.parse_listing(lines) == ["Pool.Takes", "Sizes/Queue.Fits/0"]
+    assert program.choosing("Pool.Takes").words == ("unit", "--gtest_filter=Pool.Takes")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_each_runner_below_a_wrapper_is_searched(project: Project) -> None:
+    project.add("test_stop.py", (CASES / "lost_stop.py").read_text())
+    project.add(
+        "plain.py", "import unittest\nclass T(unittest.TestCase):\n  def test_plain(self): pass\n"
+    )
+    (project.folder / "site").mkdir()
+    project.add("site/sitecustomize.py", "import builtins\nbuiltins.CUSTOM = 1\n")
+    project.add("conftest.py", "assert CUSTOM\n")
+    project.environment["PYTHONPATH"] = str(project.folder / "site")
+    project.add("all.sh", f"set -e\n{PYTHON} -m unittest plain\n{PYTHON} -mpytest -q\n")
+    answer = project.search("sh", "all.sh")
+    assert {one["test"]: one["status"] for one in answer.of("test")} == {
+        "plain.T.test_plain": "passed",
+        "runner 2:test_stop.py::test_stops": "flaky",
+    }
+    project.assert_replays(answer)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_a_module_that_cannot_be_collected_is_untested(project: Project) -> None:
+    project.add("test_good.py", "def test_nothing(): pass\n")
+    project.add("test_broken.py", "import no_such_module\n")
+    answer = project.search(PYTHON, "-m", "pytest", "--continue-on-collection-errors")
+    assert (answer.code, answer.of("test")[0]["test"]) == (5, "test_broken.py")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_go_reads_its_own_flags(project: Project) -> None:
+    project.add("x_test.go", GO_TESTS)
+    pattern = "First/a|Bad/b|Typo/typo|Skips"
+    words = "-run", pattern, "-coverprofile", "cover.out", "-benchtime", "1x", "-mode", "fast"
+    answer = project.search("go", "test", ".", *words, options="-n 1")
+    assert answer.statuses == {
+        "TestFirst": "passed",
+        "TestBad": "fails",
+        "TestTypo": "untested",
+        "TestSkips": "skipped",
+    }
+    assert not (project.folder / "cover.out").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_cargo_gives_its_variables_and_runs_nothing_itself(project: Project) -> None:
+    if shutil.which("cargo") is None or project.natively("cargo", "-V", check=False):
+        pytest.skip("this user has no Rust toolchain")
+    manifest = '[package]\nname = "one"\nversion = "1.2.3"\n[lib]\npath = "lib.rs"\n'
+    project.add("Cargo.toml", manifest)
+    write = 'std::fs::write("written", "").unwrap();'
+    project.add(
+        "lib.rs",
+        f"/// ```\n/// {write}\n/// ```\npub fn f() {{}}\n#[test]\nfn version() {{ {write}\n"
+        'assert_eq!(std::env::var("CARGO_PKG_VERSION").unwrap(), "1.2.3"); }\n',
+    )
+    answer = project.search("cargo", "test", "--color", "never", "--jobs", "1", options="-n 1")
+    assert answer.statuses == {"version": "passed"}
+    assert not (project.folder / "written").exists()

@@ -1,0 +1,54 @@
+"""`demi races` below a wrapper, and on requests that are refused or only read."""
+
+import sys
+
+import pytest
+from test_races import Project, library
+
+from demi.core.errors import ExitCode
+from demi.core.invariant import Severity
+from demi.racing.generated import decode_json
+from demi.trace.codec import load
+
+
+def wrap(project, command):
+    (project.folder / "check.sh").write_text(f"SET_BY_WRAPPER=1 {sys.executable} {command}\n")
+    return "races", "--", "sh", "check.sh"
+
+
+def test_a_signed_text_is_compared_without_its_time():
+    first, second = (f"cmVwb3J0:6b31dd{time}:{time * 16}" for time in ("bf", "c0"))
+    assert decode_json(first) == decode_json(second) != decode_json("x" + first)
+
+
+@pytest.mark.slow
+def test_a_counted_refusal_and_a_reader_are_raced(tmp_path):
+    project = Project("door", tmp_path)
+    assert project.race().returncode == ExitCode.VIOLATION
+    assert sorted(key.partition(" in ")[2] for key in project.traces()) == [
+        "open_door",
+        "read_sign",
+    ]
+    project.environment["FIXED"] = "1"
+    assert project.race().returncode == ExitCode.OK
+
+
+@pytest.mark.slow
+def test_pytest_below_a_wrapper_is_raced_and_checked_again(tmp_path):
+    project = Project("door", tmp_path)
+    project.environment.pop("PYTEST_ADDOPTS")
+    (project.folder / "conftest.py").write_text("import os\nassert os.environ['SET_BY_WRAPPER']\n")
+    done = project.demi(*wrap(project, "-m pytest -k pin"))
+    assert (done.returncode, "open_door" in done.stdout) == (ExitCode.VIOLATION, True)
+    assert project.demi("again").returncode == ExitCode.VIOLATION
+    project.environment["FIXED"] = "1"
+    assert project.demi("again").returncode == ExitCode.OK
+
+
+@pytest.mark.slow
+def test_django_below_a_wrapper_and_a_row_lock_that_sqlite_ignores(tmp_path):
+    project = library(tmp_path)
+    project.demi(*wrap(project, "manage.py test library.check_views"))
+    violations = [load(path).violation for path in project.folder.glob("traces/*.jsonl")]
+    locked = [one for one in violations if "asks for a row lock" in one.detail.text]
+    assert {one.severity for one in locked} == {Severity.NOTE}
