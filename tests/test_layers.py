@@ -58,6 +58,7 @@ LIBRARY_USERS = {
 RUNTIMES = {"actors", "asyncio", "threads", "processes", "black_box"}
 LIBRARIES_UNDER_TEST = {("shop", "uvicorn"), ("market", "uvicorn")}
 PROGRAMS_UNDER_TEST = (
+    "demi/interpose/processes/agent/demi_pytest.py",
     "targets/sdn/apps/",
     "targets/shop/",
     "targets/maelstrom/services.py",

@@ -27,7 +27,6 @@ _NAMESPACES = 0x10000000 | 0x20000 | 0x40000000 | 0x20000000 | 0x8000000 | 0x400
 _BIND, _PRIVATE = 0x1000, 0x40000
 _MOUNT_SETATTR, _AT_FDCWD, _AT_RECURSIVE, _READ_ONLY = 442, -100, 0x8000, 1
 _SET_INTERFACE_FLAGS, _UP = 0x8914, 1
-_UNAVAILABLE = 125
 _STARTED = "started"
 
 
@@ -153,5 +152,4 @@ if __name__ == "__main__":
     try:
         sys.exit(_main(*sys.argv[1:]))
     except OSError as error:
-        print(f"demi: {error}", file=sys.stderr)
-        sys.exit(_UNAVAILABLE)
+        sys.exit(f"demi: {error}")

@@ -1,4 +1,4 @@
-"""Race the requests of tests in any language: the backend of `demi races -- COMMAND`.
+"""Race the requests of tests that send real HTTP: the backend of `demi races -- COMMAND`.
 
 The command starts the application and sends the requests. demi sits on the wire in two places: in front of
 the application (`front.py`), and in front of databases of its own (`stores.py`, `traffic.py`). While a test

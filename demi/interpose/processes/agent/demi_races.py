@@ -54,8 +54,10 @@ def install() -> None:
             options = begin("Django's runner")
             if options is None:
                 return run_plainly(runner, *arguments, **keywords)
-            from demi.django_runner import run_raced
+            from importlib import import_module
 
+            # This is the project's process, in which demi is a plug-in like any other.
+            run_raced = import_module("demi.django_runner").run_raced
             return run_raced(runner, options, lambda: run_plainly(runner, *arguments, **keywords))
 
         module.DiscoverRunner.run_tests = run_tests
