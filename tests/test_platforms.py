@@ -22,6 +22,7 @@ def run(command, folder, environment=os.environ):
     )
 
 
+@pytest.mark.slow
 def test_the_python_runtimes_import_on_macos(tmp_path):
     code = "import demi.interpose.asyncio.world, demi.interpose.threads.world"
     result = run([sys.executable, "-c", code], tmp_path, macos_environment())

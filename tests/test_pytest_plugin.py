@@ -163,6 +163,7 @@ def test_never_held(tmp_path):
     assert "--target test_own.py:TARGET" in said.replace("\\\n", "").replace("  ", "")
 
 
+@pytest.mark.slow
 def test_a_run_driven_by_hand(project: Project) -> None:
     project.write(
         "test_hand.py",
@@ -253,6 +254,7 @@ CANNOT_FAIL = {
 }
 
 
+@pytest.mark.slow
 def test_a_test_that_could_not_fail_fails(project: Project) -> None:
     for name, (text, _) in CANNOT_FAIL.items():
         project.write(f"test_{name}.py", text)
@@ -273,6 +275,7 @@ def test_a_damaged_trace_is_a_failure_with_its_place(project: Project) -> None:
     assert "a.jsonl:1" in said
 
 
+@pytest.mark.slow
 def test_unused_it_costs_next_to_nothing() -> None:
     probe = (
         "import sys, pytest; before = set(sys.modules); import demi.pytest_plugin;"

@@ -101,6 +101,7 @@ def test_a_false_always_is_a_violation_with_its_line(tmp_path):
     assert sum(entry.is_external for entry in found.best.trace.entries) == 2
 
 
+@pytest.mark.slow
 @needs_processes
 def test_assertions_that_were_never_met_are_reported(tmp_path):
     hunt = demi.fuzz(counter(tmp_path, 9), runs=1)
@@ -133,6 +134,7 @@ def test_commands_run_in_the_order_of_their_stages(tmp_path):
     assert seen == {"bb", "bbb", "c", "d"}
 
 
+@pytest.mark.slow
 @needs_processes
 def test_the_minimizer_keeps_the_first_command(tmp_path):
     line = shlex.quote(record("always", False))

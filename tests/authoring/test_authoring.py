@@ -36,6 +36,7 @@ def test_the_function_that_observes_is_not_asked_about_nodes_without_a_state() -
     assert set(seen) == {((1,), True, True)}
 
 
+@pytest.mark.slow
 def test_what_ends_with_its_run_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
     async def waits() -> None:
         try:

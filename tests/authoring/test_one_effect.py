@@ -105,6 +105,7 @@ def shop(charge: Any, **options: Any) -> demi.Hunt:
     return demi.fuzz(target, runs=40, minimize=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("charge", "twice"), [(at_once, True), (late, True), (careful, False), (in_parts, False)]
 )
@@ -112,6 +113,7 @@ def test_equal_requests_have_one_effect(charge: Any, twice: bool) -> None:
     assert bool(shop(charge, items=(2, 3))) == twice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("charge", "twice"), [(late, True), (careful, False), (in_parts, False)])
 def test_a_request_that_arrives_twice_has_one_effect(charge: Any, twice: bool) -> None:
     once = [demi.input("shop", "buy")]

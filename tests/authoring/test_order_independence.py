@@ -67,6 +67,7 @@ def test_a_consumer_that_waits_for_others_is_refused() -> None:
         demi.order_dependence(MESSAGES, make=dict, feed=waits, observe=dict)
 
 
+@pytest.mark.slow
 @given(st.text("abc", max_size=8), st.integers(0, 3))
 def test_a_difference_is_one_swap_of_two_senders(senders: str, seed: int) -> None:
     def last(order: Order) -> Order:

@@ -146,6 +146,7 @@ def test_a_missing_package_is_told_by_name(demi: Demi) -> None:
     assert "pip install no_such_package" in said
 
 
+@pytest.mark.slow
 def test_a_clock_that_was_bound_too_early_is_told_before_any_run(demi: Demi) -> None:
     text = TARGET.replace("BODY", "pass").replace("OPTIONS", "")
     early = "class Stamp:\n    now = time.time\n\n\nasync def idle"

@@ -155,6 +155,7 @@ VALUES = [
 ]
 
 
+@pytest.mark.slow
 def test_no_well_formed_history_is_an_internal_error(demi: Demi) -> None:
     draw = random.Random(1)
     codes, context = set(), SimpleNamespace(obj=plain_session())
@@ -223,6 +224,7 @@ def test_the_patient_register_holds_in_every_run(demi: Demi) -> None:
     assert done.code == 0, done.text
 
 
+@pytest.mark.slow
 def test_what_a_register_begins_with_is_asked_for(demi: Demi) -> None:
     reads = "0 :invoke :read nil\n0 :ok :read 0\n0 :invoke :write 5\n0 :ok :write 5\n"
     file = demi.write("first.txt", reads)

@@ -68,6 +68,7 @@ def test_what_is_not_known_is_refused(demi: Demi, text: str, place: str, said: s
     assert done.next
 
 
+@pytest.mark.slow
 def test_variables_are_checked(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", DEMI_RUNZ="5")
     assert done.code == 2
@@ -76,6 +77,7 @@ def test_variables_are_checked(demi: Demi) -> None:
     assert "DEMI_RUNS" in demi("fuzz", "toy.py", DEMI_RUNS="five").err
 
 
+@pytest.mark.slow
 def test_settings_work_under_the_names_that_they_had(demi: Demi) -> None:
     demi.write(
         "pyproject.toml", "[tool.demi]\nkeep_going = 4\nmin_deliveries = 6\nmin_events = 5\n"

@@ -181,6 +181,7 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
     assert answers(done.out) == said, done.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     one_in(

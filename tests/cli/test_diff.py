@@ -51,6 +51,7 @@ def test_every_event_of_both_traces_is_there_in_its_order(
         assert shared == (pair.moved is not None or None not in (pair.left, pair.right))
 
 
+@pytest.mark.slow
 def test_a_minimized_trace_against_its_original(demi: Demi) -> None:
     done = demi.here("diff", BIG, SMALL)
     assert done.code == 0
@@ -68,6 +69,7 @@ def test_a_minimized_trace_against_its_original(demi: Demi) -> None:
     assert len([row for row in everything.splitlines() if row[:1] in "-+"]) == 1671 + 2 + 2 * 11
 
 
+@pytest.mark.slow
 def test_counts_for_machines_add_up(demi: Demi) -> None:
     done = demi.here("--json", "diff", BIG, SMALL, "--all")
     total = done.last("summary")
@@ -78,6 +80,7 @@ def test_counts_for_machines_add_up(demi: Demi) -> None:
     assert [row["left"] for row in rows if row["left"]] == list(range(1, big + 1))
 
 
+@pytest.mark.slow
 def test_a_trace_equals_itself(demi: Demi, recorded: Path) -> None:
     done = demi.here("--json", "diff", recorded.name, recorded.name)
     total = done.last("summary")
@@ -85,6 +88,7 @@ def test_a_trace_equals_itself(demi: Demi, recorded: Path) -> None:
     assert [one for one in done.json if one["type"] == "header"] == []
 
 
+@pytest.mark.slow
 def test_long_traces_are_aligned_in_no_time() -> None:
     ids = [Entry(f"n!t#{i + 1}") for i in range(50_000)]
     mixed = list(ids)

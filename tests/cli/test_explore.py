@@ -49,6 +49,7 @@ def summary(done: subprocess.CompletedProcess[str]) -> dict[str, object]:
     return json.loads(done.stdout.splitlines()[-1])
 
 
+@pytest.mark.slow
 def test_a_violation_is_saved_shrunk_and_replays(tmp_path: Path) -> None:
     done = demi(tmp_path, "explore", LOCK, "--items", "2", "--bound", "timers=2")
     assert done.returncode == 1, done.stderr
@@ -74,6 +75,7 @@ def test_every_target_here_can_be_explored(tmp_path: Path, target: str) -> None:
     assert int(str(said["depth"])) > 0
 
 
+@pytest.mark.slow
 def test_an_exhausted_space_says_so(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--set", "timers=ordered", "--json")
     done = demi(tmp_path, *words)
@@ -89,6 +91,7 @@ def test_an_exhausted_space_says_so(tmp_path: Path) -> None:
     assert not any(one["sound"] for one in counts.values())
 
 
+@pytest.mark.slow
 def test_what_bit_is_named_and_require_complete_is_kept(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--bound", "steps=3", "--json")
     done = demi(tmp_path, *words)
@@ -111,6 +114,7 @@ def test_nothing_enabled_is_not_success(tmp_path: Path) -> None:
     assert "no event is enabled" in done.stdout
 
 
+@pytest.mark.slow
 def test_bad_words(tmp_path: Path) -> None:
     for words, said in (
         (("--bound", "step=3"), "did you mean 'steps'"),
@@ -124,6 +128,7 @@ def test_bad_words(tmp_path: Path) -> None:
         assert "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 def test_around_a_trace(tmp_path: Path) -> None:
     assert demi(tmp_path, "explore", LOCK, "--items", "2", "--bound", "timers=2").returncode == 1
     (small,) = tmp_path.glob("traces/*.min.jsonl")
@@ -142,6 +147,7 @@ def test_around_a_trace(tmp_path: Path) -> None:
     assert "VIOLATED MutualExclusion" in done.stdout
 
 
+@pytest.mark.slow
 def test_a_search_goes_on_where_it_ended(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--set", "timers=ordered", "--algorithm", "source")
     whole = summary(demi(tmp_path, *words, "--input-sets", "1", "--json"))
@@ -154,6 +160,7 @@ def test_a_search_goes_on_where_it_ended(tmp_path: Path) -> None:
     assert not (tmp_path / "rest.json").exists()
 
 
+@pytest.mark.slow
 def test_the_rest_of_something_else_is_refused(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--algorithm", "source", "--resume", "rest.json")
     demi(tmp_path, *words, "--set", "timers=ordered", "--max-executions", "5")
@@ -164,6 +171,7 @@ def test_the_rest_of_something_else_is_refused(tmp_path: Path) -> None:
     assert demi(tmp_path, *words).returncode == 2
 
 
+@pytest.mark.slow
 def test_two_workers_find_the_same_classes(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--set", "timers=ordered", "--algorithm", "source")
     one, two = (summary(demi(tmp_path, *words, "--json", "-j", j)) for j in ("1", "2"))
@@ -173,6 +181,7 @@ def test_two_workers_find_the_same_classes(tmp_path: Path) -> None:
 WAYWARD = f"{Path(__file__).parent / 'wayward.py'}:"
 
 
+@pytest.mark.slow
 def test_targets_that_cannot_be_explored_are_refused_by_name(tmp_path: Path) -> None:
     fickle = demi(tmp_path, "explore", WAYWARD + "FICKLE")
     assert fickle.returncode == 4
@@ -183,6 +192,7 @@ def test_targets_that_cannot_be_explored_are_refused_by_name(tmp_path: Path) -> 
     assert "Traceback" not in fickle.stderr + lying.stderr
 
 
+@pytest.mark.slow
 def test_an_endless_target_is_cut_and_said_to_be(tmp_path: Path) -> None:
     words = ("explore", WAYWARD + "ENDLESS", "--json")
     said = summary(demi(tmp_path, *words))
@@ -242,6 +252,7 @@ def test_ctrl_c_saves_what_is_left_and_says_how_to_go_on(tmp_path: Path) -> None
     assert said["executions"] == before + 100
 
 
+@pytest.mark.slow
 def test_several_workers_go_on_too(tmp_path: Path) -> None:
     words = ("explore", WAYWARD + "SOME", "-j", "2", "--resume", "rest.json", "--json")
     first = summary(demi(tmp_path, *words, "--max-time", "0.001s"))
@@ -250,6 +261,7 @@ def test_several_workers_go_on_too(tmp_path: Path) -> None:
     assert not (tmp_path / "rest.json").exists()
 
 
+@pytest.mark.slow
 def test_a_bound_that_grows(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--no-minimize")
     done = demi(tmp_path, *words, "--bound", "steps=1..9", "--bound", "timers=2")
@@ -294,6 +306,7 @@ def left(view):
 """
 
 
+@pytest.mark.slow
 def test_a_service_that_fails_as_it_starts_is_found(demi: Demi) -> None:
     done = demi("explore", demi.write("shop.py", STILLBORN))
     assert done.code == 1
@@ -329,6 +342,7 @@ def test_without_items_two_inputs_are_drawn_and_named(tmp_path: Path) -> None:
     assert done.stdout.startswith("inputs    ext:work(b)#1, ext:work(a)#1\n")
 
 
+@pytest.mark.slow
 def test_as_many_inputs_are_drawn_as_the_shortest_run_has_and_fewer_are_said(demi: Demi) -> None:
     words = ("explore", "toy.py", "--max-executions", 1, "--no-minimize")
     assert demi(*words).out.splitlines()[0].count("ext:") == 4
@@ -351,6 +365,7 @@ def count():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("items", "inputs"), [(1, 1), (3, 3)])
 def test_one_input_at_least_is_no_fault(tmp_path: Path, items: int, inputs: int) -> None:
     (tmp_path / "faulty.py").write_text(FAULTY)

@@ -75,6 +75,7 @@ def test_the_shell_completes(demi: Demi, line: str, expected: set[str]) -> None:
 # ---- a quick start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -220,6 +221,7 @@ def origins(demi: Demi, *words: object, **environment: str) -> dict[str, tuple[o
     }
 
 
+@pytest.mark.slow
 def test_config_names_the_strongest_origin_of_each_value(demi: Demi) -> None:
     demi.write(
         "pyproject.toml",

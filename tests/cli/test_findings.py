@@ -71,6 +71,7 @@ def test_a_known_finding_is_not_tried_first(demi: Demi) -> None:
     assert states(demi) == {1: "open", 2: "open"}
 
 
+@pytest.mark.slow
 def test_merged_findings_are_one_until_they_are_split(demi: Demi) -> None:
     assert demi.here("findings", "merge", 1, 2).code == 0
     assert states(demi) == {1: "open"}
@@ -83,6 +84,7 @@ def test_merged_findings_are_one_until_they_are_split(demi: Demi) -> None:
     assert states(demi) == {1: "open", 2: "open"}
 
 
+@pytest.mark.slow
 def test_what_is_forgotten_is_new_again(demi: Demi) -> None:
     assert demi.here("findings", "forget", 1).code == 0
     assert states(demi) == {2: "open"}
@@ -170,6 +172,7 @@ def test_how_often_a_run_fails_is_said_where_it_does_not_always() -> None:
         )
 
 
+@pytest.mark.slow
 def test_again_checks_several_findings_at_a_time(demi: Demi) -> None:
     change(demi, *FIXED)
     done = demi("again", "-j", 2, "--json")

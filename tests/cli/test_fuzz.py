@@ -58,6 +58,7 @@ def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
         assert ["seed" in text for text in texts] == [uses_seed] * 3
 
 
+@pytest.mark.slow
 def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     done = demi(*HUNT)
     assert done.code == 1
@@ -85,6 +86,7 @@ def test_the_commands_it_ends_with_work(demi: Demi) -> None:
     assert "VIOLATED MutualExclusion" in done.out
 
 
+@pytest.mark.slow
 def test_not_found_names_the_budget_and_claims_nothing(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "--bug", "none", "-n", 60, "--seed", 7)
     assert done.code == 0
@@ -162,6 +164,7 @@ def test_traces_are_equal_bytes_whatever_the_hash_seed(demi: Demi) -> None:
     assert first == second
 
 
+@pytest.mark.slow
 def test_a_random_seed_is_printed_and_repeats(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "--bug", "fragile", "--json", "--out", "a")
     assert done.code == 1
@@ -170,6 +173,7 @@ def test_a_random_seed_is_printed_and_repeats(demi: Demi) -> None:
     assert [p.name for p in demi.traces("a")] == [p.name for p in demi.traces("b")]
 
 
+@pytest.mark.slow
 def test_each_violation_is_saved(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "--bug", "fragile", "--seed", 1, "--max-violations", 3, "--json")
     assert done.code == 1
@@ -179,6 +183,7 @@ def test_each_violation_is_saved(demi: Demi) -> None:
     assert all((demi.folder / one["minimized"]["saved"]).is_file() for one in found)
 
 
+@pytest.mark.slow
 def test_expect_passes_over_other_violations(demi: Demi) -> None:
     both = ("--set", "fragile=true", "--set", "forgetful=true")
     done = demi("fuzz", "toy.py", *both, "--expect", "MutualExclusion", "--seed", 1, "--json")
@@ -195,12 +200,14 @@ def test_min_events_and_steps_are_kept(demi: Demi) -> None:
     assert 25 <= done.last("violation")["steps"] <= 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["random", "srcdstfifo", "pct", "pos"])
 def test_every_strategy_finds_it(demi: Demi, strategy: str) -> None:
     done = demi(*HUNT, "--strategy", strategy, "--depth", 2, "-n", 20000, "--no-minimize")
     assert done.code == 1, done.text
 
 
+@pytest.mark.slow
 def test_json_lines(demi: Demi) -> None:
     done = demi(*HUNT, "--json")
     kinds = [line["type"] for line in done.json]
@@ -303,6 +310,7 @@ def test_another_output_folder_is_made(demi: Demi) -> None:
     assert [path.suffix for path in Path(demi.folder / "deep" / "er").iterdir()] == [".jsonl"]
 
 
+@pytest.mark.slow
 def test_an_old_name_of_an_option_or_setting_names_the_new_one(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "--keep-going", 3)
     assert done.code == 2
@@ -345,6 +353,7 @@ def in_order(view):
 """
 
 
+@pytest.mark.slow
 def test_a_hunt_that_tested_nothing_says_so(demi: Demi) -> None:
     target = demi.write("idle.py", IDLE)
     done = demi("fuzz", target, "-n", 10, "--seed", 1, "-j", 1)
@@ -381,6 +390,7 @@ def fine(view):
 """
 
 
+@pytest.mark.slow
 def test_a_service_is_false_until_its_function_returns(demi: Demi) -> None:
     done = demi("fuzz", demi.write("slow.py", STARTING), "-n", 2, "--seed", 1, "-j", 1)
     assert done.code == 0
@@ -479,6 +489,7 @@ def counted(view):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["0", "{}['no']"])
 def test_a_violation_that_needs_no_event_says_so_and_what_to_do(first: str, demi: Demi) -> None:
     """It said `0 -> 0 events; no event could be removed`."""

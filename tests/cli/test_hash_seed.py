@@ -67,6 +67,7 @@ def test_a_pinned_target_repeats_and_another_is_told_how_to(demi: Demi) -> None:
     assert 'hash_seed="0"' in done.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ["-1", "x", "4294967296", "٣"])
 def test_what_is_no_hash_seed_is_refused(seed: str, demi: Demi) -> None:
     with pytest.raises(UsageError, match="not a hash seed"):

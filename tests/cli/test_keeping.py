@@ -46,6 +46,7 @@ def test_what_is_better_replaces_it_at_once(demi: Demi, recorded: Path) -> None:
     assert len(load(small)) < len(first)
 
 
+@pytest.mark.slow
 def test_a_stopped_minimization_says_where_its_result_is(demi: Demi, recorded: Path) -> None:
     words = ("minimize", recorded, "--target", "toy.py", "-o", "small.jsonl")
     assert demi(*words).code == 0

@@ -28,6 +28,7 @@ from .conftest import ENVIRONMENT, Demi
 COMMANDS = ("init", "targets", "fuzz", "replay", "minimize", "view", "demo")
 
 
+@pytest.mark.slow
 def test_version_and_help(demi: Demi) -> None:
     assert demi("--version").out == f"demi {__version__}\n"
     assert demi().code == 2
@@ -56,6 +57,7 @@ def test_general_options_may_stand_anywhere() -> None:
     assert move_global_options_first(words) == moved
 
 
+@pytest.mark.slow
 def test_colour_is_asked_for_and_never_the_only_sign(demi: Demi) -> None:
     words = ("fuzz", "toy.py", "--bug", "forgetful", "--seed", 1, "--no-minimize")
     plain = demi(*words, DEMI_STORE="none")
@@ -65,6 +67,7 @@ def test_colour_is_asked_for_and_never_the_only_sign(demi: Demi) -> None:
     assert re.sub(r"\x1b\[[0-9;]*m", "", painted.out) == plain.out
 
 
+@pytest.mark.slow
 def test_quiet_and_json_failures(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "-n", 3, "-q", "--seed", 1)
     assert done.out.startswith("result")
@@ -74,6 +77,7 @@ def test_quiet_and_json_failures(demi: Demi) -> None:
     assert "unknown target 'nobody'" in failed.err
 
 
+@pytest.mark.slow
 def test_an_internal_error_leaves_a_report(demi: Demi) -> None:
     demi.write("sitecustomize.py", "import demi.fuzzer.run as p\np.search = None\n")
     done = demi("fuzz", "toy.py", PYTHONPATH=str(demi.folder))

@@ -89,6 +89,7 @@ def plain(path: Path) -> tuple[object, ...]:
     return trace.entries, trace.footer, trace.header.config
 
 
+@pytest.mark.slow
 def test_minimizing_again_changes_nothing_but_the_parent(demi: Demi, recorded: Path) -> None:
     assert demi("minimize", recorded, *TOY, "-o", "once.jsonl").code == 0
     done = demi("minimize", "once.jsonl", *TOY, "-o", "twice.jsonl", "--json")
@@ -97,6 +98,7 @@ def test_minimizing_again_changes_nothing_but_the_parent(demi: Demi, recorded: P
     assert plain(demi.folder / "once.jsonl") == plain(demi.folder / "twice.jsonl")
 
 
+@pytest.mark.slow
 def test_a_violation_that_slips_is_a_trace_of_its_own(demi: Demi) -> None:
     trace = several(demi)
     done = demi("minimize", trace, "--target", "several.py", "-o", "small.jsonl", "--json")
@@ -154,6 +156,7 @@ def other_release(demi: Demi, old: str, new: str) -> None:
     demi.write("toy.py", source.replace(old, new))
 
 
+@pytest.mark.slow
 def test_a_trace_of_a_release_in_which_it_fails_no_more(demi: Demi, recorded: Path) -> None:
     other_release(demi, '"" if self.forgetful else ctx', "ctx")
     done = demi("minimize", recorded, *TOY)
@@ -200,6 +203,7 @@ def test_a_trace_that_breaks_earlier_than_recorded(demi: Demi) -> None:
     assert f"comes at step {step} of the trace, not at {recorded} as recorded" in said
 
 
+@pytest.mark.slow
 def test_the_ladder_of_the_oracle_says_what_each_rung_was_good_for(
     demi: Demi, recorded: Path
 ) -> None:
@@ -216,6 +220,7 @@ def test_the_ladder_of_the_oracle_says_what_each_rung_was_good_for(
     assert both.code == 2 and "--repeat" in both.err
 
 
+@pytest.mark.slow
 def test_only_what_happens_in_the_run_that_passes_is_named_in_another_order(demi: Demi) -> None:
     """No restart comes before the crash that it ends."""
     store = Path(__file__).parent.parent.parent / "examples" / "store.py"

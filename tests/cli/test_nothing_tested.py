@@ -128,6 +128,7 @@ def test_an_exploration_that_could_show_nothing_says_so(
     assert done.code == code and re.search(says, said) and "no violation" not in said, said
 
 
+@pytest.mark.slow
 def test_a_service_at_127_0_0_1_is_the_cause_that_comes_first(demi: Demi) -> None:
     text = SERVICES.replace('"0.0.0.0", PORT', '"127.0.0.1", 80').replace("PATH", "/items")
     done = demi.here("fuzz", demi.write("t.py", text), "--seed", 1, "-n", 2, "-j", 1)
@@ -234,6 +235,7 @@ def test_states_in_which_nothing_happens_are_not_inductive(demi: Demi) -> None:
     assert demi.here("induct", demi.write("u.py", still + INPUT)).code == 0
 
 
+@pytest.mark.slow
 def test_an_exploration_without_an_end_says_so_after_its_first_runs(demi: Demi) -> None:
     """Not when its time is up; the runs are judged up to where they are cut, so it goes on."""
     polls = demi.write("t.py", POLLS)
@@ -245,6 +247,7 @@ def test_an_exploration_without_an_end_says_so_after_its_first_runs(demi: Demi) 
     assert "0 executions, 0 blocked, 65 cut" in said and done.next[0].endswith("--bound timers=4")
 
 
+@pytest.mark.slow
 def test_an_exploration_whose_time_is_up_proposes_a_bound_on_delays(demi: Demi) -> None:
     polls = demi.write("t.py", POLLS)
     cut = demi.here("explore", polls, "--max-time", "0.001s")
@@ -253,6 +256,7 @@ def test_an_exploration_whose_time_is_up_proposes_a_bound_on_delays(demi: Demi) 
     assert not [one for one in bounded.next if "delays=1..4" in one]
 
 
+@pytest.mark.slow
 def test_runs_that_are_all_cut_off_propose_more_steps(demi: Demi) -> None:
     done = demi.here("fuzz", demi.write("t.py", POLLS + HOLDS), "--seed", 1, "-n", 5, "-j", 1)
     assert done.code == 0 and "limit every run was cut off after 40 steps" in " ".join(

@@ -37,6 +37,7 @@ def test_what_is_no_option(demi: Demi, command: str, words: tuple[str, ...], wha
 TOY = ("--target", "toy.py")
 
 
+@pytest.mark.slow
 def test_a_setting_is_an_option_behind_a_trace(demi: Demi, recorded: Path) -> None:
     done = demi("replay", recorded, *TOY, "--lenient", "--forgetful", "false")
     assert done.code == 0, done.text

@@ -144,6 +144,7 @@ def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
     assert demi(*hunt, "--resume").code == 2, "it has come to its end"
 
 
+@pytest.mark.slow
 def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
     demi.write("sudden.py", SUDDEN)
     hunt = ("fuzz", "sudden.py", "-n", 40, "-j", 1, "--seed", 1)
@@ -200,6 +201,7 @@ def no_folder(folder: Path) -> str:
     return "cannot write: File exists"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prepare", [written_by_a_later_demi, no_database, no_folder])
 def test_a_database_that_cannot_be_used_costs_no_violation(demi: Demi, prepare: object) -> None:
     assert callable(prepare)

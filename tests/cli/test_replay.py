@@ -40,6 +40,7 @@ def test_expect_must_be_possible(demi: Demi, recorded: Path) -> None:
     assert "did you mean 'MutualExclusion'?" in done.err
 
 
+@pytest.mark.slow
 def test_how_many_orders_are_tried_does_not_depend_on_the_machine(demi: Demi) -> None:
     """The program without the bug; 304 orders have 20,000 events."""
     trace = ROOT / "traces/raft/raft-45.min.jsonl"
@@ -78,6 +79,7 @@ def test_divergence_names_other_versions_first(demi: Demi, recorded: Path) -> No
     assert "aiohttp 3.9.0 (here none); use --lenient to see whether" in said
 
 
+@pytest.mark.slow
 def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
     lines = recorded.read_text().splitlines(keepends=True)
     at = next(i for i, line in enumerate(lines) if '"out":[' in line and i > 1)
@@ -134,6 +136,7 @@ def test_another_release_is_said(demi: Demi, recorded: Path) -> None:
     assert "recorded with toy 1.0, but 2.0 is installed" in done.out
 
 
+@pytest.mark.slow
 def test_a_trace_never_names_code_to_import(demi: Demi, recorded: Path) -> None:
     demi.write("evil.py", "open('ran', 'w').close()")
     for name in ("evil:TARGET", "evil.py:TARGET"):
@@ -191,6 +194,7 @@ def test_a_missing_file(demi: Demi, words: tuple[str, ...]) -> None:
     assert "nothing.jsonl" in done.err
 
 
+@pytest.mark.slow
 def test_an_interrupted_record_is_still_good(demi: Demi, recorded: Path) -> None:
     cut = edited(recorded, "cut.jsonl", lambda ls: ls[:-1])
     assert demi("view", cut).code == 0
@@ -200,6 +204,7 @@ def test_an_interrupted_record_is_still_good(demi: Demi, recorded: Path) -> None
     assert "no violation" in " ".join(done.err.split())
 
 
+@pytest.mark.slow
 def test_minimize_writes_beside_its_input(demi: Demi, recorded: Path) -> None:
     before = recorded.read_bytes()
     done = demi("minimize", recorded, *TOY)
@@ -216,6 +221,7 @@ def test_minimize_writes_beside_its_input(demi: Demi, recorded: Path) -> None:
     assert small.with_name(recorded.stem + ".min2.jsonl").is_file()
 
 
+@pytest.mark.slow
 def test_minimize_within_a_budget(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY, "--max-replays", 2, "-o", "small.jsonl")
     assert done.code == 0, done.text
@@ -249,6 +255,7 @@ def test_view_needs_no_target(demi: Demi, recorded: Path) -> None:
     assert demi("view", recorded).code == 0
 
 
+@pytest.mark.slow
 def test_a_reader_that_stops_is_no_error(demi: Demi, recorded: Path) -> None:
     import subprocess
 
@@ -268,6 +275,7 @@ def test_a_reader_that_stops_is_no_error(demi: Demi, recorded: Path) -> None:
         assert viewer.stderr.read() == ""
 
 
+@pytest.mark.slow
 def test_minimize_explains_every_event(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY, "--explain", "--json")
     assert done.code == 0, done.text
@@ -302,6 +310,7 @@ def test_an_emitted_test_fails_until_the_bug_is_gone(demi: Demi, recorded: Path)
     assert run() == 0
 
 
+@pytest.mark.slow
 def test_an_emitted_test_is_a_python_file(demi: Demi, recorded: Path) -> None:
     assert demi("minimize", recorded, *TOY, "--emit-test", "lock.txt").code == 2
     assert demi("minimize", recorded, *TOY, "--emit-test", "toy.py/x.py").code == 2
@@ -323,6 +332,7 @@ def test_times_tells_how_often_with_its_interval(demi: Demi, recorded: Path) -> 
     assert done.last("rate")["low"] == 0.5101
 
 
+@pytest.mark.slow
 def test_minimizing_by_majority_tells_the_rate_of_the_result(demi: Demi, recorded: Path) -> None:
     words = ("minimize", recorded, "--target", "toy.py", "--repeat", 3, "-o", "small.jsonl")
     done = demi("--json", *words)
@@ -338,6 +348,7 @@ def test_minimizing_by_majority_tells_the_rate_of_the_result(demi: Demi, recorde
     assert demi("replay", "small.jsonl", "--target", "toy.py").code == 1
 
 
+@pytest.mark.slow
 def test_each_of_several_runs_counts_for_what_is_expected(demi: Demi, recorded: Path) -> None:
     """A target that fails in one way first and in another from then on."""
     demi.write(
@@ -358,6 +369,7 @@ def test_each_of_several_runs_counts_for_what_is_expected(demi: Demi, recorded: 
     assert demi(*words, "--expect", "MutualExclusion").code == 0
 
 
+@pytest.mark.slow
 def test_a_long_text_is_cut_on_the_screen_alone(demi: Demi) -> None:
     demi.write(
         "long.py",
@@ -375,6 +387,7 @@ def test_a_long_text_is_cut_on_the_screen_alone(demi: Demi) -> None:
     assert len(found.detail.text) == 40_000
 
 
+@pytest.mark.slow
 def test_a_mistyped_trace_gets_the_nearest_one(demi: Demi, recorded: Path) -> None:
     for command in ("view", "replay", "minimize"):
         done = demi(command, recorded.with_name("x" + recorded.name))

@@ -11,6 +11,7 @@ from .conftest import Demi
 pytest.importorskip("pysat", reason="python-sat is an extra")
 
 
+@pytest.mark.slow
 def test_groups_are_printed_and_written(demi: Demi) -> None:
     done = demi("resilience", "ring:3", "--to", "h1", "--out", "groups.json")
     assert done.code == 0, done.text
@@ -33,6 +34,7 @@ def test_a_certificate_is_data(demi: Demi) -> None:
     assert summary["next"][0] == "demi resilience cube:3 --to h1 --failures 2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "said"),
     [

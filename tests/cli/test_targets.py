@@ -72,6 +72,7 @@ BROKEN = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", BROKEN)
 def test_a_broken_target_ends_with_2_and_says_why(demi: Demi, case: str) -> None:
     code, said = BROKEN[case]
@@ -82,6 +83,7 @@ def test_a_broken_target_ends_with_2_and_says_why(demi: Demi, case: str) -> None
     assert "demi targets broken.py" not in done.next
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_raising_invariant_is_the_targets_fault(demi: Demi, workers: int) -> None:
     demi.write("broken.py", HEAD + BROKEN["invariant"][0])
@@ -128,6 +130,7 @@ def test_by_module_from_the_current_folder(demi: Demi) -> None:
     assert demi("fuzz", "toy:TARGET", "--seed", 1, "-n", 5).code == 0
 
 
+@pytest.mark.slow
 def test_the_table(demi: Demi) -> None:
     done = demi("targets")
     assert done.code == 0
@@ -137,6 +140,7 @@ def test_the_table(demi: Demi) -> None:
     assert all(one["doc"] for one in listed if one["type"] == "target")
 
 
+@pytest.mark.slow
 def test_a_broken_target_is_a_row_of_the_table(demi: Demi) -> None:
     demi.write("broken.py", "1/0")
     demi.write("pyproject.toml", '[tool.demi.targets.mine]\npath = "broken.py:TARGET"\n')
@@ -148,6 +152,7 @@ def test_a_broken_target_is_a_row_of_the_table(demi: Demi) -> None:
     assert "division by zero" in " ".join(shown.err.split())
 
 
+@pytest.mark.slow
 def test_one_target_is_described_without_running_it(demi: Demi) -> None:
     code = "import toy\ntoy.Client.on_message = lambda *arguments: open('ran', 'w')\nTARGET = TOY\n"
     done = demi("--json", "targets", "--no-check", demi.write("noisy.py", HEAD + code))
@@ -174,6 +179,7 @@ def test_the_check_finds_what_does_not_repeat(demi: Demi, case: str) -> None:
     assert done.next
 
 
+@pytest.mark.slow
 def test_fuzzing_what_does_not_repeat_says_diverged(demi: Demi) -> None:
     code = HEAD + (
         "import toy\nclass Bad(Client):\n"
@@ -204,6 +210,7 @@ def test_a_target_is_found_by_the_folder_of_its_package(demi: Demi) -> None:
     assert demi.here("targets", "mine/nothing").code == 2
 
 
+@pytest.mark.slow
 def test_a_trace_of_a_file_beside_it_proposes_that_file(demi: Demi) -> None:
     demi("run", "toy.py", "--seed", 1)
     (trace,) = demi.folder.glob("traces/*.jsonl")

@@ -76,6 +76,7 @@ def test_any_expression_can_be_watched(demi: Demi, words, rows) -> None:
     assert [(one["step"], one["value"]) for one in done.json[:-1]] == rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "rows"),
     [

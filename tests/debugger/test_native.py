@@ -284,6 +284,7 @@ def test_a_run_with_breakpoints_is_the_recorded_one_byte_for_byte(
     assert again.entries == trace.entries and again.header == trace.header
 
 
+@pytest.mark.slow
 def test_a_program_that_ends_itself_stops_there(subject: Subject) -> None:
     trace = recorded(subject, ("g 1", "e 3"))
     world: Any = subject.world
@@ -328,6 +329,7 @@ def test_who_wrote_to_a_variable(subject: Subject, variable: str, expected: obje
         assert found == expected
 
 
+@pytest.mark.slow
 @needs_gdb
 def test_writes_of_another_run_than_the_recorded_one_are_refused(subject: Subject) -> None:
     trace = recorded(subject, ("g 1", "e 3"))
@@ -393,6 +395,7 @@ def say(text):
     assert 'No line 999 in file "accounts.c"' in done.stderr
 
 
+@pytest.mark.slow
 @needs_gdb
 def test_gdb_shows_floating_point_and_vector_registers(subject: Subject) -> None:
     commands = ["p/x $ftag", "p sizeof($xmm0.v2_double)", "p sizeof($ymm0)"]

@@ -185,6 +185,7 @@ def test_going_back_continues_from_a_checkpoint(project):
         assert (subject.world.cold_starts - before, subject.world.restores) == (2, 3)
 
 
+@pytest.mark.slow
 def test_a_crash_is_shown_in_python(project):
     with system(project) as subject:
         trace = recorded(subject, "raise")

@@ -386,6 +386,7 @@ def test_global_properties_need_the_wider_relation() -> None:
     assert (trusted.algorithm, trusted.sound) == ("source", True)
 
 
+@pytest.mark.slow
 def test_delay_bounded_series() -> None:
     series = {
         "writer first": (readers(6), [1, 2, 8, 23, 43, 58, 64]),

@@ -156,6 +156,7 @@ class Client(demi.Node):
         self.waits = msg == "go"  # until it is done
 
 
+@pytest.mark.slow
 def test_no_loop_leads_through_an_input() -> None:
     """Somebody always waits while inputs come, but they need not come for ever."""
     nodes = {"server": Server, "a": Client, "b": Client}

@@ -110,6 +110,7 @@ def test_timers_can_be_chosen_for_a_target_that_does_not_list_them_as_a_setting(
     assert found.run.trace.header.timers == "bounded(9)"
 
 
+@pytest.mark.slow
 def test_invariants_can_be_chosen_and_a_replay_judges_by_them(tmp_path: Path) -> None:
     assert not demi.fuzz(commit, runs=50, seed=1, ignore=["agreement"])
     (found,) = demi.fuzz(commit, runs=200, seed=1, invariants=["agreement"], each=True).violations

@@ -141,6 +141,7 @@ def test_an_unknown_name_is_the_same_error(project_folder: Path) -> None:
     assert error["what"] == from_api.value.what == from_test.value.what
 
 
+@pytest.mark.slow
 def test_an_optional_setting_can_be_repeated_as_an_option(project_folder: Path) -> None:
     source = "from dataclasses import replace\nimport toy\nTARGET = replace(toy.TARGET, unlisted=('worker',))"
     (project_folder / "optional.py").write_text(source, "utf-8")

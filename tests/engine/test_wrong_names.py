@@ -241,6 +241,7 @@ def test_a_wrong_attribute_leads_to_the_right_one(tmp_path):
     assert "app:app" in error["remedy"] and read_data(tmp_path) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "files",
     [

@@ -207,6 +207,7 @@ def test_a_found_run_is_recorded_and_replays() -> None:
     assert replay(subject, trace).divergence is None
 
 
+@pytest.mark.slow
 def test_a_run_that_does_not_repeat_is_refused() -> None:
     """It fails once and never again, so nobody may be shown a trace of it."""
     left = [1]

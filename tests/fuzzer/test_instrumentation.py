@@ -32,6 +32,7 @@ def possible(target, runs=RUNS):
     return found.best
 
 
+@pytest.mark.slow
 def test_only_unprotected_uses_of_one_object_race(tmp_path):
     source = """
 class Tally:
@@ -66,6 +67,7 @@ def main():
     assert not places[0, "racing.Guarded.add+3"].rivals
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("use", "place"),
     [
@@ -91,6 +93,7 @@ def main():
     assert place in interrupts(possible(program(tmp_path, source)))[-1]["at"]
 
 
+@pytest.mark.slow
 def test_a_divided_augmented_assignment_is_possible_and_says_so(tmp_path):
     assert "without the GIL" in possible(program(tmp_path, AUGMENTED)).violation.detail.text
 
@@ -135,6 +138,7 @@ def main():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "words"), [(DEADLOCK, "wait for each other"), (LOST_WAKE_UP, "has not returned")]
 )
@@ -144,6 +148,7 @@ def test_a_hang_is_possible_without_an_obligation(source, words, tmp_path):
     assert words in violation.detail.text
 
 
+@pytest.mark.slow
 def test_a_main_function_that_always_waits_is_no_hang(tmp_path):
     source = "def main():\n    together(int, int)\n    threading.Event().wait()\n"
     assert not demi.fuzz(program(tmp_path, source), runs=8, strict=True)
@@ -242,6 +247,7 @@ def main():
 """
 
 
+@pytest.mark.slow
 def test_an_error_that_is_only_logged_is_possible_unless_ordinary_runs_log_one(tmp_path):
     violation = possible(program(tmp_path, LOGGING % ("1: 1", ""))).violation
     assert violation.fingerprint.startswith("logged_error/KeyError@take")
@@ -249,6 +255,7 @@ def test_an_error_that_is_only_logged_is_possible_unless_ordinary_runs_log_one(t
     assert not demi.fuzz(usual, runs=8, strict=True)
 
 
+@pytest.mark.slow
 def test_a_weakref_finalizer_runs_in_a_thread_that_holds_its_lock(tmp_path):
     source = """
 import queue, weakref
@@ -264,6 +271,7 @@ def main():
     assert "garbage collector" in possible(program(tmp_path, source)).violation.detail.condition
 
 
+@pytest.mark.slow
 def test_a_timeout_that_the_search_forces_is_only_a_note(tmp_path):
     source = """
 import queue
@@ -341,6 +349,7 @@ def main():
     assert not demi.fuzz(target, runs=1, strict=True, steps=300)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("container", "read", "write"),
     [
@@ -365,6 +374,7 @@ def main():
     assert "changed size" in possible(program(tmp_path, source), runs=200).violation.detail.text
 
 
+@pytest.mark.slow
 def test_a_finalizer_may_take_a_reentrant_lock_that_its_thread_holds(tmp_path):
     source = """
 lock = threading.RLock()
@@ -381,6 +391,7 @@ def main():
     assert not demi.fuzz(program(tmp_path, source), runs=16, strict=True)
 
 
+@pytest.mark.slow
 def test_a_single_thread_with_a_finalizer_is_searched_beyond_the_first_identical_runs(tmp_path):
     source = """
 lock = threading.Lock()

@@ -40,6 +40,7 @@ async def echo():
     await asyncio.start_server(session, "0.0.0.0", 700)
 
 
+@pytest.mark.slow
 def test_timers_with_one_deadline_expire_in_one_turn():
     async def app():
         woken = asyncio.get_running_loop().create_future()
@@ -107,6 +108,7 @@ def test_a_timeout_expires_inside_the_step_that_has_set_it(seconds, expected):
     assert severities(target, runs=29) == [expected]
 
 
+@pytest.mark.slow
 def test_an_input_follows_a_timer_in_one_turn_and_overtakes_a_woken_waiter():
     async def app(host):
         host.state = SimpleNamespace(holders=0, _waiters=[])
@@ -300,6 +302,7 @@ def test_a_logged_record_shows_its_exception():
     assert severities(target, runs=1) == [Severity.FAILURE]
 
 
+@pytest.mark.slow
 def test_inputs_wait_for_the_state_that_they_use():
     async def app(host):
         await asyncio.sleep(1)
@@ -324,6 +327,7 @@ class OneLinePerRead(asyncio.Protocol):
             print("joined" if data.count(b"\n") > 1 else "split")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "symptom"), [(1, "split"), (0, "joined")])
 def test_the_uneven_reads_of_stored_traces_still_have_their_effect(size, symptom):
     async def app():
@@ -337,6 +341,7 @@ def test_the_uneven_reads_of_stored_traces_still_have_their_effect(size, symptom
     assert severities(watching_log(target, symptom), runs=8) == [Severity.POSSIBLE]
 
 
+@pytest.mark.slow
 def test_a_thread_can_be_overtaken_before_it_calls_the_loop():
     async def app():
         loop = asyncio.get_running_loop()
@@ -408,6 +413,7 @@ def test_a_survey_sees_cancellations_after_a_run_was_recorded():
     assert any(stats.cancels for stats in shape.kinds.values())
 
 
+@pytest.mark.slow
 def test_a_run_does_not_depend_on_the_runs_that_its_worker_has_made_before():
     target = demi.services("orders", {"echo": echo, "app": None}, faults=["cut"])
 

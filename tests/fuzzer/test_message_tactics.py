@@ -93,6 +93,7 @@ def test_the_patience_has_the_tail_that_the_manual_states():
     assert sum(steps >= 1000 for steps in drawn) == pytest.approx(20_000 / 125, rel=0.2)
 
 
+@pytest.mark.slow
 def test_a_bug_behind_a_long_uniform_history_is_still_found():
     target = tickers()
 
@@ -104,6 +105,7 @@ def test_a_bug_behind_a_long_uniform_history_is_still_found():
     assert len(found.run) == 256
 
 
+@pytest.mark.slow
 def test_a_crash_reaches_a_kind_of_message_that_comes_long_after_the_crash_was_offered():
     target = players(items=(1, 1))
     target.fault("crash", "b")

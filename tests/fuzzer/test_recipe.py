@@ -40,6 +40,7 @@ def test_decks_of_one_length_do_not_stay_in_step() -> None:
     assert pairs == {*product(WEIGHTS, WEIGHTS)}
 
 
+@pytest.mark.slow
 def test_every_tactic_of_threads_meets_every_strategy_and_both_kinds_of_seed(
     tmp_path: Path,
 ) -> None:
@@ -70,6 +71,7 @@ def test_a_short_search_preempts_between_statements_and_counts_that(
     assert 1 <= tactics["statements"] <= 3
 
 
+@pytest.mark.slow
 def test_tactics_can_be_selected_and_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

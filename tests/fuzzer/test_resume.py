@@ -42,6 +42,7 @@ def settled_states(
     return states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after", "keep", "each"), [(1, 2, 2, False), (2, 1, 1000, False), (1, 1, 1000, True)]
 )

@@ -85,6 +85,7 @@ def interrupts(run):
     return [entry.msg for entry in run.trace if entry.id.startswith("ext:interrupt")]
 
 
+@pytest.mark.slow
 def test_a_race_behind_a_loop_is_found_at_its_place(tmp_path):
     target = program(tmp_path, BEHIND_A_LOOP, switches=("racing",))
     (found,) = demi.fuzz(target, runs=60).violations
@@ -99,6 +100,7 @@ def test_any_number_of_threads_can_wait_at_one_place(tmp_path):
     assert len(interrupts(found.best)) >= 5
 
 
+@pytest.mark.slow
 def test_a_thread_is_preempted_after_releasing_a_lock_without_switches(tmp_path):
     (found,) = demi.fuzz(program(tmp_path, BEHIND_A_RELEASE), runs=100).violations
     assert interrupts(found.best) == [{"at": "racing.write+1 release"}]
@@ -227,6 +229,7 @@ def test_a_timeout_expires_between_two_turns_of_the_event_loop_of_a_process(tmp_
     assert [set(args) for args in interrupts(found.best)] == [{"turns", "seconds"}]
 
 
+@pytest.mark.slow
 def test_an_in_memory_file_in_a_global_variable_is_reset_between_runs(tmp_path):
     source = """
 import io
@@ -246,6 +249,7 @@ def test_a_process_that_dies_during_the_survey_is_reported_with_a_trace(tmp_path
     assert found.violation.fingerprint == "crash/ProcessDied"
 
 
+@pytest.mark.slow
 def test_switches_are_advised_only_for_what_is_too_large_to_try(tmp_path, monkeypatch):
     def missing_in(**options):
         target = program(tmp_path, AUGMENTED, **options).target
@@ -279,6 +283,7 @@ def test_a_race_without_a_lock_is_possible_without_switches_and_certain_with_the
     assert certain.violation.severity is Severity.FAILURE
 
 
+@pytest.mark.slow
 def test_a_cancellation_meets_a_waiter_that_has_just_been_woken():
     async def app(host):
         host.state = SimpleNamespace(waiters=[], tasks=[], is_taken=False, open=0)
@@ -423,6 +428,7 @@ def slow_job(timeout, **options):
     return target
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("timeout", "options", "expected"),
     [

@@ -96,6 +96,7 @@ class Counting:
         return frozenset()
 
 
+@pytest.mark.slow
 def test_the_verdict_is_that_of_a_model() -> None:
     target = counter(demi.Linearizable(Counting()), spacing=(0, 2)).target
     config, verdicts = configure(target), []

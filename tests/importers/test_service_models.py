@@ -224,6 +224,7 @@ def test_a_service_that_nobody_calls_has_no_model() -> None:
     assert read_openapi(Path("spans.json"), '{"resourceSpans": []}') is None
 
 
+@pytest.mark.slow
 def test_a_learned_model_replaces_its_service_and_may_be_too_small() -> None:
     pytest.importorskip("aiohttp")
     import checkout

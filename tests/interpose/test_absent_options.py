@@ -44,6 +44,7 @@ async def joins(host: Any) -> None:
     socket.socket(type=socket.SOCK_DGRAM).setsockopt(0, 35, b"\xe0\0\0\1\0\0\0\0")
 
 
+@pytest.mark.slow
 def test_services_and_threads_end_with_the_line(program: Path) -> None:
     said = "the socket option IP_ADD_MEMBERSHIP is not supported"
     with pytest.raises(ContractError, match=f"joins.main:7: {said}"):

@@ -215,6 +215,7 @@ def test_a_pipe_and_a_pair_say_at_once_that_nobody_reads(
     assert said == INSIDE  # on Linux
 
 
+@pytest.mark.slow
 def test_a_killed_program_ends_its_connections_and_a_machine_without_power_says_nothing(
     peers: Path, make: Callable[..., Any]
 ) -> None:
@@ -232,6 +233,7 @@ def test_a_killed_program_ends_its_connections_and_a_machine_without_power_says_
         assert play(world) == (names, said), (machine, fault)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reuse", ["0", "1"])
 def test_the_port_of_a_killed_server_is_taken_for_a_minute(
     reuse: str, peers: Path, make: Callable[..., Any]

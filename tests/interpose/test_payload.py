@@ -150,6 +150,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values)
 def test_json_can_always_be_written(value: Any) -> None:
     got = to_json(value)

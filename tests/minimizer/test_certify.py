@@ -164,6 +164,7 @@ def total(view: View) -> int:
     return state["total"] if state else 0
 
 
+@pytest.mark.slow
 def test_another_violation_is_named_with_its_fingerprint() -> None:
     """Without the first `a` the same inputs break the invariant in another way."""
 

@@ -89,6 +89,7 @@ class Relay(Node):
             ctx.send(sender, msg - 1)
 
 
+@pytest.mark.slow
 def test_trees_of_sends_are_cut_back_to_what_matters() -> None:
     """`a` talks to b, c and d; what c and d say never matters, and of b's talk only the beginning."""
 

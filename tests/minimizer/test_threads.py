@@ -52,6 +52,7 @@ def a_run() -> tuple[Subject, Trace]:
     return subject, next(one for one in traces if one.violation is not None and len(one) > 15)
 
 
+@pytest.mark.slow
 def test_a_job_leaves_though_the_threads_behind_it_are_renumbered() -> None:
     subject, original = a_run()
     problem = Problem(subject, original, first_run(subject, original), Budget())

@@ -271,6 +271,7 @@ def test_an_accepted_place_hides_no_other():
     assert (worst.is_accepted, worst.places) == (False, ["table main.n"])
 
 
+@pytest.mark.slow
 def test_a_duplicate_is_found_behind_many_old_rows():
     def subscribe(c):
         if not any(row["name"] == "ann" for row in c.tables["people"]):

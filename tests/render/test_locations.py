@@ -74,6 +74,7 @@ async def desk(host):
     host.state = SimpleNamespace(gate=asyncio.Lock(), tasks=[], open=0)
 
 
+@pytest.mark.slow
 def test_tasks_are_located_where_they_are_preempted_cancelled_and_stuck(tmp_path, monkeypatch):
     monkeypatch.chdir(Path(__file__).parent)
     builder = demi.services("desk", {"desk": desk})
@@ -115,6 +116,7 @@ def test_tasks_are_located_where_they_are_preempted_cancelled_and_stuck(tmp_path
     assert load(tmp_path / "run.jsonl").entries == trace.entries
 
 
+@pytest.mark.slow
 def test_threads_that_deadlock_are_located(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("locks.py").write_text(LOCKS)

@@ -19,6 +19,7 @@ def versions(spec: str) -> dict[str, str]:
     return versions_of(load_target(spec, read_configuration(Path.cwd())).target)
 
 
+@pytest.mark.slow
 def test_only_what_the_target_imports_counts() -> None:
     assert versions("raft") == HERE
     assert versions("aiohttp_shop") == HERE | {"aiohttp": version("aiohttp")}
@@ -36,6 +37,7 @@ def test_programs_that_are_named_in_texts_are_followed(tmp_path: Path) -> None:
     assert versions(str(tmp_path / "system.py")) == HERE | {"pluggy": version("pluggy")}
 
 
+@pytest.mark.slow
 def test_a_folder_of_installed_packages_is_not_the_users(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -262,6 +262,7 @@ EMPTY = Program()
 RUNS = 3000
 
 
+@pytest.mark.slow
 def test_random_is_uniform_over_events() -> None:
     bag = first_choices(star(network="bag"), make_strategy("random", Profile()), RUNS, EMPTY)
     assert chi_square(bag, {"x": 0.75, "y": 0.25}) < 10.8, "one degree of freedom, p = 0.001"
@@ -269,6 +270,7 @@ def test_random_is_uniform_over_events() -> None:
     assert chi_square(fifo, {"x": 0.5, "y": 0.5}) < 10.8
 
 
+@pytest.mark.slow
 def test_srcdstfifo_is_uniform_over_channels_whatever_they_hold() -> None:
     for network in ("fifo", "bag"):
         counts = first_choices(
@@ -277,6 +279,7 @@ def test_srcdstfifo_is_uniform_over_channels_whatever_they_hold() -> None:
         assert chi_square(counts, {"x": 0.5, "y": 0.5}) < 10.8
 
 
+@pytest.mark.slow
 def test_srcdstfifo_weighs_timers_and_externals_against_all_that_is_in_flight() -> None:
     """8 messages and 2 externals pending: an external 2 times in 10, then uniform among them."""
     items = program(inject("x", "one"), fault(Kind.CRASH, "y"))
@@ -293,6 +296,7 @@ def test_srcdstfifo_delivers_the_oldest_of_a_channel_in_the_bag_too() -> None:
             assert order == sorted(order)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["random", "srcdstfifo", "pos"])
 def test_weights_are_honoured(name: str) -> None:
     """Equal chances but for weights 1 (the input), 0.2 and 3: kept in that relation."""

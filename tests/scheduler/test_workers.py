@@ -62,6 +62,7 @@ def fragile(mark: Path, at: int) -> Callable[[], Subject]:
     return lambda: subject_of(lambda: ActorWorld(nodes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", MOMENTS)
 def test_a_hunt_gives_the_same_answer_when_a_worker_is_killed(
     at: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

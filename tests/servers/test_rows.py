@@ -215,6 +215,7 @@ def test_postgres_restores_each_of_two_saved_copies(connect):
         assert database.read() == {"a": [{"x": value}]}
 
 
+@pytest.mark.slow
 def test_postgres_names_a_second_database_as_a_limit(connect):
     database = connect("postgres")
     database.run("create database reports;")
@@ -224,6 +225,7 @@ def test_postgres_names_a_second_database_as_a_limit(connect):
     assert "'reports'" in limit
 
 
+@pytest.mark.slow
 def test_mariadb_restores_a_sequence(connect):
     database = connect("mariadb")
     database.run("create sequence s// select nextval(s)//")
@@ -245,6 +247,7 @@ def test_mariadb_empties_a_table_that_is_created_later_and_says_so(connect):
     assert "'b'" in limit
 
 
+@pytest.mark.slow
 def test_redis_restores_a_key_that_has_expired_since(connect):
     database = connect("redis")
     database.run("set a 1 ex 1000")

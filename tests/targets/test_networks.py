@@ -168,6 +168,7 @@ def test_what_is_learned(seen: tuple[str, ...], known: tuple[str, ...]) -> None:
     assert learned(seen) == known
 
 
+@pytest.mark.slow
 def test_tables_are_balanced_and_change_little() -> None:
     servers = [f"s{number}" for number in range(100)]
     before, after = populate(servers, 65537), populate(servers[1:], 65537)

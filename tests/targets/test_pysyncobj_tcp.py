@@ -45,6 +45,7 @@ def go_on(world: Any, draw: random.Random, steps: int) -> list[tuple[str, str]]:
     return done
 
 
+@pytest.mark.slow
 def test_unmodified_nodes_elect_a_leader_and_commit(world: Any) -> None:
     labels = {label for label, _ in walk(world, 1, 600)}
     states = [world.observe().state(node) for node in range(3)]

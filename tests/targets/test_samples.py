@@ -32,6 +32,7 @@ def ready(target: Target, strategy: str, seed: int) -> tuple[Subject, FuzzPlan]:
     return Subject(target, config), FuzzPlan(profile, strategy, seed=seed, steps=profile.steps)
 
 
+@pytest.mark.slow
 def test_w1_holds_in_the_plain_order_and_pct_finds_it_within_ten_runs() -> None:
     assert first(W1, "fifo", 1, 1) is None
     needed = [first(W1, "pct", seed * 1000, 200) for seed in range(15)]
@@ -54,6 +55,7 @@ def test_w1_is_shrunk_within_150_replays(shrunk) -> None:
     assert shrunk.replays <= 150  # all of them, those of the certificate too
 
 
+@pytest.mark.slow
 def test_w1_is_shrunk_to_the_calls_that_meet(shrunk) -> None:
     small = shrunk.trace
     chatter = [entry.id for entry in small if "chatter" in entry.id]

@@ -46,6 +46,7 @@ def test_each_bug_is_found_and_shrunk_to_the_optimum_or_below(bug: str, seed: in
     assert bug != "spark-2294" or len(small) == 10
 
 
+@pytest.mark.slow
 def test_the_fixed_form_breaks_nothing() -> None:
     subject, plan = plan_of("", 1)
     for _, outcome in hunt(subject, plan, iter(range(60))):

@@ -106,6 +106,7 @@ def test_a_missing_server_is_named_with_the_command_that_installs_it(
         assert (error.value.what, error.value.remedy) == (said, remedy)
 
 
+@pytest.mark.slow
 def test_each_random_transaction_writes_what_it_has_read_and_no_value_twice() -> None:
     choices = transactions.on_postgres.target.profile({}).choices
     written = set()

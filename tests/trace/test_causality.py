@@ -97,6 +97,7 @@ def test_every_answer_agrees_with_the_naive_closure(trace: Trace) -> None:
             assert causality.concurrent(i, j) == apart
 
 
+@pytest.mark.slow
 @given(traces(longest=12))
 def test_the_edges_are_the_transitive_reduction(trace: Trace) -> None:
     count = len(trace)

@@ -121,6 +121,7 @@ def services(wait: str, shows: tuple[str, ...], **options: Any) -> demi.TargetBu
     return demi.services("waits", {"a": main, "b": main}, **options)
 
 
+@pytest.mark.slow
 def test_a_trace_outlives_another_release_of_a_library_and_of_its_target() -> None:
     old = services("pause", ("rounds",))
     trace = demi.fuzz(_failing(old), runs=1, minimize=False).violations[0].run.trace

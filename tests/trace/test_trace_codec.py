@@ -270,6 +270,7 @@ def test_the_documentation_names_every_key() -> None:
     assert sorted(key for key in keys if f"`{key}`" not in text) == []
 
 
+@pytest.mark.slow
 def test_an_oversized_entry_is_shortened_and_still_compared() -> None:
     def response(last: str) -> Entry:
         return Entry(

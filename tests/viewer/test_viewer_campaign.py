@@ -158,6 +158,7 @@ def test_a_screen_that_is_killed_costs_nothing_but_itself(tmp_path: Path) -> Non
     assert terminal.restored
 
 
+@pytest.mark.slow
 def test_a_campaign_that_dies_takes_its_screen_along(tmp_path: Path) -> None:
     terminal = fuzz(tmp_path, "--bug", "none", "-n", 10_000_000, "-j", 1)
     terminal.wait_for("violations so far: 0")

@@ -107,6 +107,7 @@ def test_the_table_is_whole() -> None:
     assert len(names) == len(set(names)), "a key with two meanings"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", one_in(3, PRESSED))
 def test_a_key_does_what_the_table_says(action: str) -> None:
     for case in PRESSED[action]:
@@ -120,6 +121,7 @@ async def _pressed(case: tuple[tuple[str, ...], str, Check], session: Session) -
     assert holds(session), f"{key}: step {session.model.step}, {session.model.note!r}"
 
 
+@pytest.mark.slow
 def test_the_tree_of_requests_keeps_the_selected_step() -> None:
     async def play(session: Session) -> None:
         model = session.model
@@ -150,6 +152,7 @@ def test_help_and_palette_name_every_key() -> None:
     drive(MCS, play, (120, 70))
 
 
+@pytest.mark.slow
 def test_the_palette_performs_an_action() -> None:
     async def play(session: Session) -> None:
         await session.press("ctrl+p", *"cause")
@@ -249,6 +252,7 @@ def test_resizing_while_it_is_drawn_keeps_the_selected_step_in_sight() -> None:
     drive(MCS, play)
 
 
+@pytest.mark.slow
 def test_a_start_at_a_step_and_with_a_filter() -> None:
     async def at_step(session: Session) -> None:
         assert session.model.step == 20

@@ -186,6 +186,7 @@ def test_choosing_another_event_compares_and_can_be_saved(tmp_path: Path) -> Non
         drive(path, play, (100, 30), live=live)
 
 
+@pytest.mark.slow
 def test_a_directory_that_cannot_be_written_is_said(tmp_path: Path) -> None:
     async def play(session: Session) -> None:
         await session.press("p")

@@ -60,6 +60,7 @@ def test_a_screen_is_made_from_few_lines(long: Path, decoded: list[int]) -> None
     drive(long, play)
 
 
+@pytest.mark.slow
 def test_opening_reads_few_lines(longer: Path, decoded: list[int]) -> None:
     from demi.viewer.comparison import open_trace
 

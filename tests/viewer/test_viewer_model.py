@@ -131,6 +131,7 @@ def test_a_filter_keeps_what_passes_and_a_jump_shows_the_rest_again() -> None:
         model.set_filter("kind:tiner")
 
 
+@pytest.mark.slow
 def test_escape_stops_a_long_search(tmp_path: Path) -> None:
     model = model_of(chatter(5000), tmp_path / "t.jsonl")
     model.search("not there")

@@ -129,6 +129,7 @@ def test_the_original_of_a_minimized_trace_is_known_by_its_digest(tmp_path: Path
     assert original_of(tmp_path / "raft-45.min.jsonl", parent) is None, "another file of that name"
 
 
+@pytest.mark.slow
 def test_of_the_two_rows_of_an_event_that_moved_one_looks_selected() -> None:
     async def play(session: Session) -> None:
         await session.press("d", "k", "k", "k", "colon")
@@ -139,6 +140,7 @@ def test_of_the_two_rows_of_an_event_that_moved_one_looks_selected() -> None:
     drive(MCS, play, (80, 50))
 
 
+@pytest.mark.slow
 def test_d_compares_with_the_original_and_back() -> None:
     async def play(session: Session) -> None:
         await session.press("d")

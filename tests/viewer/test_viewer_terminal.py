@@ -99,6 +99,7 @@ def test_who_asks_for_rows_gets_rows(words: tuple[object, ...]) -> None:
     assert ENTERED not in terminal.said and b"ElectionSafety" in terminal.said
 
 
+@pytest.mark.slow
 def test_a_pipe_gets_rows() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "view", str(MCS)], cwd=ROOT, capture_output=True, check=True

@@ -380,6 +380,7 @@ def test_what_cannot_be_tested_says_why(source, place, said, tmp_path, monkeypat
         pass
 
 
+@pytest.mark.slow
 def test_a_file_is_enough(tmp_path, monkeypatch):
     (tmp_path / "stall.py").write_text(SHOP.replace("LOCK:", "gate:"))
     monkeypatch.chdir(tmp_path)

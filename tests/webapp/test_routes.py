@@ -113,6 +113,7 @@ def test_a_field_that_becomes_a_number_later_is_one(
     }
 
 
+@pytest.mark.slow
 def test_choices_lists_and_uploads_are_inferred_from_a_handler():
     from flask import Flask, request
 

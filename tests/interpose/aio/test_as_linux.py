@@ -313,6 +313,7 @@ async def talk(seed: int) -> list[list[str]]:
     return rounds
 
 
+@pytest.mark.slow
 def test_random_calls_on_transports_are_heard_as_on_linux() -> None:
     async def all_at_once() -> Any:
         return await asyncio.gather(*map(talk, range(100)))

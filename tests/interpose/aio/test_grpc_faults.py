@@ -134,6 +134,7 @@ def test_what_http2_cannot_do_is_refused_by_name(fault: External) -> None:
         run(fault)
 
 
+@pytest.mark.slow
 def test_a_hunt_leaves_out_what_http2_cannot_do_and_says_so() -> None:
     target = demi.services(
         "bank",

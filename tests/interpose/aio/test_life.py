@@ -81,6 +81,7 @@ def library(tmp_path_factory: pytest.TempPathFactory) -> Any:
         yield importlib.import_module("demi_test_ticker").serve
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keeps_alive", "ticks"), [(own, True), (sleeps, False), (nothing, False), (None, True)]
 )

@@ -175,6 +175,7 @@ def test_every_outcome_of_every_turn(name: str) -> None:
     assert seen == every_outcome(program)
 
 
+@pytest.mark.slow
 def test_an_exploration_by_turns_goes_on_where_it_stopped() -> None:
     program = PROGRAMS["first_of_two"]
     expected, whole = explored(program, 2, 2)
@@ -242,6 +243,7 @@ def connecting(log: list[Any]) -> Any:
     return main, [begin, lambda: [task.cancel() for task in tasks]]
 
 
+@pytest.mark.slow
 def test_a_cancellation_reaches_a_task_that_connects() -> None:
     cancelled = "[('connect', 'cancelled')]"
     assert cancelled not in explored(connecting, 2, None)[0]
@@ -249,6 +251,7 @@ def test_a_cancellation_reaches_a_task_that_connects() -> None:
     assert seen == {cancelled, "[('connect', None)]", "[]"}  # empty: before it began
 
 
+@pytest.mark.slow
 def test_a_bound_on_interruptions_says_what_it_held_back() -> None:
     program = PROGRAMS["polling"]
     counts = {n: len(explored(program, 3, n)[0]) for n in (0, 1, 2)}
@@ -297,6 +300,7 @@ def test_an_exploration_by_turns_gives_a_schedule_of_whole_events() -> None:
         subject.world.close()
 
 
+@pytest.mark.slow
 def test_a_hunt_interrupts_no_node_that_is_down() -> None:
     """What was on its way to a node when it crashed still reaches the machine."""
 

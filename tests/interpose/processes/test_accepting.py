@@ -20,6 +20,7 @@ SERVER = f"{sys.executable} -I -S forked.py"
 CLIENT = "bash -c 'exec 3<>/dev/tcp/{s}/700; echo >&3; cat <&3'"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "ordinary", "passed"),
     [("epoll", "cccc", "caac"), ("accept", "cabc", "cbcc"), ("shared", "cabc", "cbcc")],

@@ -114,6 +114,7 @@ def test_a_crash_of_the_process_keeps_what_was_written(node: Node) -> None:
     assert node.files()["log"] == "one"
 
 
+@pytest.mark.slow
 def test_a_torn_write_leaves_some_sectors(node: Node) -> None:
     kinds = set()
     for seed in range(4):
@@ -172,6 +173,7 @@ def test_dates_of_files_and_free_space_do_not_tell_runs_apart(node: Node) -> Non
     assert (free, node.do("os.statvfs('.').f_bavail")) == (size // 2, 0)
 
 
+@pytest.mark.slow
 def test_a_file_with_the_number_of_a_removed_folder_is_a_file(node: Node) -> None:
     code = "[(os.mkdir(f'd{n}'), sync('.'), os.rmdir(f'd{n}'), write(f'f{n}', 'x'))[3] for n in range(20)]"
     assert node.do(code) == (None,) * 20
@@ -240,6 +242,7 @@ def test_a_node_lists_what_is_its_own(node: Node) -> None:
     assert {*node.do("os.listdir('/tmp')")} - {*before} == {"own"}
 
 
+@pytest.mark.slow
 def test_the_next_run_has_the_same_mounts_only_where_nothing_was_written(node: Node) -> None:
     if not node.world._place.layered:
         pytest.skip("no mounts of its own")

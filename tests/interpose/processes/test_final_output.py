@@ -20,6 +20,7 @@ def fingerprints(target):
     return [found.violation.fingerprint for found in hunt.violations]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commands", ["sleep 1; echo data is corrupt", "printf corrupt"])
 @pytest.mark.parametrize("fatal", ["corrupt", ["panic", "corrupt"]])
 def test_a_fatal_line_counts_although_the_program_exits_normally(commands, fatal):

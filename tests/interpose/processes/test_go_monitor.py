@@ -57,6 +57,7 @@ def _run_with_pause(folder: Path) -> list[object]:
     return steps
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ticking")
 def test_an_overdue_monitor_wakes_with_and_without_machine_code(
     programs: Path, monkeypatch: pytest.MonkeyPatch

@@ -183,6 +183,7 @@ done.append(1)
 """
 
 
+@pytest.mark.slow
 def test_threads_that_only_yield_wait_for_an_event() -> None:
     made = ProcessWorld({"s": demi.Server([*PYTHON.split(), "-c", YIELDS], ends=True)})
     said = [*made.reset(0).log]

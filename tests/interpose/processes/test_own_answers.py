@@ -34,6 +34,7 @@ def test_the_code_is_that_of_its_source(tmp_path: Path) -> None:
     assert len(own_answers.CODE) + 8 <= own_answers.OWN_ROOM
 
 
+@pytest.mark.slow
 def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def run() -> tuple[list[object], int, int]:
         world = ProcessWorld(
@@ -101,6 +102,7 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
     assert asked[1] < asked[3] - 1500
 
 
+@pytest.mark.slow
 def test_gathered_writes_output_and_files_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     command = [sys.executable, "-S", "gathering.py"]
     servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}

@@ -50,6 +50,7 @@ def pay(): asyncio.run(ann())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("faults", "paid", "calls"),
     [

@@ -181,6 +181,7 @@ def test_a_driver_that_connects_in_c_is_refused_by_name(tmp_path: Path) -> None:
     world.close()
 
 
+@pytest.mark.slow
 def test_pymongo_talks_over_the_networks_of_nodes(tmp_path: Path) -> None:
     text = """
 def go():

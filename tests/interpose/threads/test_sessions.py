@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import demi
 
 SERVER = """
@@ -41,6 +43,7 @@ def both():
 """
 
 
+@pytest.mark.slow
 def test_a_lenient_replay_gives_each_session_its_own_answer(tmp_path: Path) -> None:
     (tmp_path / "server.py").write_text(SERVER)
     (tmp_path / "client.py").write_text(CLIENT)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sqlite3
 
+import pytest
+
 import demi
 from tests.interpose.threads.test_fresh_process import outputs, target_of
 
@@ -23,6 +25,7 @@ def shop(folder, source):
     return target_of(folder, OPEN % str(folder / "shop.db") + source)
 
 
+@pytest.mark.slow
 def test_a_lost_update_is_found_and_the_real_file_stays_as_it_is(tmp_path):
     source = """
 def sell():
@@ -72,6 +75,7 @@ def main():
     assert outputs(shop(tmp_path, source), 2) == [["refused"]] * 2
 
 
+@pytest.mark.slow
 def test_a_crash_releases_the_locks_of_a_transaction(tmp_path):
     source = """
 def main():

@@ -439,6 +439,7 @@ def test_a_loop_on_the_clock_is_made_to_wait_and_named(tmp_path: Path) -> None:
     assert kernel.spun[0].endswith("held.main:4")
 
 
+@pytest.mark.slow
 def test_a_loop_that_never_waits_is_set_aside_and_named(tmp_path: Path) -> None:
     text = """
 import threading
@@ -496,6 +497,7 @@ def main():
     assert time.process_time() - began < 3  # each of the 40 threads had 0.3 s, and two used them
 
 
+@pytest.mark.slow
 def test_where_the_clock_stops_a_thread_is_no_part_of_its_failure(tmp_path: Path) -> None:
     """It differs from run to run; the failure must not."""
     text = """

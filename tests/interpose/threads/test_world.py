@@ -501,6 +501,7 @@ KEPT = []
 """
 
 
+@pytest.mark.slow
 def test_a_server_goes_on_when_a_thread_loses_its_client(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

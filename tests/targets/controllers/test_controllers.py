@@ -69,6 +69,7 @@ def test_an_application_talks_to_a_switch(hold, tmp_path: Path) -> None:  # type
         controller.close()
 
 
+@pytest.mark.slow
 def test_the_same_calls_give_the_same_bytes(tmp_path: Path) -> None:
     controller = in_process("c1", [app(tmp_path, "barrier_app", BARRIER.format(packet="pass"))])
     runs = []
@@ -145,6 +146,7 @@ def test_a_handler_that_never_ends_is_set_aside(tmp_path: Path) -> None:
     assert any("stopped in loops_app.Barrier.packet:" in line for line in controller.log())
 
 
+@pytest.mark.slow
 def test_a_wait_with_a_timeout_of_the_native_hub_never_ends(tmp_path: Path) -> None:
     """No input but time: `hub.Event.wait(0.5)` is still waiting after a minute."""
     controller = in_process("c1", [app(tmp_path, "waits_app", WAITS)])

@@ -23,6 +23,7 @@ def subject(count: int) -> tuple[Subject, FuzzPlan]:
     return held, FuzzPlan(TARGET.profile(config), "random", seed=1, steps=6000, wanted="BlackHole")
 
 
+@pytest.mark.slow
 def test_a_world_around_a_child_says_so_and_leaves_nothing() -> None:
     held, plan = subject(2)
     can = held.world.capabilities

@@ -87,6 +87,7 @@ def test_without_a_solver_the_proposal_stays_and_the_missing_package_is_named(
     assert "pip install 'demi-debugger[solver]'" in decision.about["note"]
 
 
+@pytest.mark.slow
 def test_a_solver_that_gives_up_leaves_the_proposal(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("z3", reason="z3 is an extra")
     monkeypatch.setattr(orders, "EVENTS_MAX", 0)
@@ -95,6 +96,7 @@ def test_a_solver_that_gives_up_leaves_the_proposal(monkeypatch: pytest.MonkeyPa
     assert "gave up on trap > guests" in decision.about["note"]
 
 
+@pytest.mark.slow
 def test_a_lost_flow_is_renewed_by_asking_again() -> None:
     pytest.importorskip("z3", reason="z3 is an extra")
     decision, subject = decided(topology="shop", defect="full-table")
@@ -135,6 +137,7 @@ def test_the_solver_agrees_with_every_order_of_few_questions(
     assert min(breaks, default=0) == fewest
 
 
+@pytest.mark.slow
 def test_a_question_after_a_ban_does_not_arrive(tmp_path: Path) -> None:
     file = scenario("hotel:4", "")
     file["policy"] = {"reach": [["guests", "servers"]]}
@@ -208,6 +211,7 @@ def test_whatever_a_run_shows_was_decided_to_be_possible(given: tuple[str, str])
     assert seen <= foreseen
 
 
+@pytest.mark.slow
 def test_the_slice_does_not_grow_with_the_hosts_and_the_work_only_as_they_do() -> None:
     slices, work = set(), {}
 
@@ -232,6 +236,7 @@ def test_the_work_for_a_thousand_hosts_grows_little_faster_than_they_do() -> Non
     assert lines_of(partial(decide, 1000)) < 15 * lines_of(partial(decide, 100))
 
 
+@pytest.mark.slow
 def test_another_controller_makes_the_tables() -> None:
     """Entries of os-ken's shortest paths, which look at destinations only, too."""
     pytest.importorskip("os_ken", reason="os-ken is an extra")

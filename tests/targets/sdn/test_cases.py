@@ -233,6 +233,7 @@ def test_a_topology_file_that_cannot_be(text: str, said: str, tmp_path: Path) ->
         Subject(TARGET, configure(TARGET, "none", {"topology": str(path)}))
 
 
+@pytest.mark.slow
 def test_a_network_from_a_file(tmp_path: Path) -> None:
     path = tmp_path / "network.json"
     path.write_text('{"hosts": {"h1": "s1", "h2": "s2"}, "links": [["s1", "s2"]]}', "utf-8")

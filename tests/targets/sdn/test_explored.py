@@ -50,11 +50,13 @@ def test_a_host_that_moves_changes_two_switches() -> None:
     assert loads(encode(trace)) == trace
 
 
+@pytest.mark.slow
 def test_what_happens_at_the_other_end_comes_after_it() -> None:
     trace = recorded("line:2", CUT, inject("portdel", "s2", port=1))
     assert Causality(trace).edges == ((), (0,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topology", "inputs"),
     [

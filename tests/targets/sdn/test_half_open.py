@@ -75,6 +75,7 @@ def test_on_the_native_hub_the_application_is_not_told_of_it(tmp_path: Path) -> 
     assert found(subject(tmp_path, hub_kill=False), 16) == set()
 
 
+@pytest.mark.slow
 def test_old_connections_end_one_after_the_other(tmp_path: Path) -> None:
     under = subject(tmp_path)
     world = under.world

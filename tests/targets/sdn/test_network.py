@@ -481,6 +481,7 @@ def test_sixty_inputs_shrink_to_three_and_replay() -> None:
     assert replay(again, report.trace).divergence is None
 
 
+@pytest.mark.slow
 def test_a_run_is_the_same_bytes_again() -> None:
     target = toy_target()
     plan = FuzzPlan(target.profile({}), "random", seed=3, steps=6000)
@@ -515,6 +516,7 @@ HAPPENS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HAPPENS)
 def test_every_kind_of_input_is_drawn_and_happens(name: str) -> None:
     topology, service = find_topology("line:3"), "10.0.0.99"

@@ -79,6 +79,7 @@ def test_what_groups_of_openflow_survive(name: str, cases: int) -> None:
     assert answer.cases == cases
 
 
+@pytest.mark.slow
 def test_each_case_of_a_certificate_is_needed() -> None:
     graph, most = question(find_topology("cube:3"), "h1", None)
     synthesis = Synthesis(graph, Groups(graph))

@@ -87,6 +87,7 @@ def test_a_table_is_put_right() -> None:
     assert repair(content(has), content(wanted)) == []
 
 
+@pytest.mark.slow
 def test_a_crashed_controller_learns_the_links_again() -> None:
     pytest.importorskip("os_ken", reason="os-ken is an extra")
     crash, restart = External(Kind.CRASH, ("c2",)), External(Kind.RESTART, ("c2",))
