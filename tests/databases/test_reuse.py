@@ -14,7 +14,7 @@ from demi.trace.codec import load
 
 
 @pytest.mark.slow
-def test_workers_that_cache_an_unwritten_table_are_reused_and_sessions_are_skipped(tmp_path):
+def test_workers_that_cache_an_unwritten_table_are_reused_and_no_table_is_skipped(tmp_path):
     shutil.copytree(Path(__file__).parent / "project", tmp_path, dirs_exist_ok=True)
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     plugins = {
@@ -30,11 +30,11 @@ def test_workers_that_cache_an_unwritten_table_are_reused_and_sessions_are_skipp
 
     assert run("pytest -p keep_report --demi-races check_reuse.py") == ExitCode.VIOLATION
     workers = json.loads((tmp_path / "workers.json").read_text())
-    assert workers["in_session"] < workers["plain"] == workers["caches_settings"]
+    assert workers["in_session"] == workers["plain"] == workers["caches_settings"]
     assert workers["caches_settings"] < workers["caches_stock"]
     _, skips = json.loads((tmp_path / "report.json").read_text())
-    assert ["in_session" in operation for operation, _ in skips] == [True]
+    assert skips == []
     traces = {load(path).header.config["test"]: path for path in tmp_path.glob("traces/*.jsonl")}
-    assert len(traces) == 3
+    assert len(traces) == 4
     path = traces["check_reuse.py::test_task[caches_settings]"]
     assert run(f"demi replay {path.relative_to(tmp_path)}") == ExitCode.VIOLATION

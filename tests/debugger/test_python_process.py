@@ -157,17 +157,17 @@ def test_going_back_repeats_the_run_and_a_blocking_expression_is_undone(project)
         ended, text = session(subject, trace, goal, *commands)
         assert ended.left and "b'B\\nB\\n'" in text and "b'A\\nA\\nA\\n'" in text
         request = max(step for step, one in enumerate(trace.entries, 1) if one.name.node == "store")
-        # The store runs with -S and so cannot be stopped; the step before is the client's.
+        # The store runs with -S. The step before is the client's.
         commands = (
             f"at {request}",
-            "p word * 2",
+            "p listener.getsockname()[1] * 2",
             f"at {request - 1}",
             "p line * 3",
             "n",
             "p line * 4",
         )
         _, text = session(subject, trace, goal, *commands)
-        assert "'a\\na\\n'" in text and "'b\\nb\\nb\\nb\\n'" in text
+        assert "14000" in text and "'b\\nb\\nb\\nb\\n'" in text
         with pytest.raises(UsageError):
             python_process.goal_at_line(subject.world, "", "client.py:99")
         unreached = python_process.goal_at_line(subject.world, "", "client.py:14")

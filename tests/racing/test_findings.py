@@ -169,9 +169,9 @@ def test_pytest_and_fuzz_print_the_same_headline(tmp_path):
     assert all("curl -X POST http://localhost:8000/pay" in done.stdout for done in outputs)
     # The line changes and the defect stays. Then the request stops short of it.
     bank.edit('balance = ?", balance - 30)', 'balance = ?", balance - 31)')
-    assert bank.again() == (1, ["still", "still"])
+    assert bank.again() == (1, ["still"])
     bank.edit("def pay():\n", "def pay():\n    return {}\n")
-    assert bank.again() == (5, ["unclear", "unclear"])
+    assert bank.again() == (5, ["unclear"])
 
 
 @pytest.mark.slow

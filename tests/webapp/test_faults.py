@@ -129,7 +129,7 @@ def test_as_processes_a_crash_loses_a_job(project):
     assert story in trace.violation.detail.text
     shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
     assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 12
-    assert outline(trace).opening == min(outline(trace).steps)
+    assert trace.entries[outline(trace).opening - 1].name.label == "SET"
 
 
 @pytest.mark.sweep

@@ -314,9 +314,10 @@ def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     traces = project.traces()
     assert "library/settings_live.py:1" in rows(traces["library_book in rename"], "caveat")[-1]
     assert {"library_site in middleware", "library_book in rename", "error"} <= traces.keys()
-    config = traces["library_book in rename"].header.config
+    configs = {path: load(path).header.config for path in project.folder.glob("traces/*")}
+    path = next(path for path in configs if configs[path]["test"].endswith("test_shelve"))
+    config = configs[path]
     assert config["partner_test"] != config["test"] and config["warm_tables"] == ["library_site"]
-    path = next(p for p in project.folder.glob("traces/*") if load(p).header.config == config)
     assert project.demi("replay", str(path)).returncode == ExitCode.VIOLATION
     assert len(list(project.folder.glob("media/*"))) == 1
 
