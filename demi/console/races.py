@@ -166,7 +166,6 @@ def _race_message(kept: KeptRace, verbs: Sequence[str], requests: Sequence[str] 
         saved=kept.kept.path,
         next_commands=[command(verb, _reference(kept)) for verb in verbs if _reference(kept)],
         finding=finding_message(match) if match else None,
-        fails=not kept.is_known,
         is_known=kept.is_known,
     )
 

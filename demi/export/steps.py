@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
 from pathlib import Path
 
 from demi.core.errors import TraceError
@@ -47,7 +46,7 @@ KNOWN_TEXT = "The baseline lists this finding."
 CELLS = 110  # columns of the plain picture: what a mail or a ticket shows without folding
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Source:
     """A trace to export, with its secrets masked.
 
@@ -66,7 +65,7 @@ class Source:
     masker: Masker = field(init=False, repr=False, compare=False)
     """Knows the trace's secrets, for masking the source that a page quotes."""
 
-    @cached_property
+    @property
     def drawn(self) -> Trace:
         """The trace that diagrams show: for a flaky test, the lines of its threads."""
         return thread_trace(self.trace) or self.trace
