@@ -198,7 +198,9 @@ class ServerRequest(RacingRequest):
         if silence < STALL_SECONDS + 2 * self._server.longest_silence:
             return False
         heard = self.sender.last_heard
-        if self._traffic.is_busy() and silence < PATIENCE_SECONDS / 3:
+        # On a busy machine, a database can take long to start the process for a new connection.
+        is_logging_in = any(one.awaits_login for one in self._traffic.connections)
+        if (is_logging_in or self._traffic.is_busy()) and silence < PATIENCE_SECONDS / 3:
             return False
         self._traffic.relay(0)
         return self.sender.last_heard == heard and self.sending.reply is None

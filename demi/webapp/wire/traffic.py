@@ -19,7 +19,7 @@ from typing import Any
 from demi.core.errors import DemiError
 from demi.databases.copies import ServerCopy
 from demi.databases.links import ProxyLink, wait_readable
-from demi.databases.model import SceneError
+from demi.databases.model import MYSQL, SceneError
 from demi.databases.statements import Statement
 from demi.interpose.framing.base import FramingError
 from demi.webapp.scenes.databases.proxy import open_link
@@ -69,6 +69,9 @@ class Connection:
     unanswered_bytes: int = 0
     has_lasting_transaction: bool = False
     """Its transaction has stayed open while the application did nothing, as that of a test does."""
+    has_sent_statement: bool = False
+    awaits_login: bool = False
+    """It has sent no statement yet, and the server has the next word."""
 
     @property
     def database(self) -> ServerCopy:
@@ -184,7 +187,8 @@ class Traffic:
         try:
             database = store.open()
             database.observer = self._observe
-            self.connections.append(Connection(open_link(database, client), port))
+            link = open_link(database, client)
+            self.connections.append(Connection(link, port, awaits_login=store.engine == MYSQL))
         except (DemiError, OSError) as error:
             self.problems[f"a connection to {store.engine} failed: {error}"] = None
             client.close()
@@ -198,6 +202,9 @@ class Traffic:
             data = end.recv(1 << 16)
             if data and end is link.server:
                 sender = connection.running_for
+                if not connection.has_sent_statement and self.active is not None:
+                    self.active.last_heard = monotonic()
+                connection.awaits_login = False
                 link.from_server(data)
                 connection.has_lasting_transaction &= link.has_open_transaction
                 if sender is not None:
@@ -207,6 +214,8 @@ class Traffic:
                 self._commented = []
                 connection.unanswered_bytes += len(data)
                 link.from_client(data)
+                connection.has_sent_statement |= any(statement for statement, _ in link.queue)
+                connection.awaits_login = not connection.has_sent_statement
                 self._attribute(connection)
             if data:
                 return
