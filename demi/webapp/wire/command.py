@@ -95,6 +95,8 @@ class RunningCommand:
         files = [
             path for member in self._members for path in glob(f"/proc/{member.pid}/task/*/stat")
         ]
+        if files:  # A thread that connects sleeps until the launcher has decided.
+            files += glob(f"/proc/{self._process.pid}/task/*/stat")
         for path in files:
             with suppress(OSError), open(path, "rb", buffering=0) as file:
                 if file.read(128).rpartition(b") ")[2][:1] in (b"R", b"D"):

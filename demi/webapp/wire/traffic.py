@@ -176,6 +176,7 @@ class Traffic:
                 source.recv(4096)
             elif self.command is not None:
                 self._has_questions = self.command.answer()
+                self._note_progress()
         for connection in [*self.connections]:
             self._pass_on(connection)
         self.on_relay()
@@ -192,6 +193,12 @@ class Traffic:
         except (DemiError, OSError) as error:
             self.problems[f"a connection to {store.engine} failed: {error}"] = None
             client.close()
+        self._note_progress()
+
+    def _note_progress(self) -> None:
+        """Do not count the time that connecting or disconnecting takes as the running request's silence."""
+        if self.active is not None:
+            self.active.last_heard = monotonic()
 
     def _read(self, end: socket.socket, connection: Connection) -> None:
         """Read from one end of a connection, and close the connection if that has ended."""
@@ -202,8 +209,8 @@ class Traffic:
             data = end.recv(1 << 16)
             if data and end is link.server:
                 sender = connection.running_for
-                if not connection.has_sent_statement and self.active is not None:
-                    self.active.last_heard = monotonic()
+                if not connection.has_sent_statement:
+                    self._note_progress()
                 connection.awaits_login = False
                 link.from_server(data)
                 connection.has_lasting_transaction &= link.has_open_transaction
@@ -270,6 +277,7 @@ class Traffic:
         except SceneError:
             link.client.close()
             link.server.close()
+        self._note_progress()
 
     def held_for(self, sender: Sender) -> list[tuple[Connection, Statement]]:
         """Return the statements of a request that could be released now."""
