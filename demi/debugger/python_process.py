@@ -137,7 +137,7 @@ def default_goal(world: ProcessWorld, trace: Trace, start: Start) -> Goal | None
             hold = parse_hold(entry.external())
             return Goal((entry.name.node,), step, hold.file, hold.line, hold.visit or 1)
     deciding, line = find_cause(trace).deciding, start.line
-    is_exit = deciding is None or deciding.basis in ("raised", "stopped") or line is None
+    is_exit = deciding is None or deciding.basis in ("raised", "stopped", "waits") or line is None
     if violation is not None and violation.invariant == CRASH and is_exit:
         node = trace.entries[violation.step].name.node
         is_python = may_run_python(world, node)

@@ -15,6 +15,7 @@ from demi.export.steps import (
     title,
     violation_line,
 )
+from demi.render.cause import find_cause
 
 MERMAID_MAX = 150  # renderers refuse or freeze beyond some hundred arrows
 
@@ -33,8 +34,8 @@ def write_mermaid(source: Source) -> str:
     rows = [f"%% {_mermaid_text(title(source))}", "sequenceDiagram"]
     rows += [f"    participant {column[name]} as {_mermaid_text(name)}" for name in names]
     across = ",".join(dict.fromkeys((column[names[0]], column[names[-1]]))) if names else ""
-    if any(step.decides for step in shown):
-        rows.append(f"    Note over {across}: cause: {mermaid(cause_line(trace))}")
+    if any(step.decides for step in shown) and (deciding := find_cause(trace).deciding):
+        rows.append(f"    Note over {across}: {deciding.label}: {mermaid(cause_line(trace))}")
     # Of the early steps that do not fit, the cause stays, with the inputs and faults.
     kept = [step for step in shown[:hidden] if step.id.startswith("ext:")][-EARLY_MAX:]
     kept = [step for step in shown[:hidden] if step.decides or step in kept]

@@ -64,7 +64,11 @@ def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
                     number = excerpts.setdefault(frame, len(excerpts))
                     caption = "caller" if index else safe(stack.what)
                     frames.setdefault(step - 1, []).append((number, caption, frame == stack.line))
-    return {"excerpts": [_excerpt(reader, frame) for frame in excerpts], "frames": frames}
+    return {
+        "excerpts": [_excerpt(reader, frame) for frame in excerpts],
+        "frames": frames,
+        "caveats": {index: text for index in frames if (text := explanation.caveat(index + 1))},
+    }
 
 
 def network_data(explanation: Explanation) -> dict[str, Any]:

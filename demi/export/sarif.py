@@ -74,7 +74,7 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
         for frame, text in project_lines(trace)
     ]
     pattern, _, deciding = find_cause(trace)
-    advice = f". Cause: {cause_line(trace)}" if deciding else ""
+    advice = f". {deciding.label.capitalize()}: {cause_line(trace)}" if deciding else ""
     advice += f". {describe_pattern(pattern)}" if pattern else ""
     related = [{"id": number, **line} for number, line in enumerate(lines[1:], 1)]
     return {

@@ -6,13 +6,13 @@ its hold. That is judged by the text of the lines, so two objects with an attrib
 
 from __future__ import annotations
 
-import keyword
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import cached_property
 from itertools import pairwise
 
 from demi.core.locations import CodePoint
+from demi.flaky.line_names import DECLARATION, Use, alias_in, local_names, uses_in
 from demi.interpose.processes.holds.model import is_in_project
 from demi.interpose.processes.holds.node import Moment
 from demi.trace.locations import SourceFiles, SourceLine
@@ -21,49 +21,11 @@ from demi.trace.threads import ThreadLine
 HOLDS_MAX = 4
 BEFORE_MAX, AFTER_MAX, MEANWHILE_MAX = 4, 4, 12
 """The most lines of the held thread before and after a hold, and of the others during it."""
-NEARBY_MAX = 12
+NEARBY_MAX = 30
 """The held thread uses the names of so many lines on either side of a hold."""
-_LITERAL_OR_COMMENT = re.compile(r""""(?:\\.|[^"])*"|'(?:\\.|[^'])*'|(?:#|//).*""")
-_PATH = re.compile(r"(?<![\w.])[A-Za-z_]\w*(?:(?:\.|->)\w+)*(?P<next>\(|=(?!=))?")
-_DECLARATION = re.compile(r"^(?:\w[\w:<>]*[ *&]+)+(\w+) *[=;]|^(?:(?:for|if) )?([\w, ]+) :=")
-_WORDS = frozenset(keyword.kwlist) | {
-    *("self", "cls", "this", "nil", "true", "false", "NULL", "err", "_"),
-    *("int", "void", "char", "long", "static", "const", "struct", "unsigned", "auto", "bool"),
-    *("func", "go", "defer", "select", "case", "default", "range", "var", "switch", "chan"),
-}
-
-
-def _names_in(text: str) -> Iterator[str]:
-    """Yield the variables that a line uses, with a dot before an attribute: `counts` and `.size`."""
-    for path in _PATH.finditer(_LITERAL_OR_COMMENT.sub("", text)):
-        parts = re.split(r"\.|->", path[0].rstrip("(="))
-        if path["next"]:  # The last part is a function or a keyword argument.
-            parts.pop()
-        if len(parts) > 1:
-            yield f".{parts[-1]}"
-        elif parts and parts[0] not in _WORDS:
-            yield parts[0]
-
-
-def _local_names(path: str, function: str) -> frozenset[str] | None:
-    """Return the local variables of a Python function and its modules, or None for another language."""
-    import symtable
-
-    if not path.endswith(".py"):
-        return None
-    try:
-        with open(path, encoding="utf-8") as file:
-            module = table = symtable.symtable(file.read(), path, "exec")
-    except (OSError, SyntaxError, ValueError):
-        return frozenset()
-    for name in function.replace(".<locals>", "").split("."):
-        table = next((child for child in table.get_children() if child.get_name() == name), table)
-    names = {symbol.get_name() for symbol in module.get_symbols() if symbol.is_imported()}
-    if table is not module:
-        inner = (symbol for child in table.get_children() for symbol in child.get_symbols())
-        captured = {symbol.get_name() for symbol in inner if symbol.is_free()}
-        names |= {one.get_name() for one in table.get_symbols() if one.is_local()} - captured
-    return frozenset(names)
+CONFLICTS_MAX = 2
+CALLERS_MAX = 3
+Uses = dict[str, Use]
 
 
 class _Timeline:
@@ -92,66 +54,146 @@ class _Timeline:
         visit = self.moments[index].visit
         return self._files.source_line(CodePoint(visit.path, *visit.place[1:3]))
 
-    def names(self, index: int) -> list[str]:
-        """Return the names in a line that another thread may also see."""
+    def _function(self, index: int) -> tuple[str, str]:
         visit = self.moments[index].visit
-        key = visit.path, visit.place.function
+        return visit.path, visit.place.function
+
+    def uses(self, index: int) -> Uses:
+        """Return the names in a line that another thread may also see, and what it does with each."""
+        key, text = self._function(index), self.frame(index).text
         if key not in self._locals:
-            self._locals[key] = _local_names(*key)
+            self._locals[key] = local_names(
+                *key, lambda owner: len(self._threads.get((key[0], owner), ())) > 1
+            )
         private = self._locals[key]
         if private is None:
             private = frozenset(self._declared.get(key, ()))
-        return [name for name in _names_in(self.frame(index).text) if name not in private]
+        aliases = {} if alias_in(text) else self._aliases.get(key, {})
+        uses: Uses = {}
+        for name, use in uses_in(text):
+            if name in aliases or name not in private:
+                seen = aliases.get(name, name)
+                uses[seen] = max(use, uses.get(seen, use))
+        return uses
+
+    @cached_property
+    def _distinct_lines(self) -> list[int]:
+        """One moment for each line that has run."""
+        return [*{moment.visit.place: index for index, moment in enumerate(self.moments)}.values()]
+
+    @cached_property
+    def _threads(self) -> dict[tuple[str, str], set[str]]:
+        """The threads that have run each function."""
+        threads: dict[tuple[str, str], set[str]] = {}
+        for index, moment in enumerate(self.moments):
+            threads.setdefault(self._function(index), set()).add(moment.visit.who)
+        return threads
+
+    @cached_property
+    def _aliases(self) -> dict[tuple[str, str], dict[str, str]]:
+        """For each function, the variables that stand for an attribute."""
+        aliases: dict[tuple[str, str], dict[str, str]] = {}
+        for index in self._distinct_lines:
+            if (alias := alias_in(self.frame(index).text)) is not None:
+                aliases.setdefault(self._function(index), {})[alias[0]] = alias[1]
+        return aliases
 
     @cached_property
     def _declared(self) -> dict[tuple[str, str], set[str]]:
         """The variables that each compiled function declares in the lines that have run."""
         declared: dict[tuple[str, str], set[str]] = {}
-        first_visits = {moment.visit.place: index for index, moment in enumerate(self.moments)}
-        for index in first_visits.values():
+        for index in self._distinct_lines:
             visit, text = self.moments[index].visit, self.frame(index).text
-            if not text.startswith("return") and (match := _DECLARATION.match(text)):
+            if not text.startswith("return") and (match := DECLARATION.match(text)):
                 names = re.findall(r"\w+", match[1] or match[2])
                 declared.setdefault((visit.path, visit.place.function), set()).update(names)
         return declared
 
-    def around_hold(self, hold: int) -> dict[int, tuple[str, ...]]:
-        """Return the moments to show for a hold, each with the names that it shares with the held thread."""
+    def _own_lines(self, hold: int) -> tuple[list[int], list[int]]:
+        """Return the moments of the held thread before a hold, and after it."""
         who = self.moments[hold].visit.who
         own = [index for index, moment in enumerate(self.moments) if moment.visit.who == who]
-        before = [index for index in own if index < hold]
-        after = [index for index in own if index > hold]
+        return [index for index in own if index < hold], [index for index in own if index > hold]
+
+    def callers(self, hold: int) -> tuple[SourceLine, ...]:
+        """Return the lines that have called the function of a hold, the innermost first.
+
+        Visits have no stacks. A function counts as a caller if the thread has left it before the hold,
+        and goes on in it afterwards, at another line than that at which it had entered it.
+        """
+        before, after = self._own_lines(hold)
+        stack: dict[tuple[str, str], tuple[int, int]] = {}  # by function: its first and last moment
+        for index in (*before, hold):
+            function = self._function(index)
+            while function in stack and next(reversed(stack)) != function:
+                stack.popitem()
+            stack[function] = stack.get(function, (index, index))[0], index
+        stack.popitem()
+        returns = {self._function(index): index for index in reversed(after)}
+        callers = [
+            self.frame(last)
+            for function, (first, last) in reversed(stack.items())
+            if function in returns and self.frame(returns[function]).line != self.frame(first).line
+        ]
+        return tuple(callers[:CALLERS_MAX])
+
+    def around_hold(self, hold: int) -> dict[int, Uses]:
+        """Return the moments to show for a hold, each with the names that it shares with another thread."""
+        before, after = self._own_lines(hold)
         nearby = [*before[-NEARBY_MAX:], hold, *after[:NEARBY_MAX]]
+        own = {index: self.uses(index) for index in nearby}
         distances: dict[str, int] = {}
         for index in sorted(
             nearby, key=lambda index: abs(nearby.index(index) - nearby.index(hold))
         ):
-            for name in self.names(index):
+            for name in own[index]:
                 distances.setdefault(name, len(distances))
         meanwhile = range(hold + 1, after[0] if after else len(self.moments))
         # A line in a loop is shown once for each thread.
         visits = ((self.moments[index].visit, index) for index in reversed(meanwhile))
-        others = {(visit.who, *visit.place[:2]): index for visit, index in visits}
+        others = sorted({(visit.who, *visit.place[:2]): index for visit, index in visits}.values())
+        uses = {index: self.uses(index) for index in others}
+        # What nobody changes cannot be what the threads disagree on.
+        changed = {name for one in (*uses.values(), *own.values()) for name in one if one[name]}
         shared = {
-            index: tuple(dict.fromkeys(name for name in self.names(index) if name in distances))
-            for index in others.values()
+            index: {name: use for name, use in one.items() if name in distances and name in changed}
+            for index, one in uses.items()
         }
         last_of_threads = {self.moments[index].visit.who: index for index in meanwhile}.values()
 
-        def rank(index: int) -> tuple[int, bool, int]:
-            nearest = min((distances[name] for name in shared.get(index, ())), default=1 << 30)
-            return nearest, index not in last_of_threads, index
+        def rank(index: int) -> tuple[bool, int, bool, int]:
+            names = shared.get(index, {})
+            nearest = min((distances[name] for name in names), default=1 << 30)
+            return not any(names.values()), nearest, index not in last_of_threads, index
 
         chosen = sorted({*shared, *last_of_threads}, key=rank)[:MEANWHILE_MAX]
         shown = [*before[-BEFORE_MAX:], hold, *after[:AFTER_MAX], *chosen]
-        return {index: shared.get(index, ()) for index in shown}
+        found = {index: shared.get(index, {}) for index in shown}
+        for name in _conflicts(hold, own, [shared.get(index, {}) for index in chosen], distances):
+            using = [index for index in nearby if name in own[index] and index != hold]
+            earlier = [index for index in using if index < hold]
+            later = [index for index in using if index > hold]
+            changing = [index for index in later if own[index][name]]
+            for index in (*earlier[-1:], *(changing or later)[:1]):
+                found[index] = {**found.get(index, {}), name: own[index][name]}
+        return found
+
+
+def _conflicts(
+    hold: int, own: dict[int, Uses], others: Sequence[Uses], distances: dict[str, int]
+) -> list[str]:
+    """Return the names that a thread uses on both sides of its hold, and that others may change in it."""
+    earlier = {name for index, uses in own.items() if index < hold for name in uses}
+    later = {name for index, uses in own.items() if index > hold for name in uses}
+    changed = {name for uses in others for name in uses if uses[name]}
+    return sorted(earlier & later & changed, key=distances.__getitem__)[:CONFLICTS_MAX]
 
 
 def select_lines(moments: Sequence[Moment], project: str) -> list[ThreadLine]:
     """Return the lines to store in the trace of a test, given all that its threads have run."""
     timeline = _Timeline(moments, project)
     holds = [index for index, moment in enumerate(timeline.moments) if moment.action == "held"]
-    chosen: dict[int, tuple[str, ...]] = {}
+    chosen: dict[int, Uses] = {}
     for hold in holds[-HOLDS_MAX:]:
         for index, names in timeline.around_hold(hold).items():
             chosen[index] = chosen.get(index) or names
@@ -161,6 +203,11 @@ def select_lines(moments: Sequence[Moment], project: str) -> list[ThreadLine]:
         seconds = round((nanoseconds - moments[0].nanoseconds) / 1e9, 6)
         shared = tuple(name.lstrip(".") for name in chosen[index])
         frame = timeline.frame(index)
-        lines.append(ThreadLine(visit.who, action, frame, shared, seconds, index - previous - 1))
+        skipped = index - previous - 1
+        is_change = any(chosen[index].values())
+        callers = timeline.callers(index) if action == "held" else ()
+        lines.append(
+            ThreadLine(visit.who, action, frame, shared, seconds, skipped, is_change, callers)
+        )
         previous = index
     return lines

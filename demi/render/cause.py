@@ -57,7 +57,7 @@ from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.sites import STEPS_MAX, Site, describe_frame
 from demi.render.stale_reads import RaceFinder
 from demi.render.value_story import has_value_story, summarize_story
-from demi.trace.deciding import DecidingStep
+from demi.trace.deciding import LEADS, DecidingStep
 from demi.trace.locations import (
     Location,
     SourceFiles,
@@ -66,6 +66,7 @@ from demi.trace.locations import (
     locations_in,
     own_line,
 )
+from demi.trace.masking import mask_trace
 from demi.trace.model import DECIDING, Entry, Trace, with_footer_key
 
 SITES_MAX = 8
@@ -122,7 +123,9 @@ def find_cause(trace: Trace) -> Cause:
         return Cause(pattern, sites, deciding)
     if all(line not in site.frames for site in sites):
         frames = deciding.frames[deciding.helpers :]
-        added = [Site(f"{deciding.when}: {deciding.what},", frames, step=deciding.step)]
+        added = [Site(sentence, (), step=deciding.step) for sentence in deciding.prelude]
+        doubt = " (only a lead)" if deciding.basis in LEADS else ""
+        added += [Site(f"{deciding.when}: {deciding.what}{doubt},", frames, step=deciding.step)]
         added += [Site(sentence, (), step=deciding.step) for sentence in deciding.sequel]
         earlier = sum(0 < site.step <= deciding.step for site in sites)
         sites = [*sites[:earlier], *added, *sites[earlier:]]
@@ -133,7 +136,9 @@ def with_deciding_step(trace: Trace) -> Trace:
     """Return a trace with its deciding step, found anew, in its footer."""
     if trace.violation is None or trace.footer is None or not len(trace):
         return trace
-    if (deciding := choose_deciding_step(trace, find_sites(trace).sites)) is not None:
+    # Its sentences shorten messages, and half a secret could not be recognized later.
+    masked = mask_trace(trace)
+    if (deciding := choose_deciding_step(masked, find_sites(masked).sites)) is not None:
         return with_footer_key(trace, DECIDING, deciding)
     extra = {key: value for key, value in trace.footer.extra.items() if key != DECIDING}
     return replace(trace, footer=replace(trace.footer, extra=extra))
@@ -475,12 +480,16 @@ def _describe_location(location: Location) -> str:
     """Return a short phrase for what a thread does at a location, with the file, line and source text."""
     frame, verb = location.frames[0], _VERBS.get(location.kind, location.kind)
     place = f"{verb.removeprefix('is ')} at {frame.file.rpartition('/')[2]}:{frame.line}"
-    return f"{place}: {frame.text}" if frame.text else place
+    return f"{place}: {frame.code}" if frame.text else place
 
 
 def describe_pattern(pattern: Pattern) -> str:
     """Return the name of a pattern and its usual fix in one line."""
     return f"{pattern.name}: {pattern.fix}."
+
+
+def _frame_data(frame: SourceLine) -> dict[str, object]:
+    return {**msgspec.structs.asdict(frame), "text": frame.code}
 
 
 def cause_data(trace: Trace) -> dict[str, object]:
@@ -493,15 +502,16 @@ def cause_data(trace: Trace) -> dict[str, object]:
             "step": site.step or None,
             "statement": site.statement,
             "result": site.result,
-            "frames": [msgspec.structs.asdict(frame) for frame in site.frames],
+            "frames": [_frame_data(frame) for frame in site.frames],
         }
         for site in cause.sites
     ]
     deciding = cause.deciding and {
         "step": cause.deciding.step or None,
         "basis": cause.deciding.basis,
+        "is_lead": cause.deciding.basis in LEADS,
         "what": cause.deciding.what,
-        "line": cause.deciding.line and msgspec.structs.asdict(cause.deciding.line),
+        "line": cause.deciding.line and _frame_data(cause.deciding.line),
     }
     return {"pattern": name, "fix": fix, "sites": sites, "deciding": deciding}
 
@@ -537,7 +547,7 @@ def cause_lines(
         sites = (
             site
             for site in find_sites(trace).sites
-            if site.statement or (site.step, tuple(site.frames)) != stated
+            if site.statement or (site.step or stated[0], tuple(site.frames)) != stated
         )
         cause = Cause(None, [*sites])
     lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
@@ -593,7 +603,7 @@ def _source_line(
 def _code(frame: SourceLine, files: SourceFiles) -> str:
     """Return the recorded text of a line, marked if the file no longer has it."""
     status = files.check(frame)
-    return f"({status}) {frame.text}" if status else frame.text
+    return f"({status}) {frame.code}" if status else frame.code
 
 
 def _frame_lines(words: str, frame: SourceLine, files: SourceFiles) -> list[tuple[str, str]]:

@@ -6,38 +6,46 @@ applies, there is no deciding step, and views say so.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
+from itertools import takewhile
+
+from msgspec.structs import replace
 
 from demi.core.events import INTERRUPT, Kind
 from demi.core.locations import (
     CHANGES,
-    DEADLOCKED,
     PREEMPTED,
     RAISED,
     READS,
     RESUMED,
-    RUNS,
     SENT,
     UNREACHED,
-    WAITING,
     WORKLOAD_CLIENT,
-    WORKLOAD_FILE,
 )
+from demi.render.cells import brief
+from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
 from demi.render.network import find_deciding_message, topology_of
 from demi.render.payloads import shorten_sql
 from demi.render.sequence import describe_step
-from demi.render.sites import Site, location_of, statement_steps
-from demi.render.timeline import LAST_LINE
+from demi.render.sites import (
+    Site,
+    deciding_at,
+    is_of_program,
+    location_of,
+    other_line_of,
+    statement_steps,
+    violating_step,
+)
 from demi.render.value_story import cited_values
+from demi.render.waits import find_endless_wait, find_wait_after_cancellation
 from demi.trace.deciding import Basis, DecidingStep
 from demi.trace.locations import Location, SourceLine, failed_connections, locations_in
-from demi.trace.model import DECIDES, DECIDING, Entry, Trace, stored_in_footer
+from demi.trace.model import DECIDES, DECIDING, Trace, stored_in_footer
 from demi.trace.sequence import sequence_of
 
 HISTORY_INVARIANTS = ("Linearizability", "Transactions")
-FIELDS_MAX = 3
-_OWN_KINDS = CHANGES, UNREACHED, PREEMPTED, RUNS, RESUMED
+CONTENT_MAX = 90
+_OWN_KINDS = CHANGES, UNREACHED, PREEMPTED, RESUMED
 """The kinds of location that say what a step's own node does, the most telling first."""
 
 
@@ -60,41 +68,29 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: _measured_step(trace),
         lambda: _failed_send(trace),
         lambda: _wrong_response(trace),
+        lambda: find_wait_after_cancellation(trace, sites),
         lambda: _interruption(trace, sites),
+        lambda: find_last_progress(trace),
         lambda: _tested_step(trace),
         lambda: _failed_test(trace),
-        lambda: _endless_wait(trace, sites),
-        lambda: _last_change(trace),
+        lambda: find_endless_wait(trace, sites),
+        lambda: find_forgotten_state(trace),
+        lambda: find_last_change(trace),
     )
     return next(filter(None, (rule() for rule in rules)), None)
 
 
-def _at(
-    trace: Trace, step: int, basis: Basis, what: str, location: Location | None
-) -> DecidingStep:
-    entry = trace.entries[step - 1]
-    if location is None or not _is_of_program(location):
-        return DecidingStep(step, entry.id, basis, what, entry.name.node)
-    return DecidingStep(step, entry.id, basis, what, location.node, location.frames)
-
-
-def _is_of_program(location: Location) -> bool:
-    """Return whether a stack is that of the system under test, and not of a client that demi provides."""
-    files = [frame.file for frame in location.frames]
-    return WORKLOAD_FILE not in files and not all(file.startswith("demi/webapp/") for file in files)
-
-
 def _line_of_step(trace: Trace, step: int) -> Location | None:
-    """Return where a step's own node runs: in the step itself, or to send one of its messages."""
+    """Return where a step's own node acts: in the step itself, or to send one of its messages.
+
+    A library's line that sends is left out, since all messages pass through it.
+    """
     entry = trace.entries[step - 1]
     effects = (later for later in trace.entries[step:] if later.id in entry.out)
     senders = (location_of(effect, SENT) for effect in effects)
-    return location_of(entry, *_OWN_KINDS) or next(filter(None, senders), None)
-
-
-def _last_step(trace: Trace) -> int:
-    assert trace.violation is not None
-    return min(trace.violation.step + 1, len(trace))
+    # Go names the files of its modules as if they were the project's, but they have no text.
+    own = (one for one in senders if one and one.frames[0].text and not one.frames[0].external)
+    return location_of(entry, *_OWN_KINDS) or next(own, None)
 
 
 def _held_line(trace: Trace) -> DecidingStep | None:
@@ -122,17 +118,24 @@ def _racing_write(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
         return None
     last = next((site for site in reversed(writes) if site.frames), writes[-1])
     steps = (step for step, site in statement_steps(trace, listed).items() if site is last)
-    step = last.step or next(steps, _last_step(trace))
+    step = last.step or next(steps, violating_step(trace))
     entry = trace.entries[step - 1]
     who = last.what.removeprefix(f"step {step}, ")
     what = f"{who} sends {shorten_sql(last.statement)}"
     node = entry.name.peer or entry.name.node
-    return DecidingStep(step, entry.id, "race", what, node, tuple(last.frames))
+    found = DecidingStep(step, entry.id, "race", what, node, tuple(last.frames))
+    earlier = [site for site in statements if 0 < site.step < last.step]
+    own = [site for site in earlier if trace.entries[site.step - 1].name.peer == node]
+    for depth, frame in enumerate(takewhile(lambda frame: frame.external, last.frames)):
+        # A function of a library has sent both, so the project's line that calls it is not at fault.
+        if any(other_line_of(frame, site.frames) for site in own):
+            return replace(found, helpers=depth, is_exact=True)
+    return found
 
 
 def _exception(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     """A handler has raised an exception, or a program has ended with an error."""
-    step = _last_step(trace)
+    step = violating_step(trace)
     entry = trace.entries[step - 1]
     if entry.fail is None:
         return None
@@ -142,7 +145,7 @@ def _exception(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
         return None  # The exit of a process says less than what has led to it.
     place = "" if raised else f" in {where}"
     what = f"{entry.name.node} fails{place} with {entry.fail.get('error')}"
-    return _at(trace, step, "raised", what, raised)
+    return deciding_at(trace, step, "raised", what, raised)
 
 
 def _network_message(trace: Trace) -> DecidingStep | None:
@@ -158,7 +161,7 @@ def _measured_step(trace: Trace) -> DecidingStep | None:
         return None
     (before, after), step = max(rates, key=lambda rate: rate[0][1] - rate[0][0])
     what = f"{describe_step(trace, step)}, after which {after} % of runs fail instead of {before} %"
-    return _at(trace, step, "measured", what, _line_of_step(trace, step))
+    return deciding_at(trace, step, "measured", what, _line_of_step(trace, step))
 
 
 def _failed_send(trace: Trace) -> DecidingStep | None:
@@ -178,26 +181,42 @@ def _failed_send(trace: Trace) -> DecidingStep | None:
         for failure in failed_connections(entry.extra) if node in received and not found else ():
             if failure.task in lacking:
                 what = f"{node} has {received[node]}, but cannot connect to {failure.task}"
-                found = _at(trace, step, "unsent", what, failure)
+                found = deciding_at(trace, step, "unsent", what, failure)
     return found if received.keys().isdisjoint(lacking) else None
 
 
 def _wrong_response(trace: Trace) -> DecidingStep | None:
     """A client has got a response that makes its history impossible, such as a stale read."""
     assert trace.violation is not None
-    step = _last_step(trace)
+    step = violating_step(trace)
     entry = trace.entries[step - 1]
     if trace.violation.invariant not in HISTORY_INVARIANTS or entry.name.kind != Kind.DELIVER:
         return None
-    server, sender = entry.name.peer, location_of(entry, SENT)
-    what = f"{server} sends the response {entry.name.label} to {entry.name.node}"
-    return DecidingStep(step, entry.id, "response", what, server, sender.frames if sender else ())
+    server = entry.name.peer
+    # A client may learn that a response is complete only when the connection is closed.
+    parts = (
+        number
+        for number in range(step, 0, -1)
+        if (part := trace.entries[number - 1]).msg
+        and (part.cause, part.name.peer) == (entry.cause, server)
+    )
+    step = next(parts, step)
+    response = trace.entries[step - 1]
+    request = next((one for one in trace.entries[:step] if one.id == response.cause), None)
+    what = f"{server} sends the response {response.name.label} to {response.name.node}"
+    if request is not None and request.name.peer == response.name.node:
+        what = f"{server} answers the request {request.name.label}"
+    content = response.msg.get("body") if isinstance(response.msg, dict) else None
+    what += f" with {brief(content, CONTENT_MAX, '...')}" if content else ""
+    sender = location_of(response, SENT)
+    frames = sender.frames if sender else ()
+    return DecidingStep(step, response.id, "response", what, server, frames)
 
 
 def _interruption(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     """A thread was preempted or a task cancelled, or lines have raced for a variable."""
     located = [(site, site.location) for site in sites if site.location and site.step]
-    located = [(site, location) for site, location in located if _is_of_program(location)]
+    located = [(site, location) for site, location in located if is_of_program(location)]
     stops = [pair for pair in located if pair[1].kind not in (READS, CHANGES)]
     writes = [pair for pair in located if pair[1].kind == CHANGES]
     basis: Basis
@@ -210,7 +229,8 @@ def _interruption(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     else:
         return None
     what = f"on {location.node}, {site.what.partition(': ')[2]}"
-    return _at(trace, site.step, basis, what, location)
+    what += " (the last of several interruptions)" if len(stops) > 1 else ""
+    return deciding_at(trace, site.step, basis, what, location)
 
 
 def _tested_step(trace: Trace) -> DecidingStep | None:
@@ -223,57 +243,17 @@ def _tested_step(trace: Trace) -> DecidingStep | None:
         return None
     calm = max((row.step for row in rows if trace.entries[row.step - 1].is_external), default=0)
     step = max((step for step in steps if step < calm), default=steps[0])
-    location = _line_of_step(trace, step) or location_of(trace.entries[step - 1], SENT)
+    location = _line_of_step(trace, step)
     others = f" (one of {len(steps)} tested steps)" if len(steps) > 1 else ""
-    return _at(trace, step, "tested", describe_step(trace, step) + others, location)
+    return deciding_at(trace, step, "tested", describe_step(trace, step) + others, location)
 
 
 def _failed_test(trace: Trace) -> DecidingStep | None:
     """The violation itself names a line, such as the assertion of a test that fails without a hold."""
     assert trace.violation is not None
-    step = _last_step(trace)
+    step = violating_step(trace)
     entry = trace.entries[step - 1]
     for file, line, function, text in trace.violation.detail.sites[:1]:
         frames = (SourceLine(file, line, function),)
         return DecidingStep(step, entry.id, "raised", text, entry.name.node, frames)
-    return None
-
-
-def _endless_wait(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
-    """A thread is part of a deadlock, or nothing can ever wake it."""
-    assert trace.violation is not None
-    is_stuck = trace.violation.detail.key.rpartition("/")[2] == "deadlock"
-    kinds = (DEADLOCKED, WAITING) if is_stuck else (DEADLOCKED,)
-    for site in sites:
-        if site.location and site.location.kind in kinds and _is_of_program(site.location):
-            node = site.location.node
-            steps = (step for step, entry in enumerate(trace, 1) if entry.name.node == node)
-            what = f"on {node}, {site.what.partition(': ')[2]} from here on"
-            return _at(trace, max(steps, default=len(trace)), "stopped", what, site.location)
-    return None
-
-
-def _last_change(trace: Trace) -> DecidingStep | None:
-    """A step has been the last to change something that the invariant has read."""
-    assert trace.violation is not None
-    detail = trace.violation.detail
-    words = set(re.findall(r"[\w.\-]+", detail.text[:2000])) - set(trace.header.nodes)
-
-    def is_judged(node: str, name: str, value: object) -> bool:
-        if detail.read:
-            return f"{node}.{name}" in detail.read
-        # Early traces do not say what was read, but their messages name it.
-        return node in detail.nodes and (
-            value in words if isinstance(value, str) else name in words
-        )
-
-    def changed(entry: Entry) -> list[str]:
-        fields = ((name, value) for name, value in entry.delta.items() if name != LAST_LINE)
-        return [name for name, value in fields if is_judged(entry.name.node, name, value)]
-
-    for step in range(_last_step(trace), 0, -1):
-        entry = trace.entries[step - 1]
-        if entry.name.node != WORKLOAD_CLIENT and (fields := changed(entry)):
-            what = f"{describe_step(trace, step)}, which changes {', '.join(fields[:FIELDS_MAX])}"
-            return _at(trace, step, "state", what, location_of(entry, CHANGES))
     return None

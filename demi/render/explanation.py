@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import groupby, islice
 from typing import NamedTuple
 
 from demi.core.events import REST
@@ -13,8 +14,8 @@ from demi.render.cells import brief
 from demi.render.network import topology_of
 from demi.render.network_picture import describe_way
 from demi.render.origin import describe_requests, is_race_of_tests
-from demi.render.sites import Site, describe_frame, location_of, statement_steps
-from demi.trace.deciding import BASES
+from demi.render.sites import Site, describe_frame, location_of, short_place, statement_steps
+from demi.trace.deciding import BASES, LEADS, DecidingStep
 from demi.trace.locations import (
     LOCATIONS,
     Location,
@@ -26,10 +27,13 @@ from demi.trace.locations import (
 from demi.trace.model import Entry, Trace
 
 INPUTS_MAX = 12
+REPEATS_LISTED = 3
 BASIS_RANK = 3
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
-UNKNOWN_LINE = " (its line is unknown)"
+DECIDING_STACK = "the deciding step"
+NO_BLAME = "The faulty line is unknown. This code only takes part in the step."
+UNKNOWN_LINE = " (faulty line unknown)"
 
 
 class Stack(NamedTuple):
@@ -74,6 +78,13 @@ class Explanation:
         has_frames = bool(self.deciding and self.deciding.frames) or bool(self._statements)
         return has_frames or any(LOCATIONS in entry.extra for entry in self.trace)
 
+    def caveat(self, step: int) -> str:
+        """Return a warning if views open at a step whose source they might seem to blame, or else ""."""
+        deciding, violation = self.deciding, self.trace.violation
+        if deciding is None:
+            return NO_BLAME if violation is not None and step == violation.step + 1 else ""
+        return NO_BLAME if deciding.step == step and not deciding.frames else ""
+
     @cached_property
     def summary(self) -> list[Fact]:
         """The violation, its cause and the inputs."""
@@ -86,14 +97,7 @@ class Explanation:
         if deciding is None:
             facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
         else:
-            line = deciding.line
-            unknown = "" if line else UNKNOWN_LINE
-            facts.append(Fact("cause", f"{deciding.when}: {deciding.what}{unknown}", "head"))
-            if line is not None:
-                code = f": {line.text}" if line.text else ""
-                facts.append(Fact("at", describe_frame(line) + code, "deliver"))
-            facts.append(Fact("", f"({BASES[deciding.basis]})", "dim", BASIS_RANK))
-            facts += [Fact("then", sentence, rank=1) for sentence in deciding.sequel]
+            facts += _deciding_facts(deciding)
         if self._pattern is not None and deciding is not None:
             facts.append(Fact("pattern", describe_pattern(self._pattern), rank=1))
         if self.topology is not None and self.topology.way is not None:
@@ -113,11 +117,15 @@ class Explanation:
             if entry.is_external and entry.name.label != REST
         ]
         told = []
-        for step in steps[:INPUTS_MAX]:
-            text = _describe_input(entries[step - 1])
-            told.append(text if is_threads else f"{step} {text}")
-        if len(steps) > INPUTS_MAX:
-            told.append(f"and {len(steps) - INPUTS_MAX} more")
+        runs = groupby(steps, lambda step: _describe_input(entries[step - 1]))
+        for text, same in islice(runs, INPUTS_MAX):
+            numbers = [*same]
+            if len(numbers) > REPEATS_LISTED:
+                told.append(f"{len(numbers)} times {text} from step {numbers[0]} on")
+            else:
+                told += [text if is_threads else f"{step} {text}" for step in numbers]
+        if others := sum(len([*same]) for _, same in runs):
+            told.append(f"and {others} more")
         return ", ".join(told)
 
     def stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> list[Stack]:
@@ -130,23 +138,45 @@ class Explanation:
     def _all_stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> Iterator[Stack]:
         deciding, violation = self.deciding, self.trace.violation
         is_last = violation is not None and step == violation.step + 1
+        has_line = False
         if deciding is not None and (deciding.step == step or (is_last and not deciding.step)):
-            yield Stack("the deciding step", deciding.frames, deciding.line)
+            has_line = bool(deciding.frames)
+            yield Stack(DECIDING_STACK, deciding.frames, deciding.line)
         if (site := self._statements.get(step)) is not None:
             yield Stack(f"{site.what} sends this", site.frames, own_line(site.frames))
         for location in sorted(locations_in(entry.extra), key=lambda one: one.kind == SENT):
-            yield Stack(_describe(location, entry), location.frames, own_line(location.frames))
+            if location.kind != RUNS:
+                yield Stack(_describe(location, entry), location.frames, own_line(location.frames))
+            elif not has_line:  # The step's handler says more than the helper that it has called.
+                handler = own_line(location.frames if location.task else location.frames[::-1])
+                yield Stack(_describe(location, entry), location.frames, handler)
         for effect in effects:
             if (sender := location_of(effect, SENT)) is not None:
                 what = f"{sender.node} sends {effect.name.label}"
                 yield Stack(what, sender.frames, own_line(sender.frames))
 
 
+def _deciding_facts(deciding: DecidingStep) -> Iterator[Fact]:
+    """Yield the deciding step, its line and stack, the evidence for it, and the steps around it."""
+    line = deciding.line
+    unknown = "" if line else UNKNOWN_LINE
+    yield Fact(deciding.label, f"{deciding.when}: {deciding.what}{unknown}", "head")
+    if line is not None:
+        code = f": {line.code}" if line.text else ""
+        yield Fact("at", describe_frame(line) + code, "deliver")
+    if len(deciding.frames) > 1:
+        yield Fact("stack", " > ".join(map(short_place, reversed(deciding.frames))), rank=2)
+    doubt = "not shown to be the cause: " if deciding.basis in LEADS else ""
+    yield Fact("", f"({doubt}{BASES[deciding.basis]})", "dim", BASIS_RANK)
+    yield from (Fact("before", sentence, rank=1) for sentence in deciding.prelude)
+    yield from (Fact("then", sentence, rank=1) for sentence in deciding.sequel)
+
+
 def _describe(location: Location, entry: Entry) -> str:
     node, task = location.node, location.task
     phrases = {
         SENT: f"{node} has sent {entry.name.label}",
-        RUNS: f"{task} runs this" if task else f"{node} handles this step",
+        RUNS: f"{task} runs this" if task else "handles this step",
         UNREACHED: f"{node} cannot connect to {task}",
         RAISED: f"{node} raises the error",
         READS: f"{node} reads {task}",

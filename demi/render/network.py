@@ -6,11 +6,13 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from demi.core.events import Kind
 from demi.core.locations import RUNS, SENT
 from demi.core.topology import Hop, Link, Way
 from demi.render.client_story import describe_message
-from demi.render.sites import describe_frame, location_of
+from demi.render.sites import describe_frame, function_name, location_of
 from demi.render.timeline import story_of
 from demi.trace.deciding import DecidingStep
 from demi.trace.locations import SourceLine, own_line
@@ -22,6 +24,8 @@ DRAWING = "drawing"
 GONE = "gone"
 """The value of a flow entry that has been removed."""
 SENT_MAX = 3
+ENTRY_MAX = 60
+LOG_MAX = 160
 _DRAWN_WAY = re.compile(r"way +\S+ ─▶ (.+?)(?: ─✖ (.+?)| (↻))? +\((\S+) > (\S+)\)")
 
 
@@ -110,41 +114,56 @@ def _changes_at(entry: Entry, node: str) -> Mapping[str, object]:
     return entry.delta if entry.name.node == node else entry.also.get(node, {})
 
 
-def _last_change(trace: Trace, node: str, field: str) -> int:
-    """Return the last step that has changed a field of a node, or 0."""
-    steps = range(len(trace), 0, -1)
-    return next((step for step in steps if field in _changes_at(trace.entries[step - 1], node)), 0)
+def _last_change(trace: Trace, node: str, field: str, other_than: str) -> int:
+    """Return the last step that has set a field of a node to anything but one value, or 0."""
+    for step in range(len(trace), 0, -1):
+        if _changes_at(trace.entries[step - 1], node).get(field, other_than) != other_than:
+            return step
+    return 0
 
 
 def _blame_entry(trace: Trace, topology: Topology, way: Way) -> DecidingStep | None:
     """Return the step that has installed the entry which loses the packets, or else the newest of the way."""
     used = [(hop.switch, name) for hop in way.hops for name in hop.entries]
-    if dead_port(way) or way.end == "drop":
+    if dead_port(way) or way.end == "drop" or way.why == "in_port":
         used = [(hop.switch, name) for hop in way.hops[-1:] for name in hop.entries[-1:]]
     if not used:
         return None
-    step, switch, name = max((_last_change(trace, *one), *one) for one in used)
+    step, switch, name = max((_last_change(trace, *one, GONE), *one) for one in used)
     initial = trace.header.boot.get("state", {}).get(switch, {})
     action = (_changes_at(trace.entries[step - 1], switch) if step else initial).get(name)
-    sequel = tuple(_describe_dead_port(trace, way, step))
+    events = [*_describe_dead_port(trace, way)]
+    prelude = tuple(f"step {when}: {text}" for when, text in events if when < step)
+    sequel = tuple(f"step {when}: {text}" for when, text in events if when >= step)
     if step:
-        what = f"installs `{name}` with `{action}` on {switch}"
-        return _blame_message(trace, topology, step, what, sequel)
+        lifetime = _describe_timeouts(trace.entries[step - 1].msg)
+        what = f"installs `{_shorten_entry(name)}` with `{action}` on {switch}{lifetime}"
+        return replace(_blame_message(trace, topology, step, what), prelude=prelude, sequel=sequel)
     first = [one for one in topology.initial_entries if (one.switch, one.entry) == (switch, name)]
     frames = first[-1].frames if first else ()
-    what = f"the controller installs `{name}` with `{action}` on {switch}"
+    what = f"the controller installs `{_shorten_entry(name)}` with `{action}` on {switch}"
     helpers = _count_helpers(trace, topology, frames)
     return DecidingStep(0, "", "entry", what, "", frames, helpers, sequel)
 
 
-def _blame_message(
-    trace: Trace, topology: Topology, step: int, what: str, sequel: tuple[str, ...] = ()
-) -> DecidingStep:
+def _shorten_entry(name: str) -> str:
+    return name if len(name) <= ENTRY_MAX else f"{name[:ENTRY_MAX].rpartition(' ')[0]} ..."
+
+
+def _describe_timeouts(flow_mod: object) -> str:
+    """Return the end of a sentence that says when the entry of a flow-mod expires."""
+    if not isinstance(flow_mod, dict) or flow_mod.get("do") != "add":
+        return ""
+    given = [f"{kind} timeout {flow_mod[kind]} s" for kind in ("idle", "hard") if kind in flow_mod]
+    return f" ({', '.join(given) or 'no timeout'})"
+
+
+def _blame_message(trace: Trace, topology: Topology, step: int, what: str) -> DecidingStep:
     entry = trace.entries[step - 1]
     sender, node = location_of(entry, SENT), entry.name.peer or entry.name.node
     frames = sender.frames if sender else ()
     helpers = _count_helpers(trace, topology, frames)
-    return DecidingStep(step, entry.id, "entry", f"{node} {what}", node, frames, helpers, sequel)
+    return DecidingStep(step, entry.id, "entry", f"{node} {what}", node, frames, helpers)
 
 
 def _count_helpers(trace: Trace, topology: Topology, frames: Sequence[SourceLine]) -> int:
@@ -155,24 +174,30 @@ def _count_helpers(trace: Trace, topology: Topology, frames: Sequence[SourceLine
     return int(len(frames) > 1 and len(callers) > 1)
 
 
-def _describe_dead_port(trace: Trace, way: Way, installed: int) -> Iterator[str]:
+def _describe_dead_port(trace: Trace, way: Way) -> Iterator[tuple[int, str]]:
     """Say when the port of a lost packet went down, and what the controller did about that."""
     port = dead_port(way)
-    down = _last_change(trace, way.hops[-1].switch, f"port {port}") if port else 0
+    down = _last_change(trace, way.hops[-1].switch, f"port {port}", "up") if port else 0
     if not down:
         return
     switch = way.hops[-1].switch
-    already = " already" if down < installed else ""
-    yield f"step {down}: port {port} of {switch} goes down{already}"
+    yield down, f"port {port} of {switch} goes down"
     for step, entry in enumerate(trace.entries[down:], down + 1):
         if (entry.name.peer, entry.name.label) == (switch, "port_status"):
-            yield f"step {step}: {entry.name.node} gets that port_status{_describe_reaction(trace, entry)}"
+            yield step, f"{entry.name.node} gets that port_status{_describe_reaction(trace, entry)}"
             return
+
+
+def _packet_of(entry: Entry) -> str:
+    """Return the packet that a step's message carries, such as `ping h1>h2`, or ""."""
+    return str(entry.msg.get("packet", "")) if isinstance(entry.msg, dict) else ""
 
 
 def _describe_reaction(trace: Trace, entry: Entry) -> str:
     """Return the end of a sentence that says which handler a step has run, and what that has sent."""
-    messages = [*dict.fromkeys(map(describe_message, entry.out))]
+    probes = {one.id for one in trace.entries if one.id in entry.out and _packet_of(one) == "lldp"}
+    # Link discovery probes ports whatever the application does.
+    messages = [*dict.fromkeys(describe_message(one) for one in entry.out if one not in probes)]
     sent = ", ".join(messages[:SENT_MAX]) + (" and more" if len(messages) > SENT_MAX else "")
     handler = location_of(entry, RUNS)
     if handler is not None and (line := own_line(handler.frames[::-1])):
@@ -196,13 +221,12 @@ def _blame_repetition(trace: Trace, topology: Topology) -> DecidingStep | None:
 
 
 def _blame_packet_in(trace: Trace) -> DecidingStep | None:
-    """Return the packet-in with which the last attempt of a ping has ended, if it has ended with one."""
+    """Return a lead for a ping whose last attempt has ended at the controller."""
     assert trace.violation is not None
     hosts = trace.violation.detail.nodes
 
     def is_of_ping(entry: Entry) -> bool:
-        packet = entry.msg.get("packet") if isinstance(entry.msg, dict) else None
-        words = re.split(r"[ >]", str(packet))
+        words = re.split(r"[ >]", _packet_of(entry))
         return entry.name.kind == Kind.DELIVER and any(host in words for host in hosts)
 
     steps = [step for step, entry in enumerate(trace, 1) if is_of_ping(entry)]
@@ -213,9 +237,18 @@ def _blame_packet_in(trace: Trace) -> DecidingStep | None:
     later = [trace.entries[step - 1] for step in steps if step > asked[-1]]
     if any(other.name.label != "packet_out" for other in later):
         return None  # The controller has passed it on.
-    handler = location_of(entry, RUNS)
     sent = ", ".join(dict.fromkeys(map(describe_message, entry.out))) or "nothing"
-    what = f"{entry.name.node} gets `{entry.msg['packet']}` from {entry.name.peer} and sends {sent}"
-    frames = handler.frames if handler else ()
-    sequel = ("the packet goes no further",)
-    return DecidingStep(asked[-1], entry.id, "entry", what, entry.name.node, frames, sequel=sequel)
+    node = entry.name.node
+    what = f"{node} gets `{_packet_of(entry)}` from {entry.name.peer} and sends {sent}"
+    what += f"; it logs `{entry.log[-1][:LOG_MAX]}`" if entry.log else ""
+    # A minimized run needs its faults, and the controller's state has been wrong since it handled one.
+    for step in range(asked[-1] - 1, 0, -1) if trace.header.parent else ():
+        fault = trace.entries[step - 1]
+        handler = location_of(fault, RUNS)
+        if handler is not None and (fault.is_external or fault.name.label == "port_status"):
+            event = f"{fault.name.label}({fault.name.peer or fault.name.node})"
+            calls = " > ".join(map(function_name, reversed(handler.frames)))
+            reaction = f"{node} handles {event}, the last fault before the pings fail, in {calls}"
+            sequel = (f"step {asked[-1]}: {what}",)
+            return DecidingStep(step, fault.id, "unrouted", reaction, node, sequel=sequel)
+    return DecidingStep(asked[-1], entry.id, "unrouted", what, node)

@@ -89,6 +89,13 @@ def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:
         yield f"{node}: {_shorten(_text_of(line, trace), MAX_LINE_CHARACTERS)}{repeats}"
 
 
+def telling_lines(trace: Trace, row: SequenceRow) -> list[str]:
+    """Return the lines of a step's log for which its row was chosen."""
+    log = trace.entries[row.step - 1].log
+    lines = (line for number, line in enumerate(log) if number in row.lines)
+    return [_shorten(_text_of(line, trace), MAX_LINE_CHARACTERS) for line in lines]
+
+
 def _text_of(line: str, trace: Trace) -> str:
     """Return a log line without its time and level, unless a cited value would go with them."""
     text = without_prefix(line).strip()

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from demi.core.locations import WORKLOAD_FILE
 from demi.render.payloads import sql_of
-from demi.trace.deciding import DecidingStep
+from demi.trace.deciding import Basis, DecidingStep
 from demi.trace.locations import Location, SourceLine, locations_in
 from demi.trace.model import Entry, Trace
 
@@ -35,8 +36,25 @@ class Site(NamedTuple):
 
 def describe_frame(frame: SourceLine) -> str:
     """Return `app/shop.py:12 in buy`."""
-    function = frame.function.rpartition("<locals>.")[2]
+    function = function_name(frame)
     return f"{frame.file}:{frame.line}" + (f" in {function}" if function else "")
+
+
+def function_name(frame: SourceLine) -> str:
+    """Return a frame's function without the functions that enclose it, or the path of its Go module."""
+    name = frame.function.rpartition("<locals>.")[2]
+    return name.rpartition("/")[2] if frame.file.endswith(".go") else name
+
+
+def short_place(frame: SourceLine) -> str:
+    """Return `buy:12`, or the file's name and the line if the function is unknown."""
+    return f"{function_name(frame) or frame.file.rpartition('/')[2]}:{frame.line}"
+
+
+def other_line_of(frame: SourceLine, stack: Sequence[SourceLine]) -> SourceLine | None:
+    """Return the frame of a stack that is in a frame's function, but at another line."""
+    same = (one for one in stack if (one.file, one.function) == (frame.file, frame.function))
+    return next((one for one in same if one.line != frame.line), None)
 
 
 def describe_deciding(deciding: DecidingStep) -> str:
@@ -49,6 +67,28 @@ def location_of(entry: Entry, *kinds: str) -> Location | None:
     """Return a step's location of the first of some kinds that it has."""
     locations = locations_in(entry.extra)
     return next((one for kind in kinds for one in locations if one.kind == kind), None)
+
+
+def is_of_program(location: Location) -> bool:
+    """Return whether a stack is that of the system under test, and not of a client that demi provides."""
+    files = [frame.file for frame in location.frames]
+    return WORKLOAD_FILE not in files and not all(file.startswith("demi/webapp/") for file in files)
+
+
+def deciding_at(
+    trace: Trace, step: int, basis: Basis, what: str, location: Location | None
+) -> DecidingStep:
+    """Return a deciding step, with the stack of a location if that is in the program."""
+    entry = trace.entries[step - 1]
+    if location is None or not is_of_program(location):
+        return DecidingStep(step, entry.id, basis, what, entry.name.node)
+    return DecidingStep(step, entry.id, basis, what, location.node, location.frames)
+
+
+def violating_step(trace: Trace) -> int:
+    """Return the step of a trace's violation, counted from 1."""
+    assert trace.violation is not None
+    return min(trace.violation.step + 1, len(trace))
 
 
 def statement_steps(trace: Trace, statements: Sequence[Site]) -> dict[int, Site]:

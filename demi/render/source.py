@@ -36,6 +36,7 @@ LANGUAGES = {
 }
 MOVED = "the file has changed; the line was {} when recorded"
 LOOK_BACK_LINES = 120
+BLOCK_LINES = 40
 _DEFINITION = re.compile(r"\s*(async def|def|class|func|fn|function) |\S.*\{\s*$")
 _TOKEN_STYLES = (
     ("Token.Comment", "comment"),
@@ -111,11 +112,13 @@ class SourceReader:
         self._plain = plain
         self._files: dict[Path, list[str] | None] = {}
         self._listings: dict[SourceLine, Listing] = {}
+        self._blocks: dict[tuple[Path | None, int, int], list[Row]] = {}
 
     def forget(self) -> None:
         """Read the files anew from now on, since they may have been edited."""
         self._files.clear()
         self._listings.clear()
+        self._blocks.clear()
 
     def listing(self, frame: SourceLine) -> Listing:
         """Return the file of a frame, and where its line is today."""
@@ -153,9 +156,11 @@ class SourceReader:
         before = range(first, max(0, first - LOOK_BACK_LINES), -1)
         start = next((line for line in before if _DEFINITION.match(listing.lines[line - 1])), 0)
         start = start or max(1, first - LOOK_BACK_LINES)
-        return self._lex(listing.frame.file, listing.lines[start - 1 : last], start)[
-            first - start :
-        ]
+        end = last + -last % BLOCK_LINES  # Neighbouring lines then share their work.
+        key = listing.path, start, end
+        if key not in self._blocks:
+            self._blocks[key] = self._lex(listing.frame.file, listing.lines[start - 1 : end], start)
+        return self._blocks[key][first - start : last - start + 1]
 
     def _lex(self, file: str, lines: Sequence[str], first: int) -> list[Row]:
         masked = (mask_literals(self._masker.text(line.rstrip())) for line in lines)

@@ -11,11 +11,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import takewhile
 
+import msgspec
+
 from demi.core.events import valid_recorded_name
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
 from demi.core.locations import PREEMPTED, RUNS, WAITING
 from demi.render.cause import find_cause
+from demi.render.sites import function_name, short_place
 from demi.trace.deciding import DecidingStep
 from demi.trace.locations import LOCATIONS, Location, SourceFiles, SourceLine, locations_in
 from demi.trace.model import DECIDING, THREADS, TIME, Entry, Trace, as_stored, stored_in_footer
@@ -23,7 +26,7 @@ from demi.trace.threads import CAPTION, ThreadLine
 
 LINES_MAX = 200
 MEANWHILE_MAX = 3
-_ASSIGNMENT = re.compile(r"[\]\w] [-+|]?= |\+\+|--")
+OWN_USES_MAX = 2
 SECONDS_MIN = 0.001  # Each system call takes a moment, which says nothing.
 TEST = "the test"
 _EVENTS = {"held": "pause", "resumes": "resume"}
@@ -46,10 +49,8 @@ def thread_trace(trace: Trace) -> Trace | None:
     names = _lane_names(lines)
     entries = tuple(_entry(line, names[line.thread], step) for step, line in enumerate(lines, 1))
     first = next((step for step in held if (lines[step - 1].frame,) == deciding.frames), held[0])
-    node, frames = entries[first - 1].name.node, (lines[first - 1].frame,)
-    sequel = tuple(_describe_meanwhile(lines, first))
     what = re.sub(r"before \S+:\d+ in [^,]+", "here", deciding.what, count=1)
-    moved = DecidingStep(first, entries[first - 1].id, "held", what, node, frames, 0, sequel)
+    moved = _describe_hold(lines, first, entries[first - 1], what)
     detail = replace(violation.detail, nodes=(entries[-1].name.node,), read=())
     footer = replace(
         trace.footer,
@@ -101,26 +102,68 @@ def _entry(line: ThreadLine, node: str, step: int) -> Entry:
     frame = line.frame
     function = frame.function.rpartition(".")[2] or frame.file.rpartition("/")[2]
     label = f"{_SAID.get(line.action, '')} {function}:{frame.line}".strip()
-    remarks = [f"also uses {', '.join(line.shared)}"] if line.shared else []
+    verb = "may change" if line.is_change else "uses"
+    remarks = [f"{verb} {', '.join(line.shared)}"] if line.shared else []
     remarks += (
         [f"({plural(line.skipped, 'line')} left out before it)"]
         if line.skipped and step > 1
         else []
     )
     extra = {
-        CAPTION: [label, frame.text, *remarks],
-        LOCATIONS: as_stored([Location(RUNS, node, line.thread, (frame,))]),
+        CAPTION: [label, frame.code, *remarks],
+        LOCATIONS: as_stored([Location(RUNS, node, line.thread, (frame, *line.callers))]),
     }
     time = {TIME: line.seconds} if line.seconds >= SECONDS_MIN else {}
     return Entry(f"ext:{_EVENTS.get(line.action, 'line')}({node})#{step}", extra=extra | time)
 
 
-def _describe_meanwhile(lines: Sequence[ThreadLine], held: int) -> Iterator[str]:
-    """Yield a sentence for a few lines during a hold that use what the held thread uses."""
+def _describe_hold(lines: Sequence[ThreadLine], held: int, entry: Entry, what: str) -> DecidingStep:
+    """Return a hold as the deciding step, in the function that uses shared data on both sides of it."""
+    hold = lines[held - 1]
+    frames = hold.frame, *hold.callers
+    before = _own_uses(lines, held, range(held - 1, 0, -1))
+    after = _own_uses(lines, held, range(held + 1, len(lines) + 1))
+    found = DecidingStep(
+        held,
+        entry.id,
+        "held",
+        what,
+        entry.name.node,
+        frames,
+        sequel=tuple(_describe_line(*one) for one in (*_meanwhile(lines, held), *after)),
+        prelude=tuple(_describe_line(*one) for one in before),
+    )
+    for depth, frame in enumerate(frames):
+        again = _names_used(after, frame)
+        if name := next((name for name in _names_used(before, frame) if name in again), ""):
+            what += f"; that is between two uses of `{name}` in {function_name(frame)}"
+            return msgspec.structs.replace(found, what=what, helpers=depth, is_exact=True)
+    return found
+
+
+def _names_used(lines: Sequence[tuple[int, ThreadLine]], frame: SourceLine) -> list[str]:
+    """Return the shared names of those lines that are in a frame's function."""
+    inside = (line for _, line in lines if line.frame.function == frame.function)
+    return [name for line in inside for name in line.shared]
+
+
+def _own_uses(lines: Sequence[ThreadLine], held: int, steps: range) -> list[tuple[int, ThreadLine]]:
+    """Return the first of some steps in which the held thread uses what others may change in its hold."""
+    numbered = ((step, lines[step - 1]) for step in steps)
+    own = [one for one in numbered if one[1].thread == lines[held - 1].thread and one[1].shared]
+    return sorted(own[:OWN_USES_MAX])
+
+
+def _meanwhile(lines: Sequence[ThreadLine], held: int) -> list[tuple[int, ThreadLine]]:
+    """Return a few lines during a hold that use what the held thread uses: if possible, the last changes."""
     thread = lines[held - 1].thread
     during = takewhile(lambda one: one[1].thread != thread, enumerate(lines[held:], held + 1))
     sharing = [(step, line) for step, line in during if line.shared]
-    writes_first = sorted(sharing, key=lambda one: not _ASSIGNMENT.search(one[1].frame.text))
-    for step, line in sorted(writes_first[:MEANWHILE_MAX], key=lambda one: one[0]):
-        place = f"{line.frame.function.rpartition('<locals>.')[2]}:{line.frame.line}"
-        yield f"step {step}: {line.thread} runs {place}: {line.frame.text}"
+    names = {name for line in lines if line.thread == thread for name in line.shared}
+    changes = [one for one in sharing if one[1].is_change]
+    conflicts = [one for one in changes if not names.isdisjoint(one[1].shared)]
+    return conflicts[-MEANWHILE_MAX:] or (changes or sharing)[:MEANWHILE_MAX]
+
+
+def _describe_line(step: int, line: ThreadLine) -> str:
+    return f"step {step}: {line.thread} runs {short_place(line.frame)}: {line.frame.code}"

@@ -13,26 +13,44 @@ Basis = Literal[
     "race",
     "held",
     "entry",
+    "unrouted",
     "unsent",
     "response",
     "measured",
     "tested",
     "stopped",
+    "waits",
+    "forgotten",
+    "stalled",
     "state",
 ]
 BASES: dict[Basis, str] = {
     "raised": "the error is raised here",
     "race": "the last write of the racing statements or lines",
-    "held": "the failure needs this thread to be late",
+    "held": "the failure needs the thread to be late here; the line itself may be right",
     "entry": "traced back from the packets of the violation",
+    "unrouted": "the controller does not pass the ping on; the mistake may be in any earlier handler",
     "unsent": "traced back from the missing value, not tested",
-    "response": "no order of the operations allows this response",
+    "response": "no order of the operations allows this response; the mistake may be earlier",
     "measured": "demi why measured that this step makes the failure likely",
     "tested": "passes if the node is frozen before this step, and fails if after it",
-    "stopped": "a thread or task was interrupted here, or waits here for ever",
+    "stopped": "a thread or task was interrupted here, or is part of a deadlock here",
+    "waits": "nothing ends this wait; the code that should have may be elsewhere",
+    "forgotten": "the restart takes back what the invariant reads, which may have to be stored",
+    "stalled": "the last progress of the node that hangs; the mistake may be earlier",
     "state": "the last change of what the invariant reads; the mistake may be earlier",
 }
 """Why a step counts as the deciding one."""
+LEADS: tuple[Basis, ...] = (
+    "unrouted",
+    "response",
+    "tested",
+    "waits",
+    "forgotten",
+    "stalled",
+    "state",
+)
+"""The bases that show where to look, but not that the step is at fault."""
 
 
 class DecidingStep(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,6 +64,8 @@ class DecidingStep(msgspec.Struct, frozen=True, omit_defaults=True):
         frames: The stack, innermost first. It is empty if the line is unknown.
         helpers: How many of the innermost frames only carry out what their caller has decided.
         sequel: Sentences on the later steps that lead from here to the violation.
+        prelude: Sentences on the earlier steps that lead here.
+        is_exact: Whether the frame after the helpers is the line to show, even inside a library.
     """
 
     step: int
@@ -56,11 +76,19 @@ class DecidingStep(msgspec.Struct, frozen=True, omit_defaults=True):
     frames: tuple[SourceLine, ...] = ()
     helpers: int = 0
     sequel: tuple[str, ...] = ()
+    prelude: tuple[str, ...] = ()
+    is_exact: bool = False
 
     @property
     def line(self) -> SourceLine | None:
         """The line to show first: if possible, one in the user's own code."""
-        return own_line(self.frames[max(0, self.helpers) :])
+        frames = self.frames[max(0, self.helpers) :]
+        return frames[0] if frames and self.is_exact else own_line(frames)
+
+    @property
+    def label(self) -> str:
+        """What views call it: `cause`, or `lead` if the step may be innocent."""
+        return "lead" if self.basis in LEADS else "cause"
 
     @property
     def when(self) -> str:

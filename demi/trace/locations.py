@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from demi.core.locations import RESUMED, SENT, UNREACHED, CodePoint, Suspension
+from demi.core.secrets import mask_literals
 
 LOCATIONS = "locations"
 """The key of an entry or a footer that lists its source locations."""
@@ -48,6 +49,11 @@ class SourceLine(msgspec.Struct, frozen=True, omit_defaults=True):
     external: bool = False
     """The file is not part of the project; its path starts at its package, if it has one."""
 
+    @property
+    def code(self) -> str:
+        """The text to show, without any password that it assigns."""
+        return mask_literals(self.text)
+
 
 class Location(msgspec.Struct, frozen=True, omit_defaults=True):
     """The call stack, innermost frame first, that `count` threads or tasks of a node share."""
@@ -79,9 +85,16 @@ def _read_locations(extra: Mapping[str, object]) -> list[Location]:
 
 
 def own_line(frames: Sequence[SourceLine]) -> SourceLine | None:
-    """Return the innermost frame in the project, or else the innermost one, or None."""
-    own = (frame for frame in frames if not frame.external)
-    return next(own, frames[0] if frames else None)
+    """Return the innermost frame in the project, or else the innermost one that is no driver's or
+    framework's, or else the innermost one, or None.
+    """
+    return min(frames, key=lambda frame: (frame.external, _is_plumbing_line(frame)), default=None)
+
+
+def _is_plumbing_line(frame: SourceLine) -> bool:
+    # The name of a Go function begins with the path of its module.
+    name = frame.function if frame.file.endswith(".go") else frame.file
+    return frame.external and bool(_PLUMBING.match(name))
 
 
 class SourceFiles:
@@ -123,12 +136,11 @@ class SourceFiles:
     def _is_plumbing(self, point: CodePoint) -> bool:
         """Return whether a frame belongs to a well-known web framework or client library."""
         name, external = self._name(point.path)
-        # The name of a Go function begins with the path of its module.
-        return external and bool(_PLUMBING.match(point.function if name.endswith(".go") else name))
+        return _is_plumbing_line(SourceLine(name, point.line, point.function, external=external))
 
     def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
         """Return the stack frames worth recording: the innermost few, and always the innermost one in the
-        user's project.
+        user's project, or else the innermost one above the drivers and frameworks.
         """
         stack = suspension.stack
         own = [point for point in stack if not self._name(point.path)[1]]
@@ -140,7 +152,8 @@ class SourceFiles:
             # The line that matters is often in the function by which a module of a library is entered.
             outer = stack[: stack.index(own[0])] if own else stack
             modules = [[*points][-1] for _, points in groupby(outer, lambda point: point.path)]
-            chosen = {*stack[:FRAMES_MAX], *modules[:FRAMES_MAX], *own[:1]}
+            callers = own or [point for point in stack if not self._is_plumbing(point)]
+            chosen = {*stack[:FRAMES_MAX], *modules[:FRAMES_MAX], *callers[:1]}
             kept = [point for point in dict.fromkeys(stack) if point in chosen]
         return tuple(map(self.source_line, kept))
 

@@ -21,8 +21,11 @@ class ThreadLine(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         shared: The variables and attributes of the line that a held thread uses around its hold.
+            On a line of the held thread itself, they are those that another thread may change meanwhile.
         seconds: The virtual time since the test began.
         skipped: How many lines, of any thread, were left out before this one.
+        is_change: Whether the line assigns to one of its `shared` names, or calls a method of it.
+        callers: For a hold, the lines through which the thread has come here and later returns.
     """
 
     thread: str
@@ -31,6 +34,8 @@ class ThreadLine(msgspec.Struct, frozen=True, omit_defaults=True):
     shared: tuple[str, ...] = ()
     seconds: float = 0.0
     skipped: int = 0
+    is_change: bool = False
+    callers: tuple[SourceLine, ...] = ()
 
 
 def caption_of(extra: Mapping[str, object]) -> list[str]:

@@ -21,6 +21,7 @@ from demi.viewer.comparison import WORDS, nodes_of
 from demi.viewer.model import OUTLINE, ViewerModel
 from demi.viewer.search import SAME, RowRef, Rows
 
+ROWS_CACHED = 512
 SAMPLED = 400
 """The number of steps that are sampled to size the lanes and to look for requests."""
 
@@ -184,6 +185,7 @@ class Picture:
             )
             for source in sources
         ]
+        self._paint = lru_cache(ROWS_CACHED)(self._paint_step)
 
     def titles(self) -> Row:
         """Return the header row: the node names, or the column titles of the request tree."""
@@ -241,16 +243,21 @@ class Picture:
         relation = "self" if selected else "" if model.recorded else model.relation(spot)
         if not cursor or (relation == "self" and not selected):
             relation = ""  # the latter: the same step, where the other trace has it
-        entry, name, told = model.sides[spot.side].read_step(spot.step)
         flight = self._in_flight_sender(spot.step_in(model.side)) if cursor else ""
         repeated = model.describe_repetition(spot.step)
-        row = self.painters[spot.side].step(spot.step, entry, name, told, flight, repeated)
+        # The changes of a step are missing until the reading has reached it.
+        is_read = spot.step <= model.sides[spot.side].known
+        row = (self._paint if is_read else self._paint_step)(spot.side, spot.step, flight, repeated)
         if model.pairs:
             row = self._add_second_step_number(row, str(spot.step_in(1) or ""))
         row = highlight_matches(row, model.needle)
         return Highlight(
             _prepend_margin(row, self.marks.of(relation) + self._margin(spot)), relation
         )
+
+    def _paint_step(self, side: int, step: int, flight: str, repeated: str) -> Row:
+        entry, name, told = self.model.sides[side].read_step(step)
+        return self.painters[side].step(step, entry, name, told, flight, repeated)
 
     def _add_second_step_number(self, row: Row, number: str) -> Row:
         """Put the step number of the second trace into a row's gutter."""

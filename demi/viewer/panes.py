@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from demi.render.cells import ASCII, UNICODE, Row, clip_row, join_rows, safe, styled_row
+from demi.render.cells import ASCII, UNICODE, Row, clip, clip_row, join_rows, safe, styled_row
 from demi.render.explanation import BASIS_RANK, Fact, Stack
 from demi.render.network import GONE
 from demi.render.network_picture import draw_network, flow_table, to_plain
@@ -15,6 +15,7 @@ from demi.viewer.model import ViewerModel
 from demi.viewer.panels import TEXT_MAX, sections, title_rule, violation_details, wrap_text
 
 LABEL_CELLS = 8
+MATCH_CELLS_MIN = 16
 STACK_ROWS_MAX = 6
 SOURCE_ROWS_MIN = 5
 """The stack is listed only if so many rows remain for the code."""
@@ -60,9 +61,11 @@ def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> 
     found = model.explanation.trace.violation
     if found is None:
         return Content("", [])
-    title = f"{found.severity.label} {safe(found.group, model.plain)}"
     if model.recorded is None:
-        title += f" at step {model.violating_step}" if model.violating_step else " while starting"
+        when = f"at step {model.violating_step}" if model.violating_step else "while starting"
+        title = f"{found.severity.label} {safe(found.group, model.plain)} {when}"
+    else:  # The group of a flaky test is its held line, which need not be the faulty one.
+        title = f"{found.severity.label} {safe(found.invariant, model.plain)}"
     facts = model.explanation.summary
     whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
     details = [
@@ -124,7 +127,8 @@ def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -
     stack_rows = _stack_rows(
         model, frames, chosen, cells, min(STACK_ROWS_MAX, height - SOURCE_ROWS_MIN - 1)
     )
-    rows = []
+    caveat = model.explanation.caveat(model.step)
+    rows = [styled_row(caveat, "dim")] if caveat else []
     if listing.status:
         rows.append(styled_row(safe(f"{listing.status}: {frame.file}", plain), "fault"))
     room = max(1, height - len(rows) - len(stack_rows))
@@ -156,9 +160,10 @@ def _stack_rows(
     first = max(0, min(chosen - 1, len(frames) - room))
     rows = [styled_row(title_rule("stack", cells, glyphs), "section")]
     for index, (stack, frame) in enumerate(frames[first : first + room], first):
-        is_first = index == first or frames[index - 1][0] is not stack
-        place = f"{glyphs.here if index == chosen else ' '} {describe_frame(frame)}"
-        what = f"  {stack.what}" if is_first else "  caller"
+        is_caller = index > 0 and frames[index - 1][0] is stack
+        mark = glyphs.here if index == chosen else " "
+        place = f"{mark} {'  from ' if is_caller else ''}{describe_frame(frame)}"
+        what = "" if is_caller else f"  {stack.what}"
         style = "deliver" if index == chosen else ""
         rows.append(
             join_rows(
@@ -224,7 +229,10 @@ def network_content(model: ViewerModel, cells: int, height: int) -> Content:
         since = f"step {entry.step}" if entry.step else "start"
         since += ", on the way" if (entry.switch, entry.name) in used else ""
         mark = glyphs.here if index == cursor else " "
-        text = f"{mark}{sign}{entry.switch} {entry.name} {glyphs.to} {entry.actions}"
+        head, tail = f"{mark}{sign}{entry.switch} ", f" {glyphs.to} {entry.actions}"
+        # A match may have a dozen fields, and must not push the actions out of sight.
+        match_cells = max(MATCH_CELLS_MIN, cells - len(head) - len(tail) - len(since) - 2)
+        text = head + clip(safe(entry.name, plain), match_cells, glyphs.more) + tail
         rows.append(
             join_rows(
                 styled_row(safe(text, plain), "changed" if is_new else ""),

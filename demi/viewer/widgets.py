@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Any, ClassVar, TypeVar
 
 from rich.segment import Segment, Segments
@@ -59,6 +60,7 @@ VARIABLES = {
 """The theme variable that colours each row style."""
 BOLD = {"head", "bad", "flight", "changed", "section", "focus"}
 DIM = {"dim", "lane", "payload", "lost", "border", "comment"}
+STRIPS_CACHED = 512
 TONES = {
     "self": Style(reverse=True, bold=True),
     "cause": Style(bold=True),
@@ -79,6 +81,8 @@ class Palette:
             style = Style(bold=name in BOLD or None, dim=name in DIM or None, underline=underline)
             self._styles[name] = style + _colour_style(variables.get(VARIABLES.get(name, ""), ""))
         self._marked = Style(bold=True, bgcolor=_colour_style(variables.get("panel", "")).color)
+        # A key changes few lines of the screen.
+        self.strip = lru_cache(STRIPS_CACHED)(self._make_strip)
 
     def style(self, name: str) -> Style:
         """Return the Rich style for the name of a row style. A `+` at its end adds a background."""
@@ -86,7 +90,7 @@ class Palette:
             return self.style(name[:-1]) + self._marked
         return self._styles.get(name, Style.null())
 
-    def strip(self, lit: Highlight, cells: int, base: Style) -> Strip:
+    def _make_strip(self, lit: Highlight, cells: int, base: Style) -> Strip:
         """Convert a highlighted row to a strip of exactly `cells` cells, on top of the style `base`."""
         base = base + TONES.get(lit.tone, Style.null())
         segments = []

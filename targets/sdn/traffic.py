@@ -7,14 +7,16 @@ first, uses its gateway for other subnets, and ignores frames that are meant for
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import IPv4Address
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.targets.sdn import packets
 from demi.targets.sdn.clock import PING, STREAM
+from demi.targets.sdn.network.switch import Switch
+from demi.targets.sdn.network.table import Entry
 from demi.targets.sdn.network.wiring import Host
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.packets import ARP, ARP_REPLY, ARP_REQUEST, ICMP, TCP, UDP, Packet
@@ -34,6 +36,18 @@ STREAM_PINGS, STREAM_SECONDS = 5, 4.0
 WAITING_MAX = 3  # packets that a host keeps for an unresolved address
 
 
+Passage = tuple[str, Sequence[Entry]]
+"""A switch, and the flow entries that a packet has matched there."""
+
+
+class Loss(NamedTuple):
+    """A frame of a ping has ended at the last of some switches, for one of that switch's reasons."""
+
+    is_reply: bool
+    hops: Sequence[Passage]
+    why: str
+
+
 @dataclass(slots=True)
 class FinalPing:
     """A ping that is repeated until it is answered, while nothing else happens to the network."""
@@ -43,6 +57,10 @@ class FinalPing:
     attempts: int = 0
     was_dropped: bool = False
     """A flow entry has dropped the last attempt."""
+    hops: dict[bytes, list[Passage]] = field(default_factory=dict)
+    """For each frame between the two hosts in the last attempt, the switches that it has reached."""
+    loss: Loss | None = None
+    """The last of those frames that a switch has not passed on."""
 
 
 class HostTraffic:
@@ -198,6 +216,8 @@ class HostTraffic:
         deadline = world.clock.now + PING_PATIENCE[ping.attempts]
         ping.attempts += 1
         ping.was_dropped = False
+        ping.hops = {}
+        ping.loss = None
         self.start(ping.src, ICMP, ping.dst.name)
         world.clock.horizon = max(world.clock.horizon, deadline)
         world.clock.set(world.index[ping.src.name], PING, deadline, world.current)
@@ -209,6 +229,21 @@ class HostTraffic:
             world.clock.set(world.index[self._final.src.name], PING, None, world.current)
         self._final = None
         self.failed = None
+
+    def note_hop(self, name: str, switch: Switch, packet: Packet, is_passed_on: bool) -> None:
+        """Record what a switch has just done with a packet, if that is part of a final ping."""
+        ping = self._final
+        if ping is None:
+            return
+        ends = packet.headers[oxm.ETH_SRC], packet.headers[oxm.ETH_DST]
+        if set(ends) != {ping.src.mac, ping.dst.mac}:
+            return
+        is_reply = ends[0] != ping.src.mac
+        sender = ping.dst if is_reply else ping.src
+        earlier = [] if name == sender.at[0] else ping.hops.get(packet.data, [])
+        hops = ping.hops[packet.data] = [*earlier, (name, switch.matched)]
+        if switch.lost and not is_passed_on:
+            ping.loss = Loss(is_reply, hops, switch.lost[0])
 
     def note_drop(self, packet: Packet) -> None:
         """Record that a flow entry has dropped a packet."""

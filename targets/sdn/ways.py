@@ -12,6 +12,7 @@ from demi.targets.sdn.check.fates import Fates, Pair
 from demi.targets.sdn.check.invariants import QUESTIONS
 from demi.targets.sdn.check.walk import End, Node, Walker
 from demi.targets.sdn.controllers.call_sites import Stack
+from demi.targets.sdn.network.table import Entry
 from demi.targets.sdn.openflow.messages import decode_flow_mod
 from demi.targets.sdn.openflow.wire import Malformed, unpack
 from demi.targets.sdn.settings import policy_of
@@ -83,13 +84,32 @@ def describe_topology(
     config: Config, world: NetworkWorld, violation: Violation | None
 ) -> NetworkReport:
     """Return what a trace stores about the network of a run that has just ended."""
-    route = _failing_route(config, world, violation) if violation else None
+    way = _way_of_lost_ping(world) if violation and violation.invariant == PING else None
+    if way is None and violation and (route := _failing_route(config, world, violation)):
+        way = _describe_way(world, route)
     return NetworkReport(
         tuple(world.topology.switches),
         tuple(Link(*link) for link in world.topology.links),
-        _describe_way(world, route) if route else None,
+        way,
         tuple(_initial_entries(world)) if violation else (),
     )
+
+
+def _way_of_lost_ping(world: NetworkWorld) -> Way | None:
+    """Return where the last attempt of a failed ping has really ended. Its entries may have expired since."""
+    ping = world.traffic.failed
+    if ping is None or ping.loss is None:
+        return None
+    is_reply, passages, why = ping.loss
+    source, destination = (ping.dst, ping.src) if is_reply else (ping.src, ping.dst)
+    hops = tuple(Hop(switch, _names_of(world, entries)) for switch, entries in passages)
+    if why == "drop":
+        return Way(source.name, destination.name, hops, "drop")
+    return Way(source.name, destination.name, hops, "lost", why)
+
+
+def _names_of(world: NetworkWorld, entries: Sequence[Entry]) -> tuple[str, ...]:
+    return tuple(flow_name(one.mod.table, one.priority, one.match, world.hosts) for one in entries)
 
 
 def _failing_route(config: Config, world: NetworkWorld, violation: Violation) -> Route | None:
@@ -118,10 +138,8 @@ def _describe_way(world: NetworkWorld, route: Route) -> Way:
     hops = []
     for name, headers in route.nodes:
         switch = world.wiring.switches[name]
-        names = []
-        for entry in switch.forwarding.process(headers).entries if switch else ():
-            names.append(flow_name(entry.mod.table, entry.priority, entry.match, world.hosts))
-        hops.append(Hop(name, tuple(names)))
+        entries = switch.forwarding.process(headers).entries if switch else ()
+        hops.append(Hop(name, _names_of(world, entries)))
     end = route.end
     why = end.at if end.kind == "delivered" else end.why
     return Way(route.pair.src.name, route.pair.dst.name, tuple(hops), end.kind, why)

@@ -370,7 +370,9 @@ class NetworkWorld(Channels):
             self.frames += 1
             switch = self.wiring.switches[name]
             assert switch is not None
-            self.emit(name, switch.packet(item.port, item.packet, self.clock.now))
+            effects = switch.packet(item.port, item.packet, self.clock.now)
+            self.emit(name, effects)
+            self.traffic.note_hop(name, switch, item.packet, is_passed_on=bool(effects))
             if switch.lost == ("drop",):
                 self.traffic.note_drop(item.packet)
 

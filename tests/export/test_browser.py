@@ -11,6 +11,7 @@ from browser import AXE, Page
 from demi.export import html
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
+from demi.render.cause import find_cause
 from demi.trace.causality import Causality, members
 from demi.trace.codec import load
 from demi.trace.model import Entry, RunHeader, Trace
@@ -84,6 +85,46 @@ def test_keys_links_search_and_hidden_nodes(tmp_path: Path) -> None:
         assert len(page.ask(EVENTS.format(""))) == 22
         page.press("Escape")
         assert page.ask(EVENTS.format(".selected")) == []
+        assert page.errors == []
+
+
+def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    findings = ROOT / "tests/viewer/findings"
+    for source in findings.glob("*.txt"):
+        (tmp_path / source.stem).write_bytes(source.read_bytes())
+    monkeypatch.chdir(tmp_path)
+    cluster = load(findings / "cluster.jsonl.gz")
+    deciding = find_cause(cluster).deciding.step
+    here = "document.querySelector('#source .here').textContent"
+    with Page(exported(cluster, tmp_path / "cluster.html")) as page:
+        assert page.ask(EVENTS.format(".selected")) == [deciding]
+        assert "socket.create_connection" in page.ask(here)
+        folded = page.ask("shown.length")
+        first, size = page.ask(f"[...folds].findLast(([at]) => at < {deciding})")
+        page.click(f'g[data-fold="{first}"]')
+        assert page.ask("shown.length") == folded + size - 1
+        page.ask(f"choose({first - 1}, true)")
+        page.press("x")
+        assert page.ask("shown.length") == folded
+        page.press("x")
+        page.press("j")
+        assert page.ask(EVENTS.format(".selected")) == [first + 1]
+        page.press("v")
+        assert page.ask(EVENTS.format(".selected")) == [len(cluster)]
+        page.press("!")
+        assert page.ask(EVENTS.format(".selected")) == [deciding]
+        assert page.errors == []
+
+        page.open(exported(load(findings / "sdn.jsonl.gz"), tmp_path / "sdn.html").as_uri())
+        assert "self.install(datapath, 1, match, out)" in page.ask(here)
+        page.click(".stack button")
+        assert "send_msg" in page.ask(here)
+        assert "port 1 is down" in text(page, "network")
+        page.press("v")
+        page.click("#deciding")
+        assert "flow_mod" in page.ask(WHAT)
         assert page.errors == []
 
 

@@ -5,12 +5,16 @@
 
 from __future__ import annotations
 
+import gzip
+import json
+import re
 from pathlib import Path
 
 import pytest
 from viewing import RAFT, ROOT, Session, drive, kept, screen
 
 from demi.cli.commands.view import ViewRequest
+from demi.core.invariant import Detail, Verdict, Violation
 from demi.core.secrets import Masker
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
@@ -18,6 +22,7 @@ from demi.render.cause import find_cause, with_deciding_step
 from demi.render.source import SourceReader
 from demi.trace.codec import digest, load
 from demi.trace.locations import CHANGED, MISSING, SourceLine
+from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.viewer.editor import editor_command
 from demi.viewer.layout import PANES, STEPS, plan_panes
 
@@ -172,6 +177,32 @@ def test_a_page_quotes_source_as_text_without_its_secrets(project: Path) -> None
     assert page.count("</script>") == FORMATS["html"].write(
         Source(load(RAFT / "raft-45.min.jsonl"))
     ).count("</script>")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", [SDN, CLUSTER, FLAKY], ids=["sdn", "cluster", "flaky"])
+def test_recorded_lines_stay_text_without_their_secrets(path: Path, project: Path) -> None:
+    """Every recorded line of source gets a password, markup and a terminal's escape code."""
+    hostile = json.dumps("""token = "hunter2hunter2" # <img src=x>\x1b[2J """)[:-1]
+    *lines, footer = gzip.decompress(path.read_bytes()).decode().splitlines(keepends=True)
+    frame = re.compile(r'("function":"[^"]*","text":)"')
+    changed = project / "changed.jsonl"
+    changed.write_text(frame.sub(lambda match: match[1] + hostile, "".join([*lines, footer])))
+    source = Source(load(changed))
+    shown = {name: FORMATS[name].write(source) for name in ("html", "text", "mermaid", "sarif")}
+    shown["viewer"] = screen(changed, (), (160, 50))
+    assert "<img src=x>" in shown["viewer"] and "<img" not in shown["html"]
+    assert [name for name, text in shown.items() if "hunter2" in text or "\x1b" in text] == []
+
+
+def test_a_stored_sentence_holds_no_part_of_a_secret() -> None:
+    body = {"padding": "x" * 50, "access_token": "hunter2" * 9}
+    entries = Entry("a>b:GET#1"), Entry("b>a:200#1", "a>b:GET#1", {"body": body})
+    violation = Violation("Linearizability", Detail(("b",), "a stale read"), 1)
+    footer = Footer(Verdict.VIOLATED, "violation", 2, violation)
+    stored = with_deciding_step(Trace(RunHeader("t", {}, ("a", "b")), entries, footer))
+    what = find_cause(stored).deciding.what
+    assert what.startswith("b answers the request GET with") and "hunter" not in what
 
 
 def test_the_editor_gets_the_line_in_its_own_syntax(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -187,7 +187,7 @@ def _native_start(trace: Trace, start: Start) -> tuple[int, list[str]]:
     from demi.render.cause import find_cause
 
     deciding, line = find_cause(trace).deciding, start.line
-    if deciding is None or deciding.basis in ("raised", "stopped"):
+    if deciding is None or deciding.basis in ("raised", "stopped", "waits"):
         return 0, []
     if (
         deciding.basis == "held"

@@ -98,7 +98,9 @@ def _describe_deciding_step(run: Trace) -> str:
     from demi.trace.masking import mask_trace
 
     deciding = find_cause(mask_trace(run)).deciding
-    return describe_deciding(deciding) if deciding else ""
+    if deciding is None:
+        return ""
+    return describe_deciding(deciding) + (" (only a lead)" if deciding.label == "lead" else "")
 
 
 def _name_recorded_cause(session: CommandSession, run: Trace, path: Path) -> int:

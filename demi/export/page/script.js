@@ -372,7 +372,7 @@ function source() {
   const show = index => {
     const excerpt = data.excerpts[frames[index][0]];
     head.textContent = safe(excerpt.place);
-    status.textContent = excerpt.status;
+    status.textContent = [data.caveats[chosen], excerpt.status].filter(Boolean).join(" ");
     code.replaceChildren();
     for (const [number, pieces] of excerpt.rows) {
       const line = put(code, "div", "", number === excerpt.line ? "here" : "");

@@ -61,6 +61,7 @@ class Switch:
         ports: Whether each port has a link.
         table_size: The capacity of each flow table.
         lost: Why packets were not output in the last call.
+        matched: The flow entries that the last packet has matched.
         refusal: Why the last message was answered with an error, or None.
         is_complete: Whether it obeys port-mods and refuses the port NORMAL, which old traces do not expect.
     """
@@ -75,6 +76,7 @@ class Switch:
         self.roles: dict[int, int] = {}
         self.generation = -1
         self.lost: tuple[str, ...] = ()
+        self.matched: Sequence[Entry] = ()
         self.refusal: Malformed | None = None
         self.is_complete = False
         self.expiring = 0  # entries with a timeout: most switches have none
@@ -85,6 +87,7 @@ class Switch:
         """Process a packet that arrives at a port, and return the effects."""
         if not self.forwarding.ports.get(port):
             self.lost = (f"down {port}",)
+            self.matched = ()
             return []
         headers = entering(packet, port)
         return self._emit(self.forwarding.process(headers), packet, port, now)
@@ -92,6 +95,7 @@ class Switch:
     def _emit(self, result: Result, packet: Packet, port: int, now: float) -> list[Effect]:
         """Turn a pipeline result into outgoing frames and packet-in messages, and update entry counters."""
         self.lost = result.lost
+        self.matched = result.entries
         for entry in result.entries:
             entry.used = now
             entry.packets += 1

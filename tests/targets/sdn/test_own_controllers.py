@@ -108,6 +108,21 @@ def test_a_firewall_is_a_violation_only_of_a_policy(fuzz):
 
 
 @pytest.mark.slow
+def test_a_failed_ping_leads_to_the_entry_that_has_lost_it(fuzz, tmp_path):
+    """The entry matches pings only, so that the tables alone do not show the way of all packets."""
+    habit = """if ip and self.is_broken:
+            match = make.OFPMatch(dl_type=0x800, nw_proto=1)
+            return got.datapath.send_msg(make.OFPFlowMod(
+                got.datapath, match, idle_timeout=3, actions=[make.OFPActionOutput(9)]))"""
+    inputs = "--inputs", "ping:8 cut:1", "--topology", "line:2", "--count", "30"
+    code, output = fuzz(HUB.replace("HABIT", habit), *inputs, "--expect", "Ping")
+    found = next(json.loads(line) for line in output.splitlines() if '"deciding"' in line)
+    deciding = found["cause"]["deciding"]
+    assert code == 1 and deciding["line"]["function"] == "Hub.asked"
+    assert "`output 9`" in deciding["what"] and "(idle timeout 3 s)" in deciding["what"]
+
+
+@pytest.mark.slow
 def test_an_exception_does_not_hide_a_ping_that_fails_later(fuzz):
     source = HUB.replace("HABIT", "if self.is_broken: raise KeyError(1)")
     inputs = "--inputs", "ping:8 cut:1", "--topology", "line:2", "--count", "30"

@@ -1,0 +1,129 @@
+"""The deciding step blames a line only on evidence, and calls anything weaker a lead."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.render.cause import find_cause
+from demi.render.explanation import NO_BLAME, Explanation
+from demi.trace.locations import Location, SourceLine, own_line
+from demi.trace.model import Entry, Footer, RunHeader, Trace, as_stored
+from demi.trace.sequence import CausalSequence, SequenceRow, with_sequence
+
+
+def library(function: str, line: int, file: str = "pool/lock.py") -> SourceLine:
+    return SourceLine(file, line, function, "code", external=True)
+
+
+def at(*locations: Location) -> dict[str, object]:
+    return {"locations": as_stored(locations)}
+
+
+def run(detail: Detail, *entries: Entry, end: dict[str, object] | None = None) -> Trace:
+    state = {"a": {"term": 0, "index": 7}}
+    header = RunHeader("t", {}, ("a", "b"), parent="original", boot={"state": state})
+    violation = Violation("holds", detail, len(entries) - 1)
+    footer = Footer(Verdict.VIOLATED, "violation", len(entries), violation, end or {})
+    return Trace(header, entries, footer)
+
+
+HANDLER = SourceLine("app.py", 5, "handle", "async with lock:")
+ACCEPTS = Location("waiting", "a", "serve", (SourceLine("app.py", 20, "serve"),))
+STUCK = Detail(("a",), "a request hangs", key="deadlock")
+
+
+def hang_after(*cancelled: SourceLine) -> Trace:
+    waits = Location(
+        "waiting", "a", "handle", (library("wait", 9), library("acquire", 12), HANDLER)
+    )
+    return run(
+        STUCK,
+        Entry("b>a:m#1", extra=at(Location("cancelled", "a", "handle", cancelled))),
+        Entry("b>a:m#2"),
+        end=at(ACCEPTS, waits),
+    )
+
+
+def test_a_cancellation_is_blamed_in_the_function_in_which_another_task_then_waits() -> None:
+    found = find_cause(hang_after(library("pause", 3), library("acquire", 17), HANDLER)).deciding
+    assert (found.label, found.step, found.line) == ("cause", 1, library("acquire", 17))
+    assert "acquire:12" in found.sequel[0]
+
+
+def test_a_cancellation_elsewhere_gives_way_to_the_wait() -> None:
+    found = find_cause(hang_after(library("receive", 30), HANDLER)).deciding
+    assert (found.label, found.step, found.frames[0]) == ("lead", 2, library("wait", 9))
+
+
+def restart_with(term: int) -> Trace:
+    helper = Location("runs", "a", "", (library("send", 8), library("on_vote", 2)))
+    return run(
+        Detail(("a",), "two leaders", read=("a.term",)),
+        Entry("b>a:vote#1", delta={"term": 1}),
+        Entry("ext:crash(a)#1"),
+        Entry("ext:restart(a)#1", delta={"term": term}),
+        Entry("b>a:vote#2", delta={"term": 2}, extra=at(helper)),
+    )
+
+
+def test_a_restart_that_sets_a_judged_number_back_is_a_lead() -> None:
+    found = find_cause(restart_with(term=0)).deciding
+    assert (found.label, found.step, found.line) == ("lead", 3, None)
+    assert found.what == "a restarts, which resets term from 1 to 0"
+
+
+def test_code_that_only_runs_in_the_last_step_is_not_blamed() -> None:
+    explanation = Explanation(trace := restart_with(term=1))
+    assert (explanation.deciding.step, explanation.deciding.line) == (4, None)
+    assert [fact.label for fact in explanation.summary if fact.label] == ["lead", "inputs"]
+    assert (explanation.caveat(4), explanation.caveat(1)) == (NO_BLAME, "")
+    assert explanation.stacks(4, trace.entries[3], ())[0].line.function == "on_vote"
+
+
+def stalled(complaints: int) -> Trace:
+    transport = Location("sent", "b", "", (SourceLine("example.com/raft/net.go", 4, "raft.send"),))
+    trace = run(
+        Detail(("a",), "a is behind", key="hang", read=("a.index",)),
+        Entry("a>b:beat#1", out=("b>a:snapshot#1",)),
+        Entry("b>a:snapshot#1", delta={"index": 9}, log=("installed",), extra=at(transport)),
+        *(Entry(f"b>a:append#{n}", log=(f"refused entry {n}",)) for n in range(1, complaints + 1)),
+    )
+    lines = (SequenceRow(step, "common", lines=(0,)) for step in (2, 3))
+    return with_sequence(trace, CausalSequence((SequenceRow(1, "deciding"), *lines)))
+
+
+def test_a_node_that_hangs_is_shown_at_its_last_progress() -> None:
+    found = find_cause(stalled(complaints=6)).deciding
+    assert found.what == "a makes its last progress, index from 7 to 9, and logs `installed`"
+    assert found.sequel == ("step 3: a logs `refused entry 1`, 6 times from here on",)
+
+
+def test_a_tested_step_does_not_blame_the_transport() -> None:
+    found = find_cause(stalled(complaints=1)).deciding
+    assert (found.basis, found.label, found.step, found.line) == ("tested", "lead", 1, None)
+
+
+def test_a_race_inside_a_library_does_not_blame_its_caller() -> None:
+    def command(event: str, line: int, *words: str, cause: str = "") -> Entry:
+        sender = Location("sent", event[0], "", (library("enqueue", line), HANDLER))
+        return Entry(event, cause, [*words], extra=at(sender))
+
+    trace = run(
+        Detail(("a",), "a job is lost"),
+        command("a>db:GET#1", 3, "GET", "k"),
+        Entry("db>a:bulk#1", "a>db:GET#1", "0"),
+        command("b>db:SET#1", 7, "SET", "k", "1"),
+        Entry("db>b:OK#1", "b>db:SET#1", "OK"),
+        command("a>db:SET#1", 7, "SET", "k", "1", cause="db>a:bulk#1"),
+    )
+    trace = replace(trace, header=replace(trace.header, nodes=("a", "b", "db")))
+    found = find_cause(trace).deciding
+    assert (found.basis, found.step, found.line) == ("race", 5, library("enqueue", 7))
+
+
+def test_the_caller_of_a_driver_is_shown_before_the_driver() -> None:
+    driver, caller = library("execute", 1, "sqlalchemy/engine.py"), library("dequeue", 2)
+    assert own_line([driver, caller, HANDLER]) == HANDLER
+    assert own_line([driver, caller]) == caller
+    assert own_line([driver]) == driver
