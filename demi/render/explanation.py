@@ -32,7 +32,7 @@ BASIS_RANK = 3
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
 DECIDING_STACK = "the deciding step"
-NO_BLAME = "The faulty line is unknown. This code only takes part in the step."
+NO_BLAME = "This code takes part, but may not be at fault."
 UNKNOWN_LINE = " (faulty line unknown)"
 
 
