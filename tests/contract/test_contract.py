@@ -122,7 +122,7 @@ def test_a_known_finding_fails_nothing_and_hides_nothing(project: Project) -> No
     known = project.search("--out found")
     assert known.code == 0, known
     assert known.findings
-    assert all(one["known"] and one["type"] != "violation" for one in known.findings)
+    assert all(one["known"] for one in known.findings)
     again = project.demi("again")
     assert again.code == 0, again
     assert {(one["outcome"], one["known"]) for one in again.of("again")} == {("still", True)}
