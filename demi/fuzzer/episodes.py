@@ -8,7 +8,7 @@ before anybody leads. An episode is drawn while the run goes on:
 - Usually only one or two faults are in force at once, so that the rest of the cluster moves on.
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
-If the target has a steady workload of its own, a share of the runs follows a plain script instead
+If clients keep the cluster busy without any inputs, a share of the runs follows a plain script instead
 (`plain_scripts`).
 
 `episode_draws` chooses what happens. Afterwards all faults are repaired, and the next episode waits until
@@ -23,7 +23,7 @@ from dataclasses import replace
 from itertools import count, islice
 from math import inf
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
+from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, number
 from demi.core.exercise import ANY_INPUT
 from demi.core.log_lines import kind_of_line
 from demi.core.target import EPISODES, Profile, Target
@@ -39,7 +39,7 @@ from demi.fuzzer.deck import deal
 from demi.fuzzer.episode_draws import Action, Episode, EpisodeDraws
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_open_obligation, is_hang_check
-from demi.fuzzer.plain_scripts import Blow, choose_plain_script
+from demi.fuzzer.plain_scripts import Blow, choose_plain_script, find_plain_faults, is_kept_busy
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
 from demi.scheduler.run_log import is_repair
@@ -47,8 +47,13 @@ from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import OrdinaryOrder
-from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault, find_long_faults
-from demi.scheduler.strategies.roles import RECENT_SENDS, RecentSenders
+from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
+from demi.scheduler.strategies.roles import (
+    RECENT_SENDS,
+    RecentSenders,
+    RecentTraffic,
+    rank_by_traffic,
+)
 
 OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
@@ -104,11 +109,12 @@ class Episodes:
         self._works_alone = ANY_INPUT not in goals_of(self._profile, world.names)
         choices = self._profile.choices
         # A cluster whose target waits for it keeps working, and shows its roles only after a while.
-        has_settled = any(isinstance(item, Wait) for item in self._profile.prefix[-1:])
-        has_own_workload = not self._profile.scripts and self._profile.steady_clients is None
-        self._works_steadily = self._works_alone and has_settled and has_own_workload
-        self._long_faults = find_long_faults(choices, world.names) if self._works_steadily else {}
+        has_own_workload = self._profile.steady_clients is None
+        self._works_steadily = has_own_workload and is_kept_busy(self._profile, world.names)
+        self._long_faults = find_plain_faults(self._profile, world.names)
         self._blows = choose_plain_script(self._long_faults, self._session.seed)
+        self._servers = [name for name, faults in self._long_faults.items() if faults]
+        self._traffic = RecentTraffic(world, self._servers)
         # An outage takes the steps of a whole run, in which a steady cluster could have had several episodes.
         is_outage_run, _ = deal("outages", OUTAGE_RUN_WEIGHTS, self._session.seed, opens=True)
         has_outages = self._works_alone and (is_outage_run or not self._works_steadily)
@@ -135,7 +141,10 @@ class Episodes:
                 self._line_counts[kind := kind_of_line(line)] += 1
                 if self._line_counts[kind] * RARE_LINE_STEPS < self._session.steps:
                     self._saw_rare_line = True
-        return next(self._events, None)
+        event = next(self._events, None)
+        if event is not None and self._blows:
+            self._traffic.note(event)
+        return event
 
     def draw(self, kind: str, bound: int) -> int:
         """Return a seeded random integer below `bound` for a random choice of the program."""
@@ -152,7 +161,7 @@ class Episodes:
         self._stem_counts.update(item.stem for item in fixed if isinstance(item, External))
         yield from self._follow(fixed[self._warm_up_items : len(profile.prefix)])
         # Without inputs, the programs do their work by themselves, and may be done once all is calm.
-        may_finish = self._works_alone and not self._works_steadily
+        may_finish = self._works_alone and not (self._works_steadily or self._blows)
         if may_finish and self._draws.below(CALM_START_INTERVAL):
             yield from self._enter_work()
         else:
@@ -203,9 +212,8 @@ class Episodes:
 
     def _aim(self, blow: Blow) -> LongFault:
         """Return the fault of a plain script on a node that has its role now."""
-        servers = [name for name, faults in self._long_faults.items() if faults]
-        ranked = self._senders.rank(self._world.names)
-        node = next((name for name in ranked if name in servers), servers[0])
+        servers = self._servers
+        node = (rank_by_traffic(self._traffic.count()) or servers)[0]
         if not blow.hits_busiest:
             node = self._draws.choice([name for name in servers if name != node] or servers)
         faults = self._long_faults[node]

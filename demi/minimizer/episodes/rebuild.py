@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import combinations, islice, pairwise
 from random import Random
 
 from demi.core.events import INTERRUPT, External, Kind, number
 from demi.core.target import EPISODES, Profile
 from demi.minimizer.engine import Asking, Plans, Questioning, smaller_than
 from demi.minimizer.episodes.groups import group_repeats, groups_of, join_repeats, pair_faults
-from demi.minimizer.episodes.roles import find_replicas, rank_by_traffic
+from demi.minimizer.episodes.roles import find_replicas
 from demi.minimizer.episodes.script import (
     CALM_SECONDS,
     Branch,
@@ -40,6 +40,7 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.run_log import is_fault, is_request
 from demi.scheduler.strategies.deviate import Chosen
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault, find_long_faults
+from demi.scheduler.strategies.roles import rank_by_traffic
 
 LONG_RUN_GROUPS = 16
 """With more inputs and faults, a run is treated as one in episodes whatever its target's strategy."""
@@ -51,6 +52,8 @@ PLAIN_PAIRS, RETIMINGS = 5, 8
 """How many pairs of long faults, and how many new timings of one episode, a round tries."""
 MAX_RETIMED_ACTS = 8
 MAX_ROUNDS = 6
+MAX_ORIGINAL_SUBSETS = 24
+"""A result with replaced faults is compared with so many smaller subsets of the original's faults."""
 EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
 
@@ -94,7 +97,9 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         observed = Directed([*exactly(acts), Recover(_seconds_to_fail(problem))], setting)
         problem.experiment(observed)
         if observed.course.episodes:
-            yield from _Rebuilder(problem, setting, observed.course).rebuild()
+            rebuilder = _Rebuilder(problem, setting, observed.course)
+            yield from rebuilder.rebuild()
+            yield from rebuilder.prefer_original_faults()
     return problem.best
 
 
@@ -108,6 +113,7 @@ class _Rebuilder:
     def __init__(self, problem: Problem, setting: Setting, course: Course) -> None:
         self._problem, self._setting = problem, setting
         self._episodes, self._calm = course.episodes, course.calm_seconds
+        self._original = [act for episode in course.episodes for act in episode.acts]
         self._healthy = course.episodes[0].acts[0].moment
         fixed = [act for act in problem.best.moments if act.name in setting.fixed]
         self._prefix = [act for act in fixed if act.moment < self._healthy]
@@ -143,6 +149,25 @@ class _Rebuilder:
             yield from self._retime(self._episodes)
             if self._size == size and (self._round or size <= 2):
                 return
+
+    def prefer_original_faults(self) -> Questioning[None]:
+        """Try the subsets of the original's inputs and faults that are smaller than a result with
+        replaced ones, the smallest first. A replacement may have ended the removal of faults too early.
+        """
+        if not self._problem.known.is_replaced:
+            return
+        groups, size = groups_of(self._original), self._size
+        # Late faults come first, since they are nearest to the violation.
+        usable = [group for group in reversed(groups) if len(group) < size]
+        most = (size - 1) // min(map(len, usable), default=size)
+        subsets = (
+            sorted((act for group in subset for act in group), key=lambda act: act.moment)
+            for count in range(1, most + 1)
+            for subset in islice(combinations(usable, count), MAX_ORIGINAL_SUBSETS**2)
+        )
+        smaller = islice((acts for acts in subsets if len(acts) < size), MAX_ORIGINAL_SUBSETS)
+        if (yield from self._ask(map(exactly, smaller))):
+            self._problem.known.is_replaced = False
 
     # ---- asking
 

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import combinations, permutations
 
 from demi.core.target import Profile, offer
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+from demi.scheduler.strategies.roles import Traffic
 
-TRAFFIC_MESSAGES = 60
-"""So many of the latest messages describe the roles."""
 FITTING_SHARE = 0.85
 """A renaming fits if it explains this share of the messages that the best one explains."""
 MAX_PERMUTED_NODES = 6
 """Among more nodes, only two change places."""
-
-Traffic = Counter[tuple[str, str, str]]
-"""The number of messages by sender, receiver and kind."""
 
 
 def find_replicas(profile: Profile, names: Sequence[str]) -> tuple[str, ...]:
@@ -36,15 +31,6 @@ def find_replicas(profile: Profile, names: Sequence[str]) -> tuple[str, ...]:
         if kinds[name]
     ]
     return max(groups, key=len, default=())
-
-
-def rank_by_traffic(traffic: Traffic) -> list[str]:
-    """Return the nodes that have sent or got messages, the busiest first."""
-    counts = Counter[str]()
-    for (sender, receiver, _), count in traffic.items():
-        counts[sender] += count
-        counts[receiver] += count
-    return [node for node, _ in counts.most_common()]
 
 
 def find_renamings(

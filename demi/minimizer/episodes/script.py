@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -12,13 +12,12 @@ from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.events import REST, Event, External, Kind
 from demi.core.invariant import Violation
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import kind_of_line
 from demi.core.world import SECONDS, Step, World, due_of
 from demi.interpose.network.faults import PAUSE, RESUME
-from demi.minimizer.episodes.roles import TRAFFIC_MESSAGES, Traffic, find_renamings
+from demi.minimizer.episodes.roles import find_renamings
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.deviate import Chosen, Moment, Scheduled
-from demi.scheduler.strategies.roles import rename_nodes
+from demi.scheduler.strategies.roles import RecentTraffic, Traffic, rename_nodes
 
 CALM_SECONDS = 3.0
 """A candidate passes no sooner than so long after its last event."""
@@ -138,7 +137,7 @@ class Directed(Scheduled):
 
     Attributes:
         log: The steps of the run.
-        longest_stall: The greatest share of its time limit for which an obligation has made no progress.
+        longest_stall: The greatest share of its limit for which an obligation has made no progress.
         hang: The violation that is to be expected, if the run was ended because an obligation had used
             up `enough` of its limit.
         has_recovered: Whether the script was carried out to its end.
@@ -162,8 +161,7 @@ class Directed(Scheduled):
             for position, check in enumerate(self.session.invariants)
             if hasattr(check, "deferred_verdict")
         ]
-        self._client = world.names.index(WORKLOAD_CLIENT) if WORKLOAD_CLIENT in world.names else -1
-        self._messages = deque[tuple[int, int, str]](maxlen=TRAFFIC_MESSAGES)
+        self._traffic = RecentTraffic(world, {*world.names} - {WORKLOAD_CLIENT})
         self._counts = Counter(name.rpartition("#")[0] for name in self._setting.fixed)
         self._names: dict[str, str] = {}
         self._episodes: list[Episode] = []
@@ -190,8 +188,7 @@ class Directed(Scheduled):
         event = next(self._script, None)
         if event is not None:
             self.log.append(Taken(self._clock.moment, event, (), len(self._episodes)))
-            if event[0] == Kind.DELIVER and self._client not in event[1:3]:
-                self._messages.append((event[2], event[1], self._world.label(event)))
+            self._traffic.note(event)
         return event
 
     def _note_health(self) -> None:
@@ -200,12 +197,16 @@ class Directed(Scheduled):
         for at in owed:
             stall = getattr(session.memory[at], "stall", None)
             check: Any = session.invariants[at]
-            if stall is None or not check.limit_seconds:
+            if stall is None:
                 continue
-            share = stall.seconds / check.limit_seconds
+            # In a loop of messages the clock stands still, and only the limit in events is reached.
+            share = max(
+                stall.seconds / (check.limit_seconds or inf),
+                stall.events / (check.limit_events or inf),
+            )
             self.longest_stall = max(self.longest_stall, share)
             if share >= self._enough and self.hang is None:
-                hasty = replace(check, limit_seconds=stall.seconds)
+                hasty = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
                 if detail := hasty.check(session.view, session.memory[at])[1]:
                     self.hang = Violation(check.name, detail, self._done)
         if not owed:
@@ -215,13 +216,6 @@ class Directed(Scheduled):
 
     def _awaits_repair(self) -> bool:
         return any(one.until == inf and not one.is_final for one in self.session.log.entry.faults)
-
-    def _traffic(self) -> Traffic:
-        names = self._world.names
-        return Counter(
-            (names[sender], names[receiver], kind_of_line(label))
-            for sender, receiver, label in self._messages
-        )
 
     # ---- the orders
 
@@ -270,7 +264,7 @@ class Directed(Scheduled):
 
     def _add_to_episode(self, act: Chosen) -> None:
         if self._is_between_episodes:
-            self._episodes.append(Episode((), act.moment[0], act.moment[0], self._traffic()))
+            self._episodes.append(Episode((), act.moment[0], act.moment[0], self._traffic.count()))
         self._is_between_episodes = False
         episode = self._episodes[-1]
         self._episodes[-1] = replace(episode, acts=(*episode.acts, act), end=self._busy_until)
@@ -300,7 +294,7 @@ class Directed(Scheduled):
         yield from self._go_until((self._clock.moment[0] + delay, 0))
         self._shift = self._clock.moment[0] - episode.start
         replicas = self._setting.replicas
-        fitting = find_renamings(replicas, episode.traffic, self._traffic(), self._names)
+        fitting = find_renamings(replicas, episode.traffic, self._traffic.count(), self._names)
         self._names = fitting[roll % len(fitting)]
 
     def _branch(self, is_last: bool) -> None:

@@ -16,10 +16,11 @@ from typing import NamedTuple
 
 from demi.core.events import FIRST_EXTERNAL, REST, External, Kind
 from demi.core.invariant import HANG
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.network.faults import PAUSE, RESUME
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import groups_of
-from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, setting_of
+from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
 from demi.minimizer.episodes.script import (
     CALM_SECONDS,
     Branch,
@@ -104,8 +105,13 @@ class StepTester:
         self._leave_out_acts()
         self._vary_moments()
         skipped = 0
+        # What demi's own client does is no part of a mechanism, and its log already cites the values.
+        has_own_client = profile_of(self._problem).steady_clients is not None
+        nodes = [
+            at for at, name in enumerate(names) if not (has_own_client and name == WORKLOAD_CLIENT)
+        ]
         for gap in reversed(self._find_gaps()):
-            for node in range(len(names)):
+            for node in nodes:
                 steps = self._find_steps(node, gap)
                 if steps and self._steps > MAX_STEPS:
                     skipped += len(steps)

@@ -1,19 +1,27 @@
 """Recognize the node that plays the leading role in a cluster, without knowing its protocol.
 
 A leader, primary or coordinator talks to everybody, so it is the node that has lately sent most often.
+Where clients work with every server, their requests hide that, and only the messages between the servers
+show it.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
-from demi.core.events import External, Kind
-from demi.core.world import Step
+from demi.core.events import Event, External, Kind
+from demi.core.log_lines import kind_of_line
+from demi.core.world import Step, World
 
 RECENT_SENDS = 40
 """How many of the latest steps that sent a message decide which node is the busiest."""
+TRAFFIC_MESSAGES = 60
+"""So many of the latest messages between servers describe their roles."""
+
+Traffic = Counter[tuple[str, str, str]]
+"""The number of messages by sender, receiver and kind."""
 
 
 class RecentSenders:
@@ -32,13 +40,41 @@ class RecentSenders:
             self._senders.append(step.event[1])
             self.count += 1
 
-    def rank(self, names: Sequence[str]) -> list[str]:
-        """Return the names of the nodes that have lately sent, the busiest first."""
-        return [names[node] for node, _ in Counter(self._senders).most_common()]
-
     def busiest(self, names: Sequence[str]) -> str:
         """Return the name of the node that has lately sent most often, or "" if none has sent."""
         return names[Counter(self._senders).most_common(1)[0][0]] if self._senders else ""
+
+
+class RecentTraffic:
+    """Remembers the latest messages between some servers. It must be given each event before it happens."""
+
+    def __init__(self, world: World, servers: Collection[str]) -> None:
+        self._world = world
+        self._servers = {node for node, name in enumerate(world.names) if name in servers}
+        self._messages = deque[tuple[int, int, str]](maxlen=TRAFFIC_MESSAGES)
+
+    def note(self, event: Event) -> None:
+        """Remember an event if it delivers a message from one server to another."""
+        kind, receiver, sender, _ = event
+        if kind == Kind.DELIVER and sender in self._servers and receiver in self._servers:
+            self._messages.append((sender, receiver, self._world.label(event)))
+
+    def count(self) -> Traffic:
+        """Return how many of the latest messages there are of each kind on each link."""
+        names = self._world.names
+        return Counter(
+            (names[sender], names[receiver], kind_of_line(label))
+            for sender, receiver, label in self._messages
+        )
+
+
+def rank_by_traffic(traffic: Traffic) -> list[str]:
+    """Return the nodes that have sent or got messages, the busiest first."""
+    counts = Counter[str]()
+    for (sender, receiver, _), count in traffic.items():
+        counts[sender] += count
+        counts[receiver] += count
+    return [node for node, _ in counts.most_common()]
 
 
 def string_arguments(external: External) -> list[str]:
