@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 from demi.core.errors import DemiError
 from demi.core.identity import identify
 from demi.core.invariant import CRASH
+from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
 from demi.engine.events import Listener, MinimizedViolation, Notice, ignore_event
 from demi.engine.hunt_store import HuntStore
 from demi.engine.loader import LoadedTarget
-from demi.engine.prepare import PreparedHunt
+from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.project import Project
 from demi.engine.settings import Settings
 from demi.fuzzer.plan import FuzzPlan
@@ -133,9 +134,14 @@ def _minimize(
     settings, in_memory = prepared.settings, prepared.mode.in_memory
     budget = Budget(settings.max_replays, 0.0 if in_memory else settings.max_time)
     destination = None if in_memory else sibling_path(finding.original_path, "min")
+    # Each worker must start the system anew, which pays only for the long runs of a cluster.
+    is_parallel = prepared.plan.strategy == EPISODES and not in_memory
+    workers = worker_count(settings) if is_parallel else 1
     try:
         with with_config(prepared.subject, finding.original.header.config) as subject:
-            done = minimize_trace(subject, finding.original, destination, budget, listener)
+            done = minimize_trace(
+                subject, finding.original, destination, budget, listener, workers=workers
+            )
     except OutOfTime:
         return finding
     except DemiError as error:

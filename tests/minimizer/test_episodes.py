@@ -14,6 +14,7 @@ from demi.engine.recheck import Reproduction
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.fuzzer import plain_scripts
+from demi.minimizer import replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
 from demi.minimizer.episodes.groups import join_repeats
@@ -81,6 +82,23 @@ def test_a_finding_with_replaced_faults_is_gone_only_if_its_original_is(storm, t
     assert verdict(GONE) == UNCLEAR
     keep_original(stored, storm.run.trace)
     assert (verdict(STILL), verdict(GONE)) == (STILL, GONE)
+
+
+@pytest.mark.slow
+@on_processes
+def test_workers_do_not_change_the_result(silent, tmp_path, monkeypatch):
+    monkeypatch.setattr(replayers, "SLOW_SECONDS", 0.0)
+    answers, answer = [], replayers.Replayers.answer
+
+    def note_answer(pool, strategy):
+        answers.append(answer(pool, strategy))
+        return answers[-1]
+
+    monkeypatch.setattr(replayers.Replayers, "answer", note_answer)
+    trace = minimize_again(silent, tmp_path, workers=2).trace
+    assert any(answers)
+    assert [entry.id for entry in trace] == [entry.id for entry in silent.best.trace]
+    assert sequence_of(trace) == sequence_of(silent.best.trace)
 
 
 @pytest.mark.slow
