@@ -8,6 +8,9 @@ with demi, as far as what they need is installed. Each gets `--seconds` of CPU t
 from several seeds, which do not stop at a find. Runs are independent of each other, so a search without a
 tactic is the same search with that tactic's runs left out, and one measurement gives the figures of all.
 
+Real clusters get `CLUSTER_FACTOR` times as long. Their runs in episodes count as `random_episodes` or
+`plain_script`. "Share of runs" is what a tactic takes from the others, where it applies.
+
 "finds" counts the bugs that a run with the tactic has shown. "only" names those that no run without it has
 shown, and "best" those for which its runs have at least twice the rate of the others, in three finds or more.
 """
@@ -36,6 +39,7 @@ from demi.engine.prepare import ViolationFilter, prepare_hunt
 from demi.engine.project import Project
 from demi.engine.settings import Settings
 from demi.fuzzer.instrumentation import drawn
+from demi.fuzzer.plain_scripts import choose_plain_script, find_plain_faults
 from demi.fuzzer.plan import matches
 from demi.fuzzer.run import execute_recipe
 from demi.fuzzer.survey import prepare_run
@@ -56,6 +60,18 @@ class Case(NamedTuple):
     requirements: str = ""
 
 
+JETSTREAM = Path(__file__).resolve().parents[1] / "examples" / "jetstream.py"
+CLUSTERS = (
+    Case("jetstream", str(JETSTREAM), expect="nothing_lost"),
+    *(
+        Case(f"hashicorp_raft:{invariant}", "hashicorp_raft", expect=invariant)
+        for invariant in ("agreement", "commits", "catches_up")
+    ),
+)
+CLUSTER_FACTOR = 15
+RANDOM_EPISODES, PLAIN_SCRIPT = "random_episodes", "plain_script"
+
+
 def cases(folder: Path, packages: Path) -> Iterator[Case]:
     """Yield all bugs. The targets that have to be written go into a folder."""
     for name, releases in reported_bugs.REPORTS.items():
@@ -71,6 +87,7 @@ def cases(folder: Path, packages: Path) -> Iterator[Case]:
         yield Case(name, str(own / "target.py"))
     for target in shipped():
         yield from (Case(f"{target.name}:{bug}", target.name, bug) for bug in target.bugs)
+    yield from CLUSTERS
 
 
 def measure(case: Case, seeds: int, seconds: float) -> Runs:
@@ -82,7 +99,7 @@ def measure(case: Case, seeds: int, seconds: float) -> Runs:
     )
     numbers = (number + seed * SEED_STRIDE for number in count() for seed in range(seeds))
     with prepared.subject as subject:
-        left = seconds
+        left = seconds * CLUSTER_FACTOR if case in CLUSTERS else seconds
         while left > 0:
             with drawn(subject, prepared.plan, number := next(numbers)) as (own, plan):
                 recipe, terrain = prepare_run(own, plan, number)
@@ -93,9 +110,12 @@ def measure(case: Case, seeds: int, seconds: float) -> Runs:
                     continue
                 finally:
                     left -= cpu_seconds() - began
-            runs.append(
-                ([recipe.variant, recipe.disturbance.tactic.name, *recipe.tactics], is_found)
-            )
+                tactics = [recipe.variant, recipe.disturbance.tactic.name, *recipe.tactics]
+                if recipe.is_episode:
+                    faults = find_plain_faults(plan.profile, own.world.names)
+                    is_plain = choose_plain_script(faults, recipe.seed)
+                    tactics = [PLAIN_SCRIPT if is_plain else RANDOM_EPISODES]
+            runs.append((tactics, is_found))
     return runs
 
 
@@ -126,8 +146,9 @@ def measure_apart(case: Case, options: argparse.Namespace) -> Runs:
 
 def print_table(results: dict[str, Runs]) -> None:
     """Print one row for each tactic."""
-    print("| Tactic | Applies to | Finds | Only | Best |\n|---|---|---|---|---|")
-    for tactic in TACTICS:
+    print("| Tactic | Applies to | Share of runs | Finds | Only | Best |\n" + "|---" * 6 + "|")
+    for tactic in (*TACTICS, RANDOM_EPISODES, PLAIN_SCRIPT):
+        shares = []
         applies, finds, only, best = 0, 0, [], []
         for name, runs in results.items():
             with_it = [found for tactics, found in runs if tactic in tactics]
@@ -135,13 +156,17 @@ def print_table(results: dict[str, Runs]) -> None:
             if not (with_it and without):
                 continue
             applies, finds = applies + 1, finds + any(with_it)
+            shares.append(len(with_it) / len(runs))
             if any(with_it) and not any(without):
                 only.append(f"{name} ({sum(with_it)})")
             elif sum(with_it) >= 3 and sum(with_it) * len(without) >= 2 * sum(without) * len(
                 with_it
             ):
                 best.append(name)
-        print(f"| {tactic} | {applies} | {finds} | {', '.join(only)} | {', '.join(best)} |")
+        share = f"{sum(shares) / len(shares):.0%}" if shares else ""
+        print(
+            f"| {tactic} | {applies} | {share} | {finds} | {', '.join(only)} | {', '.join(best)} |"
+        )
     missed = [
         name for name, runs in results.items() if runs and not any(found for _, found in runs)
     ]
