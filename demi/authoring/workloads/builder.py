@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Unpack
 
@@ -368,12 +368,18 @@ def add_checks(
 
     target.check(_Consistency(read, invariant))
 
+    @lru_cache(maxsize=1)
+    def find_owed(ledger: Ledger, revision: int) -> tuple[Detail | None, Detail | None]:
+        """Return the outage and the loss that a ledger shows."""
+        if ledger.resting or ledger.find_unready():
+            return None, None
+        outage = ledger.find_outage()
+        # What a server that is down last returned says nothing about what it has now.
+        return outage, None if outage else ledger.find_loss()
+
     def nothing_lost(view: View) -> Detail | None:
         """Once all faults are repaired, every server has every acknowledged write."""
-        ledger = read(view)
-        # What a server that is down last returned says nothing about what it has now.
-        is_unknown = ledger.resting or ledger.find_unready() or ledger.find_outage()
-        return None if is_unknown else ledger.find_loss()
+        return find_owed(read(view), reader.revision)[1]
 
     nothing_lost.__name__ = loss
     target.eventually(within=seconds["recovery"])(nothing_lost)
@@ -381,5 +387,4 @@ def add_checks(
     @target.eventually(within=seconds["recovery"])
     def available(view: View) -> Detail | None:
         """Once all faults are repaired, every server serves every operation."""
-        ledger = read(view)
-        return None if ledger.resting or ledger.find_unready() else ledger.find_outage()
+        return find_owed(read(view), reader.revision)[0]

@@ -187,15 +187,20 @@ class LedgerReader(Generic[Kind]):
         self._make = make
         self._ledger = make()
         self._mark: object = None
+        self.revision = 0
+        """Grows whenever the ledger may have changed, which it does in few steps."""
 
     def read(self, view: View) -> Kind:
         self._mark, continues, news = view.run_facts().read_since(self._mark)
         if not continues:
             self._ledger = self._make()
+            self.revision += 1
         ledger = self._ledger
         for node, lines, is_fault in news:
             if is_fault:
                 ledger.last_fault = ledger.position
+                self.revision += 1
             for line in lines if node >= 0 and view.names[node] == WORKLOAD_CLIENT else ():
                 ledger.add_line(line)
+                self.revision += 1
         return ledger
