@@ -26,7 +26,7 @@ from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, S
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
 from demi.scheduler.candidate import CandidateRecorder
-from demi.scheduler.execute import Subject, execute, record
+from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import differences, versions_of
@@ -38,10 +38,16 @@ ROUNDS_MAX = 12  # each round must shrink the run; four are typical
 
 DEFAULT = "default"  # stands for the pipeline that a target asks for
 
+MINIMIZED = "minimized"  # the strategy in the header of a result
+
 VERIFYING = "verify"  # what progress is told when the search is over
 
 VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondeterministic target
 NO_LUCK_EVENTS = 1000  # so many do not repeat by luck, and each replay of them takes seconds
+
+RECORDING_SHARE = (
+    0.05  # of the time, for saving the intermediate results of a system with checkpoints
+)
 
 SHRINKING_SHARE = 0.65  # of the budget for a run in episodes; the rest is for testing its steps
 
@@ -131,15 +137,16 @@ def minimize(
             whys = _shrink_and_certify(engine, chosen, stages)
         except BudgetSpent:
             exhausted = True
-        finally:
-            engine.close()
         problem.limit_spending(1.0)
         if is_scripted(problem):
+            recorder.catch_up()
             run_timed_pass(engine, "steps", partial(_test_steps, findings), stages)
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
         interrupted = True
+    finally:
+        engine.close()
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
@@ -169,6 +176,7 @@ def minimize(
 
 
 def _test_steps(findings: Findings, problem: Problem, run: ShorterRun) -> ShorterRun:
+    problem.expect(())  # What workers have begun for an earlier pass is of no use.
     StepTester(problem, findings).test()
     return run
 
@@ -185,15 +193,31 @@ class RecordedRun:
     def __init__(self, problem: Problem, original: Trace, keep: Keep | None) -> None:
         self._problem, self._original, self._keep = problem, original, keep
         self._last: tuple[Subject, ShorterRun, Trace] | None = None
+        self._next_due = 0.0
+        self._is_behind = False
 
     def record_improvement(self, run: ShorterRun) -> None:
-        """Record a better run as a trace and pass it to `keep`."""
+        """Pass a better run to `keep` as a trace, unless that would take too much of the time."""
+        self._is_behind = True
+        if self._problem.elapsed() >= self._next_due:
+            self.catch_up()
+
+    def catch_up(self) -> None:
+        """Pass the best run to `keep`, if that has not got it yet."""
+        if not self._is_behind:
+            return
+        self._is_behind = False
+        run = self._problem.best
         # A run that reads source locations cannot use the checkpoints of the replays, so only the last does.
         is_complete = not supports(self._problem.subject.world, SupportsBranching)
+        began = self._problem.elapsed()
         trace = _record_result(self._problem, run, self._original, locate=is_complete)
         self._last = (self._problem.subject, run, trace) if is_complete else None
         assert self._keep is not None  # else nobody calls this
         self._keep(add_certificate(trace, ()))
+        if not is_complete:
+            seconds = self._problem.elapsed() - began
+            self._next_due = began + seconds / RECORDING_SHARE
 
     def best(self) -> Trace:
         """Return the trace of the best run."""
@@ -316,9 +340,12 @@ def _verify(
 def _record_result(
     problem: Problem, run: ShorterRun, original: Trace, locate: bool = True
 ) -> Trace:
-    """Execute a minimized run once more and return its trace, linked to the original."""
-    choices = [want.choice for want in run.plan]
-    trace = record(problem.subject, choices, problem.seed, strategy="minimized", locate=locate)
+    """Return the trace of a minimized run, linked to the original."""
+    if _is_recorded(problem, run, original):
+        trace = replace(original, header=replace(original.header, strategy=MINIMIZED))
+    else:
+        choices = [want.choice for want in run.plan]
+        trace = record(problem.subject, choices, problem.seed, strategy=MINIMIZED, locate=locate)
     if run.chosen is not None and trace.footer is not None:
         chosen = [trace.entries[position].id for position in run.chosen]
         extra = {**trace.footer.extra, CHOSEN: chosen}
@@ -326,6 +353,17 @@ def _record_result(
             extra[REPLACED] = True
         trace = replace(trace, footer=replace(trace.footer, extra=extra))
     return link_to_original(trace, original)
+
+
+def _is_recorded(problem: Problem, run: ShorterRun, original: Trace) -> bool:
+    """Return whether a run is the whole of a cluster's original, which this demi has recorded from the
+    same code. Reading its source locations again would cost as much as ten replays.
+    """
+    header = original.header
+    is_same_run = run.plan is problem.first.plan and len(run.plan) == len(original)
+    if not is_same_run or header.strategy != EPISODES:
+        return False
+    return header == header_of(problem.subject, header.boot, header.seed, EPISODES)
 
 
 def link_to_original(trace: Trace, original: Trace) -> Trace:

@@ -8,7 +8,7 @@ every accepted candidate is a schedule that has happened.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from demi.core.invariant import Violation
@@ -57,6 +57,9 @@ Keep = Callable[[ShorterRun], None]
 
 class ReplayPool(Protocol):
     """Worker processes that may have replayed a candidate in advance."""
+
+    def expect(self, strategies: Iterator[Lenient]) -> None:
+        """Announce the strategies that will be requested next, in order."""
 
     def answer(self, strategy: Lenient) -> ReplayAnswer | None:
         """Return the result for a strategy that has not started, or None if the caller must replay it."""
@@ -112,6 +115,7 @@ class Problem:
         self.refusals = self._refused = 0
         self.refusal = ""
         self.stage = ""
+        self.has_budget = budget != Budget()
         self._spending = Spending(budget)
         self._answers = CandidateCache()
         self._prefixes = Prefixes()
@@ -210,12 +214,28 @@ class Problem:
             self._progress(self.stage, len(self.best.plan), self.replays)
         return trial
 
-    def experiment(self, strategy: Directed) -> Violation | None:
-        """Follow a script in this process, and return its violation. The best run stays what it is.
+    def expect(self, strategies: Sequence[Directed]) -> None:
+        """Announce the next experiments, so that workers can begin them."""
+        if self.elsewhere is not None:
+            self.elsewhere.expect(iter(strategies))
 
-        Raises BudgetSpent.
+    def experiment(self, strategy: Directed) -> Violation | None:
+        """Follow a script, and return its violation. The best run stays what it is.
+
+        Unless the script was expected, it runs in this process. Raises BudgetSpent.
         """
         self._spending.replay()
+        answer = None if self.elsewhere is None else self.elsewhere.answer(strategy)
+        if answer is None:
+            violation = self._follow_script(strategy)
+        else:
+            vars(strategy).update(answer.fields)
+            violation = None if answer.run is None else answer.run.violation
+        if self._progress:
+            self._progress(self.stage, len(self.best.plan), self.replays)
+        return violation
+
+    def _follow_script(self, strategy: Directed) -> Violation | None:
         strategy.session = session = self.subject.session(self.seed)
         clock = self._spending.clock()
         try:
@@ -224,8 +244,6 @@ class Problem:
             if not is_rejection(error):
                 raise
             return None
-        if self._progress:
-            self._progress(self.stage, len(self.best.plan), self.replays)
         return outcome.violation
 
     def limit_spending(self, share: float) -> None:

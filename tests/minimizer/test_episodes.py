@@ -14,11 +14,12 @@ from demi.engine.recheck import Reproduction
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.fuzzer import plain_scripts
-from demi.minimizer import replayers
+from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
 from demi.minimizer.episodes.groups import join_repeats
 from demi.minimizer.episodes.roles import find_renamings
+from demi.minimizer.model import Budget
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.deviate import Chosen
@@ -88,15 +89,18 @@ def test_a_finding_with_replaced_faults_is_gone_only_if_its_original_is(storm, t
 @on_processes
 def test_workers_do_not_change_the_result(silent, tmp_path, monkeypatch):
     monkeypatch.setattr(replayers, "SLOW_SECONDS", 0.0)
-    answers, answer = [], replayers.Replayers.answer
+    stages = set()
+    answer = replayers.Replayers.answer
 
     def note_answer(pool, strategy):
-        answers.append(answer(pool, strategy))
-        return answers[-1]
+        found = answer(pool, strategy)
+        if found is not None:
+            stages.add(pool._problem.stage)
+        return found
 
     monkeypatch.setattr(replayers.Replayers, "answer", note_answer)
     trace = minimize_again(silent, tmp_path, workers=2).trace
-    assert any(answers)
+    assert "steps" in stages and len(stages) > 1
     assert [entry.id for entry in trace] == [entry.id for entry in silent.best.trace]
     assert sequence_of(trace) == sequence_of(silent.best.trace)
 
@@ -150,6 +154,58 @@ def test_nothing_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monk
     monkeypatch.setattr("demi.minimizer.episodes.rebuild.EXTRA_STEPS", 0)
     sequence = sequence_of(minimize_again(silent, tmp_path).trace)
     assert not sequence.tested and "did not fail in the same way" in sequence.untested
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_budget_lifts_the_limit_on_experiments(silent, tmp_path, monkeypatch):
+    monkeypatch.setattr(steps, "MAX_STEPS", 0)
+    limited = sequence_of(minimize_again(silent, tmp_path).trace)
+    assert limited.tested == 2 and "steps were not tested" in limited.untested
+    whole = sequence_of(minimize_again(silent, tmp_path, budget=Budget(replays=10_000)).trace)
+    assert whole == sequence_of(silent.best.trace) and not whole.untested
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_power_loss_is_kept_and_its_steps_are_tested():
+    found = find("unsynced")
+    trace = found.best.trace
+    rows = sequence_of(trace).rows
+    needed = [trace.entries[row.step - 1].id for row in rows if row.evidence == "needed"]
+    assert [name.partition("(")[0] for name in needed] == ["ext:power_loss", "ext:restart"]
+    assert trace.externals == 2 and "deciding" in {row.evidence for row in rows}
+    assert demi.replay(found.best, f"{TARGETS}:unsynced").violation == found.best.violation
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_run_that_was_born_small_is_not_recorded_again(silent, tmp_path, monkeypatch):
+    small = silent.best.trace
+    header = replace(small.header, strategy="episodes", parent="", original="")
+    born_small = replace(silent, run=replace(silent.run, trace=replace(small, header=header)))
+    monkeypatch.setattr(driver, "record", None)
+    trace = minimize_again(born_small, tmp_path).trace
+    assert trace.header.strategy == "minimized" and sequence_of(trace) == sequence_of(small)
+
+
+@pytest.mark.slow
+@on_processes
+@pytest.mark.parametrize(
+    ("release", "name", "program"),
+    [
+        ("aad77349", "cluster-one_leader-2881ccdc", "cluster.py"),
+        ("83d9b730", "forgetful", "forgetful.toml"),
+    ],
+)
+def test_a_trace_of_a_release_gets_a_sequence(release, name, program):
+    folder = Path(__file__).parents[1] / "kept" / release
+    file = folder / "traces" / f"{name}.jsonl.gz"
+    target = str(folder / "programs" / program)
+    assert sequence_of(load(file)) is None
+    best = demi.minimize(file, target).best
+    assert best.trace.externals <= load(file).externals and sequence_of(best.trace).tested
+    assert demi.replay(best, target).violation == best.violation
 
 
 def test_roles_follow_the_traffic():

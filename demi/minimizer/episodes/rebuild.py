@@ -52,6 +52,8 @@ PLAIN_PAIRS, RETIMINGS = 5, 8
 """How many pairs of long faults, and how many new timings of one episode, a round tries."""
 MAX_RETIMED_ACTS = 8
 MAX_ROUNDS = 6
+SMALL_ACTS = 4
+"""A larger run gets a second round even if the first has gained nothing."""
 MAX_ORIGINAL_SUBSETS = 24
 """A result with replaced faults is compared with so many smaller subsets of the original's faults."""
 EXTRA_STEPS = 3000
@@ -147,7 +149,7 @@ class _Rebuilder:
             while done < len(self._episodes):
                 done += not (yield from self._improve(len(self._episodes) - 1 - done))
             yield from self._retime(self._episodes)
-            if self._size == size and (self._round or size <= 2):
+            if self._size == size and (self._round or size <= SMALL_ACTS):
                 return
 
     def prefer_original_faults(self) -> Questioning[None]:

@@ -144,18 +144,23 @@ class Directed(Scheduled):
     """
 
     alone = True
+    results = (*Scheduled.results, "log", "longest_stall", "hang", "has_recovered")
     session: Session
 
     def __init__(self, orders: Sequence[Order], setting: Setting, enough: float = inf) -> None:
         super().__init__((), setting.steps)
         self._orders, self._setting, self._enough = orders, setting, enough
+        self._forget_run()
 
-    def begin(self, world: World, seed: int, boot: Step) -> bool:
-        super().begin(world, seed, boot)
+    def _forget_run(self) -> None:
         self.log: list[Taken] = []
         self.longest_stall = 0.0
         self.hang: Violation | None = None
         self.has_recovered = False
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        super().begin(world, seed, boot)
+        self._forget_run()
         self._obligations = [
             position
             for position, check in enumerate(self.session.invariants)

@@ -87,6 +87,7 @@ class _Selector:
         for at, entry in enumerate(trace):
             for line in entry.log:
                 self._effect_votes[short_kind(line)] += 1 if at in self._effective else -1
+        self._last_act = max((at for at, entry in enumerate(trace) if entry.is_external), default=0)
         self._deciding = [at for at in findings.evidence if not trace.entries[at].is_external]
 
     def rank_facts(self) -> dict[int, list[Sighting]]:
@@ -119,6 +120,8 @@ class _Selector:
                 return share - 0.5
             if at < max(self._deciding, default=0) and not is_symptom:
                 return share
+            if at < self._last_act and not is_symptom:
+                return share + 1  # How the cluster answers a fault, if there is room for it.
         is_telling = at not in self._findings.idle and share < RARE_IN_PASSING_RUNS
         return share if is_telling else None
 

@@ -8,18 +8,18 @@ freezes the node at the same step for only a moment.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
 from demi.core.events import FIRST_EXTERNAL, REST, External, Kind
-from demi.core.invariant import HANG
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.network.faults import PAUSE, RESUME
+from demi.minimizer.episodes.experiments import Experiment, Experimenter, Fails, Inquiry
 from demi.minimizer.episodes.facts import Facts
-from demi.minimizer.episodes.groups import groups_of
+from demi.minimizer.episodes.groups import Group, groups_of
 from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
 from demi.minimizer.episodes.script import (
     CALM_SECONDS,
@@ -35,6 +35,7 @@ from demi.minimizer.episodes.script import (
     seconds_of,
 )
 from demi.minimizer.problem import Problem
+from demi.scheduler.run_log import is_repair
 from demi.scheduler.strategies.deviate import Chosen
 from demi.trace.sequence import Evidence
 
@@ -44,10 +45,10 @@ LEAST_GAP_SECONDS = 0.25
 PLACEBO_SECONDS = 0.02
 HEALTHY_SECONDS = 8.0
 """For so long a cluster without faults shows what it logs as a matter of routine."""
-LEAST_WAIT_SHARE = 0.25
-"""While it bisects, a hang counts after this share of its limit, or twice the longest recovery so far."""
-MAX_STEPS = 80_000
-"""No further bisection begins once the experiments have taken so many steps of their own."""
+MAX_STEPS = 30_000
+"""Unless the minimizer has a budget, no further bisection begins once the experiments have taken so many
+steps of their own."""
+BISECTIONS_AT_ONCE = 3
 
 
 @dataclass(slots=True)
@@ -79,9 +80,6 @@ class StepTester:
         self._problem, self._findings, self._setting = problem, findings, setting_of(problem)
         self._acts: Sequence[Chosen] = problem.best.moments
         self._violation = problem.best.violation
-        self._is_hang = self._violation.detail.key.endswith(HANG)
-        self._longest_recovery = 0.0
-        self._steps = 0
 
     def test(self) -> None:
         """Make all experiments. Raises BudgetSpent."""
@@ -102,43 +100,20 @@ class StepTester:
             findings.untested = "no step was tested, since the run needs no input or fault"
             return
         self._learn_routine()
-        self._leave_out_acts()
-        self._vary_moments()
-        skipped = 0
-        # What demi's own client does is no part of a mechanism, and its log already cites the values.
-        has_own_client = profile_of(self._problem).steady_clients is not None
-        nodes = [
-            at for at, name in enumerate(names) if not (has_own_client and name == WORKLOAD_CLIENT)
-        ]
-        for gap in reversed(self._find_gaps()):
-            for node in nodes:
-                steps = self._find_steps(node, gap)
-                if steps and self._steps > MAX_STEPS:
-                    skipped += len(steps)
-                elif steps:
-                    self._find_last_needed(steps, gap)
-        findings.untested = (
-            f"{skipped} early steps were not tested, to save time" if skipped else ""
+        self._experimenter = Experimenter(self._problem, self._setting, self._facts)
+        self._experimenter.pursue(
+            [*map(self._leave_out, self._find_groups()), *self._vary_moments()]
         )
-
-    def _run(self, script: Sequence[Order], shared: int, is_patient: bool = False) -> bool | None:
-        """Return whether a script fails like the best run, or None if it neither does nor passes.
-
-        `shared` is the number of steps that it has in common with that run.
-        """
-        enough = max(LEAST_WAIT_SHARE, 2 * self._longest_recovery)
-        is_hasty = self._is_hang and not is_patient
-        run = Directed(script, self._setting, enough if is_hasty else inf)
-        violation = self._problem.experiment(run) or run.hang
-        self._steps += len(run.log) - shared
-        if violation is None and run.has_recovered:
-            self._longest_recovery = max(self._longest_recovery, run.longest_stall)
-            self._facts.note_passing(run.log)
-            return False
-        if violation is None or violation.fingerprint != self._violation.fingerprint:
-            return None
-        self._facts.note_failing(run.log, violation.detail.text)
-        return True
+        skipped = 0
+        for gap, searches in self._plan_bisections():
+            if self._experimenter.steps > MAX_STEPS and not self._problem.has_budget:
+                skipped += sum(map(len, searches))
+            else:
+                self._experimenter.pursue(self._find_last_needed(steps, gap) for steps in searches)
+        remedy = "demi minimize --max-time 10m goes further"
+        findings.untested = (
+            f"{skipped} steps were not tested, to save time; {remedy}" if skipped else ""
+        )
 
     # ---- the faults
 
@@ -154,38 +129,60 @@ class StepTester:
         self._problem.experiment(run)
         self._facts.note_healthy(run.log[shared:])
 
-    def _leave_out_acts(self) -> None:
-        """Mark the inputs and faults without which the run does not fail."""
-        places = {
-            act.name: at
-            for act, at in zip(self._acts, self._problem.best.chosen or (), strict=True)
-        }
-        drawn = [act for episode in self._episodes for act in episode.acts]
-        end = Until((self._episodes[-1].end, 0))
-        for group in groups_of(drawn):
-            gone = {act.name for act in group}
-            before = [act for act in self._acts if act.moment < group[0].moment]
-            after = [act for act in self._acts[len(before) :] if act.name not in gone]
-            script = [*exactly(before), Until(group[0].moment), Branch(), Branch(is_last=True)]
-            script += *exactly(after), end, Recover(self._calm)
-            if not self._run(script, places[group[0].name], is_patient=True):
-                self._findings.evidence.update({places[name]: "needed" for name in gone})
+    def _find_groups(self) -> list[Group]:
+        return groups_of([act for episode in self._episodes for act in episode.acts])
 
-    def _vary_moments(self) -> None:
-        start, shared = self._before_faults()
+    def _leave_out(self, group: Group) -> Inquiry[None]:
+        """Mark an input, or a fault and its repair, if the run does not fail without it."""
+        names = (act.name for act in self._acts)
+        places = dict(zip(names, self._problem.best.chosen or (), strict=True))
+        gone = {act.name for act in group}
+        before = [act for act in self._acts if act.moment < group[0].moment]
+        after = [act for act in self._acts[len(before) :] if act.name not in gone]
+        script = [*exactly(before), Until(group[0].moment), Branch(), Branch(is_last=True)]
+        script += *exactly(after), Until((self._episodes[-1].end, 0)), Recover(self._calm)
+        if not (yield Experiment(script, places[group[0].name], is_patient=True)):
+            self._findings.evidence.update({places[act.name]: "needed" for act in group})
+
+    def _vary_moments(self) -> list[Inquiry[None]]:
         if any(
             act.name in self._setting.fixed and act.moment[0] >= self._episodes[0].start
             for act in self._acts
         ):
-            return  # The final reads cannot be moved with the faults.
-        for roll in range(1, VARIANTS + 1):
-            script = [*start, Branch(is_last=True)]
-            for episode in self._episodes:
-                gap = self._calm if episode is self._episodes[-1] else GAP_SECONDS
-                script += Cast(episode, roll), *exactly(episode.acts), Recover(gap)
-            self._run(script, shared)
+            return []  # The final reads cannot be moved with the faults.
+        return [*map(self._repeat_later, range(1, VARIANTS + 1))]
+
+    def _repeat_later(self, roll: int) -> Inquiry[None]:
+        script, shared = self._before_faults()
+        script.append(Branch(is_last=True))
+        for episode in self._episodes:
+            gap = self._calm if episode is self._episodes[-1] else GAP_SECONDS
+            script += Cast(episode, roll), *exactly(episode.acts), Recover(gap)
+        yield Experiment(script, shared)
 
     # ---- the steps between them
+
+    def _plan_bisections(self) -> Iterator[tuple[_Gap, list[list[int]]]]:
+        """Yield each gap with the steps of a few nodes in it, the most promising first.
+
+        What follows a repair mostly undoes the fault, so those gaps come last. Among the others, late
+        ones are cheaper to test than early ones.
+        """
+        names = self._problem.subject.world.names
+        # What demi's own client does is no part of a mechanism, and its log already cites the values.
+        has_own_client = profile_of(self._problem).steady_clients is not None
+        nodes = [
+            at for at, name in enumerate(names) if not (has_own_client and name == WORKLOAD_CLIENT)
+        ]
+        for gap in sorted(self._find_gaps(), key=lambda gap: (self._is_recovery(gap), -gap.start)):
+            searches = [steps for node in nodes if (steps := self._find_steps(node, gap))]
+            for first in range(0, len(searches), BISECTIONS_AT_ONCE):
+                yield gap, searches[first : first + BISECTIONS_AT_ONCE]
+
+    def _is_recovery(self, gap: _Gap) -> bool:
+        """Return whether a gap begins with a repair, and does not lead up to the violation."""
+        acts = [act.external for act in self._acts if act.external and act.moment[0] <= gap.start]
+        return bool(acts) and is_repair(acts[-1]) and not gap.is_final
 
     def _find_gaps(self) -> list[_Gap]:
         end = self._log[-1].moment[0]
@@ -199,7 +196,7 @@ class StepTester:
             }
         )
         gaps = [_Gap(*pair) for pair in pairwise(times) if pair[1] - pair[0] > LEAST_GAP_SECONDS]
-        if self._is_hang:  # A hang is judged only while no node is frozen.
+        if self._experimenter.is_hang:  # A hang is judged only while no node is frozen.
             return [*gaps, _Gap(times[-1], times[-1] + CALM_SECONDS)]
         return [*gaps, _Gap(times[-1], times[-1] + self._calm, is_final=True)]
 
@@ -213,34 +210,63 @@ class StepTester:
             if gap.start <= step.moment[0] and following.moment[0] < gap.end
         ]
 
-    def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> None:
-        findings = self._findings
-        verdict = self._freeze(steps[0], gap)
-        if verdict:
-            findings.idle.update(steps)
-            return
-        passes, fails = 0, len(steps)
-        while fails - passes > 1:
-            # Steps with a fact are the likely answers, so they are tried first.
-            notable = {sighting.position for sighting in self._facts.find_unrefuted()}
-            between = range(passes + 1, fails)
-            likely = [n for n in between if steps[n] in notable or steps[n - 1] in notable]
-            middle = (likely or between)[len(likely or between) // 2]
-            if result := self._freeze(steps[middle], gap):
-                fails = middle
-            else:
-                passes, verdict = middle, result
-        has_shortened_wait = self._is_hang and fails < len(steps)
-        if has_shortened_wait and not self._freeze(steps[fails], gap, is_patient=True):
-            return
+    def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> Inquiry[None]:
+        """Bisect with the first probe alone, and try the others only on the answer."""
+        findings, probes = self._findings, self._list_probes(gap)
+        passed: dict[int, Fails] = {}
+        fails, failing_probe = len(steps), probes[0]
+        while fails:
+            passes = max(passed, default=-1)
+            is_answer = passes == fails - 1
+            tried = passes if is_answer else self._choose_between(steps, passes, fails)
+            for probe in probes[1:] if is_answer else probes[:1]:
+                if verdict := (yield self._freeze(steps[tried], gap, probe)):
+                    fails, failing_probe = tried, probe
+                    passed.pop(tried, None)
+                    break
+                passed.setdefault(tried, verdict)
+            if is_answer and tried in passed:
+                break
+        if self._experimenter.is_hang and 0 < fails < len(steps):
+            confirmation = self._freeze(steps[fails], gap, failing_probe)._replace(is_patient=True)
+            if not (yield confirmation):
+                return
         findings.idle.update(steps[fails:])
-        if verdict is False:  # Otherwise the freeze has only led to another failure.
-            step = steps[passes]
-            placebo = _Gap(gap.start, self._log[step].moment[0] + PLACEBO_SECONDS, is_placebo=True)
-            findings.evidence[step] = "deciding" if self._freeze(step, placebo) else "delicate"
+        if passed.get(fails - 1) is False:  # Otherwise the freeze has only led to another failure.
+            step = steps[fails - 1]
+            still_fails = yield from self._try_placebo(step, gap)
+            findings.evidence[step] = "deciding" if still_fails else "delicate"
 
-    def _freeze(self, position: int, gap: _Gap, is_patient: bool = False) -> bool | None:
-        """Return what `_run` does if a node is frozen from just before its step until a gap ends."""
+    def _choose_between(self, steps: Sequence[int], passes: int, fails: int) -> int:
+        """Return the index of the next step to freeze. The first one shows whether any matters."""
+        if passes < 0:
+            return 0
+        # Steps with a fact are the likely answers, so they are tried first.
+        notable = {sighting.position for sighting in self._facts.find_unrefuted()}
+        between = range(passes + 1, fails)
+        likely = [n for n in between if steps[n] in notable or steps[n - 1] in notable] or between
+        return likely[len(likely) // 2]
+
+    def _try_placebo(self, position: int, gap: _Gap) -> Inquiry[bool]:
+        """Return whether the run still fails if a step comes only a moment late."""
+        end = self._log[position].moment[0] + PLACEBO_SECONDS
+        placebo = _Gap(gap.start, end, is_placebo=True)
+        for probe in self._list_probes(placebo):
+            if (yield self._freeze(position, placebo, probe)):
+                return True
+        return False
+
+    def _list_probes(self, gap: _Gap) -> Sequence[int | None]:
+        """Return the rolls with which the last episode is tried after a freeze; None repeats it exactly.
+
+        A freeze before that episode may only change who leads when it begins, so it then gets new roles.
+        """
+        is_earlier = gap.end < self._episodes[-1].start
+        is_movable = is_earlier and self._acts[-1].name not in self._setting.fixed
+        return range(PROBES - 1) if is_movable else [None]
+
+    def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:
+        """Return the experiment in which a node is frozen from just before its step until a gap ends."""
         step, last = self._log[position], self._episodes[-1]
         node = (self._problem.subject.world.names[step.event[1]],)
         before = [act for act in self._acts if act.moment < step.moment]
@@ -248,15 +274,11 @@ class StepTester:
         script = [*exactly(before), Branch(), Until(step.moment), Branch(is_last=True)]
         script += Do(External(Kind.INJECT, node, PAUSE)), Until((gap.end, 0), gap.is_placebo)
         if gap.is_final:
-            return self._run(script, position)
+            return Experiment(script, position)
         script.append(Do(External(Kind.INJECT, node, RESUME)))
-        verdict = self._run([*script, *exactly(after), Recover(self._calm)], position, is_patient)
-        if verdict or last.start <= gap.end or after[-1].name in self._setting.fixed:
-            return verdict
-        # The freeze may only have changed who leads when the last episode begins.
-        script += *exactly(after[: -len(last.acts)]), Until(last.acts[0].moment)
-        for probe in range(PROBES - 1):
-            ending = Cast(last, probe), *exactly(last.acts), Recover(self._calm)
-            if self._run([*script, *ending], position, is_patient):
-                return True
-        return verdict
+        if probe is None:
+            script += exactly(after)
+        else:
+            script += *exactly(after[: -len(last.acts)]), Until(last.acts[0].moment)
+            script += Cast(last, probe), *exactly(last.acts)
+        return Experiment([*script, Recover(self._calm)], position)

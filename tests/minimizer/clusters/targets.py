@@ -1,4 +1,4 @@
-"""Two small clusters whose failures cannot be explained by leaving out faults and reading logs."""
+"""Small clusters whose failures cannot be explained by leaving out faults and reading logs."""
 
 import demi
 
@@ -43,3 +43,19 @@ silent_step.fault("pause", "worker")
 @silent_step.invariant
 def kept(view):
     return "the file of a living worker is gone" if view["worker"].lost else None
+
+
+diarists = {
+    role: demi.Server(f"python3 -S diary.py {role} {{store}}", shows={"reused": "^number (reused)"})
+    for role in ("writer", "store")
+}
+unsynced = demi.processes(
+    "unsynced", diarists, prefix=[demi.Wait(seconds=4)], strategy="episodes", steps=300
+)
+unsynced.fault("pause", "store")
+unsynced.fault("power_loss", "store")
+
+
+@unsynced.invariant
+def grows(view):
+    return "a number is acknowledged twice" if view["writer"].reused else None
