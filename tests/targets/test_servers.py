@@ -64,7 +64,8 @@ def test_the_known_violation_is_found_minimized_and_repeats(
     again = run_demi(["replay", str(minimized), "--times", "20"], tmp_path, environment, 600)
     assert "20 times, each identical" in again.stdout, again.stdout + again.stderr
     picture = run_demi(["view", str(minimized), "--plain"], tmp_path, environment).stdout
-    shown = re.search(r"showing (\d+)[,:]", picture) or re.search(r"(\d+) events", picture)
+    folded = re.search(r"showing (?:the causal sequence: )?(\d+)(?:[,:]| rows)", picture)
+    shown = folded or re.search(r"(\d+) events", picture)
     assert shown is not None and int(shown[1]) <= 40, picture
 
 
