@@ -12,7 +12,7 @@ from typing import Any
 
 from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
-from demi.core.events import TIME_PASSES, External, Kind, valid_node_name
+from demi.core.events import SILENT, TIME_PASSES, External, Kind, valid_node_name
 from demi.core.world import STALL
 from demi.interpose.payload import to_json
 
@@ -50,15 +50,17 @@ def restart(node: str) -> External:
     return External(Kind.RESTART, _nodes("restart", node))
 
 
-def cut(a: str, b: str, *, one_way: bool = False) -> External:
+def cut(a: str, b: str, *, one_way: bool = False, silent: bool = False) -> External:
     """Return an event that cuts the link between two nodes, or with `one_way` only from a to b.
 
     Actors lose the messages that cross the cut. Services and programs lose their connections, except
-    that a one-way cut only delays data until it is healed.
+    that a one-way or `silent` cut only holds data back until it is healed. Meanwhile `connect` waits, and
+    for processes keepalive, `TCP_USER_TIMEOUT` and the limit of retransmissions run as on Linux.
     """
-    return External(
-        Kind.CUT, _check_pair("cut", a, b), one_way=_check_flag("cut", "one_way", one_way)
-    )
+    is_one_way = _check_flag("cut", "one_way", one_way)
+    is_silent = _check_flag("cut", "silent", silent)
+    args = {SILENT: True} if is_silent and not is_one_way else None
+    return External(Kind.CUT, _check_pair("cut", a, b), args=args, one_way=is_one_way)
 
 
 def heal(a: str, b: str, *, one_way: bool = False) -> External:

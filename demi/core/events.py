@@ -73,6 +73,9 @@ INTERRUPT = "interrupt"
 NEXT_TURN = "next turn"
 """The name of the timer that resumes a preempted node."""
 
+SILENT = "silent"
+"""The argument of a two-way cut that drops packets, and so tells neither end."""
+
 STALE_DNS = "stale_dns"
 """The label of the fault that makes a server's name resolve to an address where nothing listens."""
 
@@ -152,7 +155,7 @@ class External:
         kind: One of `EXTERNAL_KINDS`.
         nodes: The nodes that it affects. A fault on a link has two: the sender and the receiver.
         label: For `Kind.INJECT`, the name of the input or fault; otherwise empty.
-        args: For `Kind.INJECT`, its arguments as JSON.
+        args: For `Kind.INJECT`, its arguments as JSON. A cut may have `SILENT`.
         nth: Its number among events with the same name, from 1. This is fixed when the program is
             generated, so that it survives the removal of the others.
         one_way: Whether a cut or heal affects only the direction from the first node to the second.
@@ -198,6 +201,12 @@ class External:
                 f"{self.label[:40]!r}",
                 remedy="only inputs have a label: a letter or _, followed by letters, digits, _, . or -",
             )
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it is a two-way cut that drops packets, instead of resetting connections."""
+        is_cut = self.kind == Kind.CUT and not self.one_way
+        return is_cut and isinstance(self.args, dict) and self.args.get(SILENT) is True
 
     @property
     def stem(self) -> str:

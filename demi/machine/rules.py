@@ -28,6 +28,9 @@ class Rules:
 
     replicas_write_outside: bool = False
     """The servers of `demi.replicated` change the real files outside their folders."""
+    lacks_tcp_timers: bool = False
+    """Only keepalive ends a connection, only after a power loss, and as a reset. An accepted socket does
+    not inherit the options of its listener."""
     buffers_output: bool = False
     """What Python and C's stdio print to standard output stays in their buffers, as it does for a pipe."""
     tests_have_plain_machine: bool = False
@@ -172,6 +175,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_4 = Rules(
     machine=4,
+    lacks_tcp_timers=True,
     buffers_output=True,
     replicas_write_outside=True,
     tests_have_plain_machine=True,

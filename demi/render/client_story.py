@@ -27,13 +27,14 @@ _AT_NODE = {
 }
 _ON_LINK = {
     "cut": "the link between {} and {} is cut",
+    "cut_silently": "the link between {} and {} drops all packets",
     "cut_one_way": "the messages from {} to {} are held back",
     "delay": "the messages from {} to {} are delayed by {seconds} s",
     "refuse": "a connection from {} to {} is reset",
     "stale_dns": "{} cannot connect to {} for {seconds} s",
     "pieces": "a message from {} to {} arrives in two parts",
 }
-_REPAIR_OF = {"crash": Kind.RESTART, "cut": Kind.HEAL}
+_REPAIR_OF = {"crash": Kind.RESTART, "cut": Kind.HEAL, "cut_silently": Kind.HEAL}
 
 
 class Disturbance(NamedTuple):
@@ -125,6 +126,8 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
         return f"the next message or thread of {name.node} is held back for up to {seconds} s"
     if name.kind == Kind.CUT and entry.external().one_way:
         word = "cut_one_way"
+    elif name.kind == Kind.CUT and entry.external().is_silent:
+        word = "cut_silently"
     template = (_ON_LINK if len(name.nodes) == 2 else _AT_NODE).get(word, "")
     sentence = template.format(*name.nodes, seconds=seconds)
     for later, other in enumerate(entries[step:] if sentence and entry.group else (), step + 1):

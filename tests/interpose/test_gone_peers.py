@@ -281,7 +281,9 @@ def test_what_was_sent_to_a_machine_without_power_is_sent_again_when_it_is_back(
     world.reset(0)
     assert named(world, world.enabled()[0]) == "n1>n0:connect"
     world.take(world.offer([External(Kind.INJECT, ("n0",), "power_loss")])[0])
-    assert play(world)[1] == []  # nobody answers
+    assert play(world, 1) == (["n1>n0:connect"], [])
+    # Nobody answers. Only a process would give up, after two minutes.
+    assert all(event[0] == Kind.TIMER for event in world.enabled())
     world.take(world.offer([External(Kind.RESTART, ("n0",))])[0])
     names, said = play(world)
     assert (names[:2], said) == (["n1>n0:connect", "n0>n1:accepted"], ["end"])

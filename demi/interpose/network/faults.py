@@ -5,7 +5,8 @@ restart needs a node that is down. The strategy therefore decides when it happen
 removed its cause finds it disabled instead of failing.
 
 A two-way partition resets the connections, and each end is notified by a separate message. A one-way
-partition only stalls that direction, because TCP never loses the middle of a stream.
+partition only stalls that direction, because TCP never loses the middle of a stream. A silent partition
+stalls both directions, as a firewall does that drops packets.
 
 A pause stands for a suspended machine, a long garbage collection or a late message: in each case the
 node's clock advances while the node does nothing. `ext:pause(n1)` holds a node until `ext:resume(n1)`.
@@ -288,6 +289,8 @@ class Faults(ExternalEvents):
         if self._all[event[2]].one_way:
             return ((a, b) in world.held) == (kind == Kind.HEAL)
         cut = (min(a, b), max(a, b)) in world.cut
+        if self._all[event[2]].is_silent:
+            return not (cut or world.held.issuperset([(a, b), (b, a)]))
         if kind == Kind.CUT:
             return not cut
         return cut or (a, b) in world.held or (b, a) in world.held
@@ -304,6 +307,9 @@ class Faults(ExternalEvents):
             self._kill(nodes[0])
         elif kind in (Kind.START, Kind.RESTART):
             world.boot(nodes[0])
+        elif external.is_silent:
+            world.sever(nodes[0], nodes[1], True)
+            world.sever(nodes[1], nodes[0], True)
         elif kind == Kind.CUT:
             world.sever(nodes[0], nodes[1], external.one_way)
         else:

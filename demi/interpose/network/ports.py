@@ -11,7 +11,7 @@ the connection request is a message of its own.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from errno import EHOSTUNREACH
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -313,6 +313,11 @@ class Ports:
         for end in found:
             del ends[end]
         return found
+
+    @property
+    def powered_off(self) -> Collection[int]:
+        """The nodes that have lost power, and answer nothing until they start again."""
+        return self._off
 
     def now(self, node: int) -> float:
         """Return the virtual time in seconds of a node that is up."""

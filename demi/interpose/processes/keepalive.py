@@ -1,7 +1,6 @@
-"""End connections to a machine that has lost power, as TCP's keepalive probes do.
+"""End connections to a machine that has lost power, as version 4 of the machine did.
 
-A power loss closes no connection, so a peer that only listens would wait forever. In every other case both
-ends know the state of a connection, and its probes would change nothing, so none are simulated.
+Only its traces need this. `tcp_timers.py` does the job for later versions.
 """
 
 from __future__ import annotations

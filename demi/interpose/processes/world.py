@@ -639,6 +639,7 @@ class ProcessWorld(ProcessInspection):
         host.past.append((event[2], packet.label, packet.data))
         self._arrived.add((node, event[2], packet.label in _NO_ANSWER))
         self.kernel.clock.now += _DELIVERY
+        self.tcp_timers.arrivals[lane] = self.kernel.clock.now
         if self.capabilities.exact:
             host.begin_loop_turn()  # The turn that reads this message is the first.
         host.serving = ""

@@ -111,6 +111,8 @@ _SWITCHES = {
 }
 """Options that read as 0 or 1, whatever number was set."""
 _REUSE, _SHARE = (_SOL_SOCKET, 2), (_SOL_SOCKET, 15)
+_INHERITED = (_SOL_SOCKET, 9), *((_IPPROTO_TCP, option) for option in (4, 5, 6, 18))
+"""The options of keepalive and TCP_USER_TIMEOUT, which an accepted socket takes from its listener."""
 _SO_RCVTIMEO = 20, 66
 _SO_SNDTIMEO = 21, 67
 _PASS_CREDENTIALS = _SOL_SOCKET, 16
@@ -253,6 +255,8 @@ def accept(
     name = ("", made.remote) if isinstance(listener, NodeUnix) else made.remote
     write_address(thread.process, address, size_at, opened.form, name)
     socket = Socket(made, flags, opened.family, opened.kind)
+    if not node_of(thread).network.rules.lacks_tcp_timers:
+        socket.options = {key: opened.options[key] for key in _INHERITED if key in opened.options}
     return give(thread, socket, flags)
 
 

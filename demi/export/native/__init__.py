@@ -1,0 +1,1 @@
+"""Export a finding of `demi.replicated` as a folder that repeats it on the real kernel, without demi."""
