@@ -1,16 +1,19 @@
 """Search public bug reports about clients of real servers with plain `demi fuzz`, and their fixed releases.
 
     python benchmarks/client_bugs.py [NAME ...] [--seed 1] [--seconds 60] [--fixed] [--minimize]
-                                     [--folder DIR]
+                                     [--test] [--folder DIR]
 
 Each script in `clients/` states the symptom of one report, and forces no order. Its target is the server
 and the script, with the faults `cut` and `crash`. The pinned packages are installed from PyPI, npm or the
 Go proxy, and the output of each search is kept in its folder as `screen.txt`. The servers must be installed.
+
+With --test, the scripts that need only a server run under `demi test --with SERVER --faults` instead.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import resource
 import shutil
@@ -108,8 +111,8 @@ target = demi.processes({name!r}, {{**nodes, "app": app}}, {report.options})
 """
 
 
-def prepare(name: str, packages: str, root: Path) -> Path:
-    """Return a folder with the script of a report, its packages and its target."""
+def prepare(name: str, packages: str, root: Path) -> tuple[Path, str, dict[str, str]]:
+    """Return a folder with the script of a report, its packages and its target; and how to run the script."""
     folder = root / re.sub(r"\W", "_", f"{name} {packages}")
     folder.mkdir(parents=True, exist_ok=True)
     (script,) = SCRIPTS.glob(f"{name}.*")
@@ -137,16 +140,34 @@ def prepare(name: str, packages: str, root: Path) -> Path:
     command += report.arguments
     text = TARGET.format(name=name, command=command, environment=environment, report=report)
     (folder / "target.py").write_text(text)
-    return folder
+    return folder, command, environment
 
 
-def search(folder: Path, options: argparse.Namespace) -> str:
+def search(name: str, packages: str, options: argparse.Namespace) -> str:
     """Run one search, and return its line of the report."""
-    command = [sys.executable, "-m", "demi", "fuzz", "target.py", "--seed", str(options.seed)]
-    command += ["-j", "1", "--strict", *([] if options.minimize else ["--no-minimize"])]
+    folder, script, variables = prepare(name, packages, options.folder.resolve())
+    common = ["--seed", str(options.seed), "-j", "1"]
+    if options.test:
+        words = [
+            "test",
+            *common,
+            "--with",
+            ALL_REPORTS[name].server,
+            "--faults",
+            "--",
+            *script.split(),
+        ]
+    else:
+        words = ["fuzz", "target.py", *common, "--strict"]
+        words += [] if options.minimize else ["--no-minimize"]
+    command = [sys.executable, "-m", "demi", *words]
+    path = os.pathsep.join([os.path.dirname(sys.executable), *os.get_exec_path()])
+    environment = {**os.environ, **variables, "PATH": path} if options.test else None
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     with (folder / "screen.txt").open("w") as screen:
-        process = subprocess.Popen(command, cwd=folder, stdout=screen, stderr=screen)
+        process = subprocess.Popen(
+            command, cwd=folder, env=environment, stdout=screen, stderr=screen
+        )
         while process.poll() is None and cpu_seconds_of_tree(process.pid) < options.seconds:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(1)
@@ -155,7 +176,9 @@ def search(folder: Path, options: argparse.Namespace) -> str:
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     used = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
     text = (folder / "screen.txt").read_text()
-    found = re.search(r"^(VIOLATED|POSSIBLE|error|result|stopped) .*", text, re.MULTILINE)
+    found = re.search(
+        r"^(VIOLATED|FLAKY|FAILS|POSSIBLE|error|result|stopped) .*", text, re.MULTILINE
+    )
     seed = re.search(r"\bseed \d+(?=, step)", text)
     return f"{found[0] if found else 'no verdict'}; {seed[0] if seed else '-'}; {used:.0f} CPU s"
 
@@ -166,15 +189,17 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--seconds", type=float, default=60, help="of CPU time for each search")
     parser.add_argument("--fixed", action="store_true", help="search the fixed releases")
+    parser.add_argument("--test", action="store_true", help="search with demi test --faults")
     parser.add_argument("--minimize", action="store_true")
     parser.add_argument("--folder", type=Path, default=Path.home() / ".cache" / "demi-reports")
     options = parser.parse_args()
     for name in options.names or ALL_REPORTS:
         if name not in ALL_REPORTS:
             parser.error(f"no report {name!r}; known: {', '.join(ALL_REPORTS)}")
-        if packages := ALL_REPORTS[name].fixed if options.fixed else ALL_REPORTS[name].affected:
-            folder = prepare(name, packages, options.folder.resolve())
-            print(f"{name:19} {packages}: {search(folder, options)}", flush=True)
+        report = ALL_REPORTS[name]
+        packages = report.fixed if options.fixed else report.affected
+        if packages and not (options.test and (report.others or not report.server)):
+            print(f"{name:19} {packages}: {search(name, packages, options)}", flush=True)
 
 
 if __name__ == "__main__":

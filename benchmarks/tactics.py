@@ -67,7 +67,7 @@ def cases(folder: Path, packages: Path) -> Iterator[Case]:
         (folder / name / "target.py").write_text(UNPREPARED)
         yield Case(name, str(folder / name / "target.py"), "", "crash", beside_frontrun.PACKAGES)
     for name, report in client_bugs.ALL_REPORTS.items():
-        own = client_bugs.prepare(name, report.affected, packages.resolve())
+        own, _, _ = client_bugs.prepare(name, report.affected, packages.resolve())
         yield Case(name, str(own / "target.py"))
     for target in shipped():
         yield from (Case(f"{target.name}:{bug}", target.name, bug) for bug in target.bugs)

@@ -20,6 +20,8 @@ from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.model import portable_name
+from demi.render.cause import fault_lines
+from demi.trace.masking import mask_trace
 
 MAX_HOLDS, MAX_STACKS, MAX_FRAMES, MAX_TESTS = 6, 12, 4, 10
 _COUNTED = {
@@ -55,6 +57,7 @@ def result_message(result: Result) -> Message:
         "runs": result.runs,
         "unfinished": result.unfinished,
         "tactics": dict(result.tactics),
+        "faults": _count_faults([result]),
         "limit": result.limit,
         "cut_short": result.is_cut_short,
         "concurrent": result.is_concurrent,
@@ -100,8 +103,10 @@ def _schedule_lines(finding: Finding) -> list[Line]:
         lines.append(Line("", f"and {len(run.taken) - MAX_HOLDS} more holds"))
     if not finding.is_minimal:
         lines.append(Line("", "the reduction was cut short, so fewer holds may do"))
-    if run.schedule.fault is not None:
-        lines.append(Line("fault", run.schedule.fault.describe()))
+    if run.schedule.faults and run.trace is not None:
+        for number, (text, _) in enumerate(fault_lines(mask_trace(run.trace))):
+            is_source = text.startswith(" ")
+            lines.append(Line("" if number else "fault", text, wrap=not is_source, hang=2))
     if run.schedule.seed:
         what = "order of messages" if run.messages else "choice among the ready cases of a select"
         lines.append(Line("needs", f"another {what}"))
@@ -176,7 +181,7 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
             for taken in run.taken
         ],
         "minimal": finding.is_minimal,
-        "fault": run.schedule.fault.describe() if run.schedule.fault else None,
+        "fault": ", and then ".join(one.describe() for one in run.schedule.faults) or None,
         "other_random_numbers": bool(run.schedule.chance),
         "condition": finding.condition,
         "sleeps": [sleep._asdict() for sleep in finding.sleeps],
@@ -233,6 +238,26 @@ def _limit_lines(results: Sequence[Result]) -> list[Line]:
     return [Line("limit", "; ".join(parts))] if parts else []
 
 
+def _count_faults(results: Sequence[Result]) -> dict[str, int]:
+    """Return the numbers of the combinations of faults, over some tests."""
+    counts = [result.faults for result in results]
+    return {
+        "tried": sum(len(count.tried) for count in counts),
+        "known": sum(count.known for count in counts),
+        "tried_of_first_round": sum(count.tried_of_first_round for count in counts),
+        "first_round": sum(count.first_round for count in counts),
+    }
+
+
+def _fault_lines(results: Sequence[Result]) -> list[Line]:
+    text = (
+        "{tried} of {known} combinations were tried, with {tried_of_first_round} of the {first_round}"
+        " that have each effect once at each kind of exchange"
+    )
+    counts = _count_faults(results)
+    return [Line("faults", text.format(**counts))] if counts["known"] else []
+
+
 def summarize(
     search: SuiteSearch, results: Sequence[Result], total: int, decision: Decision
 ) -> Message:
@@ -252,6 +277,7 @@ def summarize(
     ):
         lines.append(Line("unclear", gap.why, "warn"))
     lines += baseline_lines(search.ledger, search.added)
+    lines += _fault_lines(results)
     lines += _limit_lines(results)
     text = _describe_results(results) if total else "all tests belong to other shards."
     style = "bad" if verdict is HuntVerdict.VIOLATED else "warn"
@@ -274,6 +300,7 @@ def summarize(
         tactics=dict(sum((result.tactics for result in results), Counter[str]())),
         median_cpu_seconds=round(median([one.cpu_seconds for one in searched] or [0]), 3),
         limits=dict(Counter(result.limit for result in results)),
+        faults=_count_faults(results),
         known=search.ledger.count_known(),
         why=gap.why if gap else "",
         **{status.value: counts[status] for status in Status},

@@ -24,18 +24,19 @@ from demi.engine.project import Project
 from demi.engine.settings import RANDOM, Settings
 from demi.engine.verdict import Decision, completed_runs, decide
 from demi.flaky.commands import Harness, Program
+from demi.flaky.fault_search import search_for
 from demi.flaky.outcomes import Ending
 from demi.flaky.runs import HoldSchedule, Runner
 from demi.flaky.search import (
     FIRST_RUN_CPU_SECONDS,
     Budget,
     Finding,
-    HoldSearch,
     Leaks,
     Result,
     Status,
 )
 from demi.flaky.target import (
+    FAULTS,
     FOLDER,
     RUNNER,
     TEST,
@@ -108,6 +109,7 @@ class SuiteSearch:
         given = {
             FOLDER: os.path.relpath(self.suite.folder, root),
             WITH: " ".join(options.servers),
+            FAULTS: options.has_faults,
             # Tests bring certificates and fixtures that are valid now. At the midnight that ends this
             # day, no file of the checkout lies in the future.
             START_DATE: (datetime.now(UTC) + timedelta(days=1)).date().isoformat(),
@@ -249,13 +251,13 @@ class SuiteSearch:
             reason = "the time ran out before it; raise --max-time"
             return Result(test, Status.UNTESTED, reason, limit=limits.Limit.TIME.value)
         if number := self._runner_of.get(test):
-            return HoldSearch(self._shared_runner(number), test, budget, on_run).run()
+            return search_for(self._shared_runner(number), test, budget, on_run).run()
         program = self.suite.program_of(test)
         if shares_start(program) and not program.prefix:
-            result = HoldSearch(self._shared_runner(), test, budget, on_run).run()
+            result = search_for(self._shared_runner(), test, budget, on_run).run()
         else:
             with Runner(Subject(self.target, {**self._config, TEST: test})) as runner:
-                result = HoldSearch(runner, test, budget, on_run).run()
+                result = search_for(runner, test, budget, on_run).run()
         if program.remedy and result.status is Status.PASSED:
             result.status, result.reason = Status.UNTESTED, f"{program.limit}; {program.remedy}"
         return result
@@ -377,6 +379,9 @@ class SuiteSearch:
                 unchecked[result.test] = (
                     "it is no known test runner, and no second thread or message offered another order"
                 )
+        is_passing = searched and all(one.status is Status.PASSED for one in searched)
+        if self._options.has_faults and is_passing and not any(one.faults.tried for one in searched):
+            unchecked["--faults"] = "no test has met a fault; check that one talks to the server"
         record = completed_runs(sum(result.runs for result in searched), unchecked)
         record.unconfirmed = {
             f"a failure of {result.test}": f"the same schedule did not fail again ({summary})"

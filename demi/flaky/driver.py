@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from demi.core.connection_effects import CONNECTION_FAULT
+from demi.flaky.fault_search import search_for
 from demi.flaky.runs import Runner
-from demi.flaky.search import Budget, HoldSearch, Leaks, Status
+from demi.flaky.search import Budget, Finding, Leaks, Status
 from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
+from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
+
+_DOUBTS = {GIVES_UP, NO_TIMEOUT}
+"""A finding with one of these conditions says nothing about any other."""
 
 
 class _Enough(Exception):
@@ -23,7 +29,8 @@ class SuiteDriver(DefaultDriver):
     ) -> RecheckResult:
         """Search the trace's test, with delays only if the trace needed one."""
         inputs = [entry for entry in trace.entries if entry.is_external]
-        arguments = [entry.msg for entry in inputs if isinstance(entry.msg, dict)]
+        others = [entry for entry in inputs if entry.name.label != CONNECTION_FAULT]
+        arguments = [entry.msg for entry in others if isinstance(entry.msg, dict)]
         run = next((one for one in arguments if "test" in one), None)
         if run is None:
             return RecheckResult(None, 0, "the trace runs no test")
@@ -44,7 +51,7 @@ class SuiteDriver(DefaultDriver):
 
         with Runner(subject) as runner:
             try:
-                result = HoldSearch(runner, str(run["test"]), budget, on_run).run()
+                result = search_for(runner, str(run["test"]), budget, on_run).run()
             except _Enough:
                 return RecheckResult(None, runs - 1)
         if result.status in (Status.SKIPPED, Status.UNTESTED):
@@ -52,5 +59,13 @@ class SuiteDriver(DefaultDriver):
         if result.unconfirmed:
             reason = f"the test failed once, but not again ({result.unconfirmed[0]})"
             return RecheckResult(None, result.runs, reason)
-        found = [one.run.violation for one in result.findings if one.severity.fails() or delay]
+        condition = trace.violation.detail.condition if trace.violation else ""
+        found = [one.run.violation for one in result.findings if _counts(one, condition, delay)]
         return RecheckResult(next(iter(found), None), result.runs)
+
+
+def _counts(finding: Finding, condition: str, delay: float) -> bool:
+    """Return whether a finding shows that a recorded one, with its condition and delay, is not fixed."""
+    if finding.run.outcome.doubt in _DOUBTS:
+        return finding.run.outcome.doubt in condition
+    return finding.severity.fails() or bool(delay)

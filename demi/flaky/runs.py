@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from demi.core.errors import TargetError
-from demi.core.events import Event, External, Kind, number
+from demi.core.events import Event, number
 from demi.core.invariant import Violation
 from demi.core.world import Step, World
 from demi.flaky.commands import Harness
@@ -28,30 +28,11 @@ from demi.interpose.processes.process import Process
 from demi.interpose.processes.world import DELIVER
 from demi.interpose.random_stream import Stream
 from demi.scheduler.execute import Recording, Subject, execute
+from demi.scheduler.strategies.client_faults import ClientFault, FaultFollower, Moment
 from demi.trace.model import Trace
 
 STRATEGY = "holds"
-CUT, RESTART = "cut", "restart"
 _WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1, 0.5
-
-
-class ServerFault(NamedTuple):
-    """A server loses its connections, or restarts, after so many messages have arrived."""
-
-    kind: str
-    server: str
-    after: int
-
-    def externals(self) -> list[External]:
-        """Return the fault and its repair."""
-        if self.kind == CUT:
-            return [External(kind, (NODE, self.server)) for kind in (Kind.CUT, Kind.HEAL)]
-        return [External(kind, (self.server,)) for kind in (Kind.CRASH, Kind.RESTART)]
-
-    def describe(self) -> str:
-        """Say in a sentence what happens."""
-        what = "loses its connections" if self.kind == CUT else "restarts"
-        return f"{self.server} {what} after message {self.after}"
 
 
 class HoldSchedule(NamedTuple):
@@ -65,21 +46,9 @@ class HoldSchedule(NamedTuple):
 
     holds: tuple[Hold, ...] = ()
     seed: int = 0
-    fault: ServerFault | None = None
+    faults: tuple[ClientFault, ...] = ()
     chance: int = 0
     since: float = 0.0
-
-
-def fault_schedules(servers: Sequence[str], messages: int, seed: int) -> list[HoldSchedule]:
-    """Return a schedule for each fault after each message of the default run, in a random order."""
-    schedules = [
-        HoldSchedule(fault=ServerFault(kind, server, after))
-        for kind in (CUT, RESTART)
-        for server in servers
-        for after in range(1, messages + 1)
-    ]
-    Stream(seed).shuffle(schedules)
-    return schedules
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +68,12 @@ class Run:
     """It was cancelled before its limit, on the suspicion that it spins."""
     spin_loop: Place | None = None
     """A place in the loop that has used up its processor time, if it was only waiting."""
+    moments: tuple[Moment, ...] = ()
+    """Those at which a connection could have failed, since the last fault."""
+    injected: int = 0
+    """How many of its faults have happened."""
+    end: float = 0.0
+    """The virtual time at which it has ended."""
 
 
 class _FollowSchedule:
@@ -110,7 +85,7 @@ class _FollowSchedule:
     def __init__(self, schedule: HoldSchedule, run: RunInput, survey: Survey | None) -> None:
         holds = number(hold.external(NODE) for hold in schedule.holds)
         self._pending = [*holds, run.external()]
-        self._fault, self._survey = schedule.fault, survey
+        self._survey = survey
         self._random = Stream(schedule.seed) if schedule.seed else None
         self.messages = 0
 
@@ -122,8 +97,6 @@ class _FollowSchedule:
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if self._world.outcome is not None:
             return None
-        if self._fault is not None and self._fault.after == self.messages:
-            self._pending, self._fault = self._fault.externals(), None
         if self._pending:
             return self._world.offer([self._pending.pop(0)])[0]
         deliveries = [event for event in enabled if event[0] == DELIVER]
@@ -249,17 +222,19 @@ class Runner:
             limits, seed=schedule.seed, chance=schedule.chance, since=schedule.since
         )
         strategy, session = _FollowSchedule(schedule, run, survey), self.subject.session(WORLD_SEED)
+        follower = FaultFollower(strategy, [NODE], world.names[1:], schedule.faults)
+        chooser = follower if len(world.names) > 1 else strategy
         recording = Recording(self.subject) if records else None
         with world.batch():
             boot = session.start()
-            strategy.begin(world, WORLD_SEED, boot)
+            chooser.begin(world, WORLD_SEED, boot)
             if recording is not None:
                 recording.began(boot)
             self._limit(cpu_seconds)
             problem, spin_loop = "", None
             try:
                 ended = execute(
-                    self.subject, strategy, WORLD_SEED, observer=recording, session=session
+                    self.subject, chooser, WORLD_SEED, observer=recording, session=session
                 )
                 violation = ended.violation
                 trace = recording.trace(ended, WORLD_SEED, STRATEGY) if recording else None
@@ -293,6 +268,9 @@ class Runner:
             trace,
             is_cancelled and is_cut_short,
             spin_loop,
+            tuple(follower.moments),
+            follower.injected,
+            world.now,
         )
 
     def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:
@@ -305,6 +283,5 @@ class Runner:
         return Outcome(Ending.UNFINISHED, message=message, point=point, stacks=(*stacks,))
 
 
-Fault = ServerFault
 Schedule = HoldSchedule
-"""These are the names of release 0.4.0."""
+"""This is the name of release 0.4.0."""

@@ -21,12 +21,13 @@ from demi.core.invariant import Severity
 from demi.flaky.natively import passes_natively
 from demi.flaky.outcomes import NO_SUBTEST, Ending, Outcome
 from demi.flaky.reduction import Reduction
-from demi.flaky.runs import HoldSchedule, Run, Runner, fault_schedules
+from demi.flaky.runs import HoldSchedule, Run, Runner
 from demi.flaky.sleeps import Sleep, find_sleeps
 from demi.flaky.target import POSSIBLE_DELAY_SECONDS, grade
 from demi.flaky.timeline import select_lines
 from demi.flaky.windows import window_plans, window_starts
 from demi.flaky.world import AFTER_THE_END, RunInput
+from demi.fuzzer.client_faults import FaultCount
 from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
 from demi.fuzzer.plan import chosen_tactics
 from demi.fuzzer.recipe import is_selected
@@ -165,6 +166,7 @@ class Result:
     notes: list[str] = field(default_factory=list)
     tactics: Counter[str] = field(default_factory=Counter)
     is_cut_short: bool = False
+    faults: FaultCount = field(default_factory=FaultCount, kw_only=True)
     limit: str = "complete"
     unconfirmed: list[str] = field(default_factory=list)
     reads_clock: bool = False
@@ -357,16 +359,12 @@ class HoldSearch:
 
     def _search(self, first: Run, survey: Survey, cpu_seconds: float) -> None:
         """Try other orders, and then delays."""
-        budget, result, world = self._budget, self._result, self._world
+        budget, result = self._budget, self._result
         self._make_planner(first, cpu_seconds)
         planner, seed = self._planner, self._seed
         result.is_concurrent = planner.is_concurrent
         result.reads_clock = any(visit.follows_clock for visit in self._visits[1:])
-        by_order = self._by_order(first, survey)
-        if budget.has_faults:
-            faults = (("", one) for one in fault_schedules(world.names[1:], first.messages, seed))
-            pairs = zip_longest(by_order, faults)
-            by_order = (schedule for pair in pairs for schedule in pair if schedule)
+        by_order = self._with_faults(first, seed, self._by_order(first, survey))
         self._try(by_order, _ORDER_SHARE if budget.longest_delay else 1.0)
         by_delay = planner.by_delay(budget.longest_delay, sorted(DELAYS))
         self._try(_schedules_of(by_delay), 1.0, until=Severity.POSSIBLE)
@@ -409,6 +407,12 @@ class HoldSearch:
         assert finding.run.violation is not None
         is_known = is_covered(identify(finding.run.violation), self._budget.known)
         return not (is_known or self._budget.finds_all)
+
+    def _with_faults(
+        self, first: Run, seed: int, by_order: Iterator[tuple[str, HoldSchedule]]
+    ) -> Iterator[tuple[str, HoldSchedule]]:
+        """Return the schedules that need no delay. `FaultSearch` adds those with faults."""
+        return by_order
 
     def _has(self, severity: Severity) -> bool:
         findings = self._result.findings

@@ -14,6 +14,7 @@ from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
 from demi.flaky.commands import Harness, Program, prepare_programs
+from demi.flaky.fault_world import FaultWorld
 from demi.flaky.outcomes import Outcome
 from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, SuiteWorld
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
@@ -26,6 +27,10 @@ INVARIANT = "test"
 TEST, FOLDER, WITH = "test", "folder", "with"
 RUNNER = "runner"
 """The setting that chooses one of the runners below a wrapper. Without it the wrapper is one test."""
+FAULTS = "faults"
+"""The setting that prepares the program and its servers for faults."""
+_DURABLE = dict.fromkeys(("redis", "valkey"), ("--appendonly", "yes"))
+"""The arguments without which a restart would empty a server."""
 POSSIBLE_DELAY_SECONDS = 0.1
 """A busy machine delays a thread by this much now and then. A failure that needs more is only a note."""
 _MAX_ROWS = 6
@@ -53,16 +58,21 @@ class Suite:
 
     def make_world(self, program: Program, config: Config) -> SuiteWorld:
         """Build the world of a program, with the servers that a configuration names."""
-        servers, variables = _make_servers(str(config[WITH]).split())
+        servers, variables = _make_servers(str(config[WITH]).split(), bool(config[FAULTS]))
         program = replace(program, environment={**program.environment, **variables})
-        return SuiteWorld(
-            program, str(self.folder), servers, str(config[START_DATE]), str(config[PREPARED])
-        )
+        given = program, str(self.folder), servers, str(config[START_DATE]), str(config[PREPARED])
+        return FaultWorld(*given, bool(config[FAULTS])) if servers else SuiteWorld(*given)
 
 
-def _make_servers(names: Sequence[str]) -> tuple[dict[str, Server], dict[str, str]]:
+def _make_servers(
+    names: Sequence[str], is_durable: bool
+) -> tuple[dict[str, Server], dict[str, str]]:
     """Return ready-made servers by name, and the variables by which clients find them."""
-    servers = {name: cast(ReadyMadeServer, ready_made.server(name)) for name in names}
+    arguments = _DURABLE if is_durable else {}
+    servers = {
+        name: cast(ReadyMadeServer, ready_made.server(name, *arguments.get(name.lower(), ())))
+        for name in names
+    }
     variables = {
         variable: value.replace("{host}", "localhost")
         for server in reversed(servers.values())
@@ -108,7 +118,7 @@ def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
         make,
         lambda config: [StateInvariant(INVARIANT, doc, _check)],
         lambda config: Profile(strategy="fifo"),
-        {TEST: "", FOLDER: ".", WITH: "", START_DATE: "", RUNNER: 0, PREPARED: ""},
+        {TEST: "", FOLDER: ".", WITH: "", START_DATE: "", RUNNER: 0, PREPARED: "", FAULTS: False},
     )
 
 

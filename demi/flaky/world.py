@@ -333,7 +333,8 @@ class SuiteWorld(ProcessWorld):
         self.main_traps = self._host.processes[0].hold_traps
         if run.seed and isinstance(self.main_traps, GoroutineTraps):
             self.main_traps.reseed(run.seed)
-        open_gate(self.holds)
+        if self.holds.gate is not None:  # Otherwise it has passed the gate in the shared start.
+            open_gate(self.holds)
         self.settle(node)
 
     @property

@@ -48,6 +48,7 @@ from demi.render.cells import brief, safe
 from demi.render.client_story import (
     describe_message,
     disturbances,
+    has_connection_fault,
     is_client_failure,
     last_requests,
 )
@@ -177,7 +178,7 @@ def find_sites(trace: Trace) -> Cause:
 
 def _client_sites(trace: Trace, violation: Violation) -> Iterator[Site]:
     """Yield, for a program that failed or hangs, the faults and the requests that they have hit."""
-    if not is_client_failure(violation):
+    if not (is_client_failure(violation) or has_connection_fault(trace)):
         return
     requests = set[int]()
     faults = disturbances(trace, violation.detail.nodes)
@@ -531,7 +532,7 @@ def cause_lines(
 
     `with_deciding` is false for a view that states the deciding step itself.
     """
-    cause, files = find_cause(trace), SourceFiles()
+    cause = find_cause(trace)
     if not with_deciding and cause.deciding is not None:
         stated = cause.deciding.step, cause.deciding.frames
         sites = (
@@ -540,9 +541,20 @@ def cause_lines(
             if site.statement or (site.step, tuple(site.frames)) != stated
         )
         cause = Cause(None, [*sites])
-    lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
-    shown: set[SourceLine] = set()
     is_client = trace.violation is not None and is_client_failure(trace.violation)
+    return _lines_of(cause, is_client, plain)
+
+
+def fault_lines(trace: Trace) -> list[tuple[str, str]]:
+    """Return the part of the cause that names a client's faults, and the requests that they have hit."""
+    sites = [*_client_sites(trace, trace.violation)] if trace.violation else []
+    return _lines_of(Cause(None, sites), is_client=True, plain=False)
+
+
+def _lines_of(cause: Cause, is_client: bool, plain: bool) -> list[tuple[str, str]]:
+    lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
+    files = SourceFiles()
+    shown: set[SourceLine] = set()
     for site in cause.sites:
         if site.statement:
             lines += _statement_lines(site, files, shown)

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from demi.core.connection_effects import CONNECTION_FAULT, Effect
 from demi.core.events import INTERRUPT, Kind
 from demi.core.invariant import CRASH, SCRIPTS_END, Violation
 from demi.core.locations import RAISED
@@ -54,6 +55,11 @@ def is_client_failure(violation: Violation) -> bool:
     return bool(has_ended) or violation.invariant == SCRIPTS_END
 
 
+def has_connection_fault(trace: Trace) -> bool:
+    """Return whether a search has tried one of the effects of a connection on a client."""
+    return any(entry.is_external and entry.name.label == CONNECTION_FAULT for entry in trace)
+
+
 def describe_exit(trace: Trace, violation: Violation) -> str:
     """Return `app ends with exit 1: KeyError: 'n'` for a program that has printed its error, or else "".
 
@@ -90,7 +96,9 @@ def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Itera
     unanswered, unsent = 0, list[str]()
     for step, entry in enumerate(entries, 1):
         name = entry.name
-        if entry.is_external and (sentence := describe_fault(entries, step)):
+        # The crash of a server that is down or restarts is part of that fault.
+        is_told = name.kind == Kind.CRASH and entry.group.startswith(CONNECTION_FAULT)
+        if entry.is_external and not is_told and (sentence := describe_fault(entries, step)):
             yield Disturbance(step, sentence, unanswered, "" if unanswered else "".join(unsent[:1]))
         elif name.kind == Kind.DELIVER and name.node in clients:
             unanswered = 0  # The client has got an answer, or has learned that none will come.
@@ -115,6 +123,9 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
     entry = entries[step - 1]
     name, arguments = entry.name, entry.msg if isinstance(entry.msg, dict) else {}
     word, seconds = name.label or name.kind.name.lower(), arguments.get("seconds")
+    if word == CONNECTION_FAULT and arguments.get("effect") in tuple(Effect):
+        duration = f"{seconds:g}" if isinstance(seconds, int | float) else 0
+        return Effect(arguments["effect"]).describe(str(arguments.get("server")), duration)
     if word == INTERRUPT and "line" in arguments:
         place = f"{arguments.get('file')}:{arguments['line']}"
         return f"a thread of {name.node} is held before {place}" + f" for {seconds} s" * bool(

@@ -7,6 +7,7 @@ from functools import cache
 from math import inf
 from typing import NamedTuple, cast
 
+from demi.core.connection_effects import CONNECTION_FAULT
 from demi.core.events import (
     FIRST_EXTERNAL,
     INTERRUPT,
@@ -148,7 +149,7 @@ def fault_labels() -> frozenset[str]:
     from demi.machine.disk import CRASHES
     from demi.machine.synced import DISK_FAULTS
 
-    return frozenset((*CRASHES, *DISK_FAULTS, *SERVICE, *PAUSES, "skew"))
+    return frozenset((*CRASHES, *DISK_FAULTS, *SERVICE, *PAUSES, "skew", CONNECTION_FAULT))
 
 
 def is_fault(external: External) -> bool:

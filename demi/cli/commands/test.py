@@ -55,7 +55,7 @@ def test(
         ),
     ] = None,
     faults: Annotated[
-        bool, typer.Option("--faults", help="Let those servers lose their connections and restart.")
+        bool, typer.Option("--faults", help="Try what those servers and their connections can do to a client.")
     ] = False,
     delays: Annotated[
         bool,

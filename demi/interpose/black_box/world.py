@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from demi.core.connection_effects import CONNECTION_FAULT
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.locations import Suspension
@@ -21,7 +22,7 @@ from demi.machine.synced import DISK_FAULTS
 
 SILENCE_SECONDS = 1.0  # timeouts that are longer do not come when nothing else happens
 
-_IMPOSSIBLE = (SKEW, *CRASHES, *DISK_FAULTS, *SERVICE)
+_IMPOSSIBLE = (SKEW, *CRASHES, *DISK_FAULTS, *SERVICE, CONNECTION_FAULT)
 
 
 class BlackBoxWorld(ProcessWorld):

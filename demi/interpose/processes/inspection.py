@@ -48,7 +48,7 @@ def _runs_event_loop(thread: Thread) -> bool:
     return any(loop in point.path for point in points for loop in _EVENT_LOOPS)
 
 
-def _pending_awaits(sites: NodeSites) -> list[tuple[CodePoint, ...]]:
+def pending_awaits(sites: NodeSites) -> list[tuple[CodePoint, ...]]:
     """Return the stacks at which a Node script awaits something that has not happened."""
     stacks = [stack for stack, count in zip(sites.stacks, sites.pending, strict=True) if count > 0]
     # Of `await call().catch(...)`, the inner promise says all.
@@ -171,7 +171,7 @@ class ProcessInspection(ProcessLifecycle):
             return []
         if sites is not None and step.failure.error == _UNSETTLED_AWAIT:
             return _deepest_first(
-                self._noted(WAITING, node, stack, "a task") for stack in _pending_awaits(sites)
+                self._noted(WAITING, node, stack, "a task") for stack in pending_awaits(sites)
             )
         error = find_printed_error(self.speech[node].lines or step.log)
         return [self._noted(RAISED, node, error.stack, error.text)] if error else []
@@ -248,7 +248,7 @@ class ProcessInspection(ProcessLifecycle):
         """Return where a thread waits or, if it runs an event loop, where its tasks do."""
         stacks: list[tuple[CodePoint, ...]] = []
         if sites := self._sites_of(thread):
-            stacks = _pending_awaits(sites)
+            stacks = pending_awaits(sites)
         elif _runs_event_loop(thread):
             stacks = [*read_tasks(thread.process).values()]
         tasks = _deepest_first(self._locate(WAITING, thread, stack, "a task") for stack in stacks)

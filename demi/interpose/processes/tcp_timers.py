@@ -65,6 +65,11 @@ class TcpTimers:
         wait.is_half_open = True
         self._note_unacknowledged(peer, wait)
 
+    def has_half_open(self, host: ProcessNode) -> bool:
+        """Return whether a node has a connection that its peer has forgotten."""
+        waits = self._waits.items()
+        return any(wait.is_half_open and end.host is host and not end.lost for end, wait in waits)
+
     def update(self, host: ProcessNode) -> None:
         """Set a node's alarm to the time at which the first of its connections ends."""
         for end in [end for end in self._waits if end.lost]:

@@ -567,6 +567,8 @@ class ProcessWorld(ProcessInspection):
         else:
             host.work.begin()
             self._outside.take(event)
+        if self.client_faults.in_force is not None:
+            self.client_faults.note_step(step)
         if stall is not None:
             self._end_stall(host, stall)
         self._needs_monitor(node)
@@ -634,6 +636,8 @@ class ProcessWorld(ProcessInspection):
         lane, packet = self.links.take(event)
         if packet.args is not None and host.up and workers_of(host) > 1:
             self.has_workers = True
+        if self.client_faults.is_unanswered:
+            self.client_faults.note_arrival(lane, packet)
         self._last = event, packet
         host.work.begin(packet, lane.end)
         host.past.append((event[2], packet.label, packet.data))

@@ -1,0 +1,138 @@
+"""Search a test under the faults of its servers, as well as under other schedules."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from itertools import chain
+
+from demi.core.connection_effects import Effect
+from demi.core.invariant import Severity
+from demi.flaky.outcomes import Ending, Outcome
+from demi.flaky.runs import HoldSchedule, Run, Runner
+from demi.flaky.search import Budget, HoldSearch, Status
+from demi.fuzzer.client_faults import Combination, FaultCombinations, in_turns
+from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
+from demi.interpose.processes.holds.node import Survey
+
+RESTART_CPU_SECONDS = 20.0
+"""A run may use so much more processor time for each start of a server."""
+LASTING_CPU_SECONDS = 5.0
+"""And so much for any other fault, during which a client may poll."""
+FAULTS_PER_ORDER = 3
+"""After the first round, so many runs have faults for each that has another order."""
+_Schedules = Iterator[tuple[str, HoldSchedule]]
+
+
+class FaultSearch(HoldSearch):
+    """The search of one test with `--faults`. By default it finishes the first round, whatever that costs."""
+
+    def __init__(
+        self, runner: Runner, test: str, budget: Budget, on_run: Callable[[int], object] = int
+    ) -> None:
+        super().__init__(runner, test, budget, on_run)
+        self._combinations: FaultCombinations | None = None
+        self._first_round: set[Combination] = set()
+        self._recoveries: list[list[Combination]] = [[], [], []]
+        """The combinations with a second fault, by their rank."""
+        self._doubtful: dict[str, tuple[int, Run]] = {}
+        """The first run of each doubt, with its number."""
+        self._unfinished: dict[Effect, str] = {}
+        self._completed = Counter[Effect]()
+        self._keeps_doubts = False
+        self._cpu_of_first_round = 0.0
+
+    def _search(self, first: Run, survey: Survey, cpu_seconds: float) -> None:
+        result = self._result
+        super()._search(first, survey, cpu_seconds)
+        self._cpu_before -= self._cpu_of_first_round
+        if self._has(Severity.FAILURE):
+            return
+        self._keeps_doubts = True
+        for number, run in self._doubtful.values():
+            known = len(result.findings)
+            self._reduce(run)
+            result.findings[known:] = [
+                replace(one, found_in=number) for one in result.findings[known:]
+            ]
+        effects = {first.effect for (first,) in self._first_round}
+        lacking = [one for one in Effect if one in effects and not self._completed[one]]
+        if lacking and result.status is Status.PASSED:
+            why = self._unfinished.get(lacking[0], "the budget ended before it")
+            result.status = Status.UNTESTED
+            result.reason = f"no run with the fault {lacking[0]} was completed: {why}"
+
+    def _with_faults(self, first: Run, seed: int, by_order: _Schedules) -> _Schedules:
+        """Try the first round, and return the later ones among the other schedules."""
+        if self._budget.runs == 1:  # This run only shows which tests are worth more.
+            return by_order
+        combinations = self._combinations = FaultCombinations(first.moments, first.end, seed)
+        first_round, later = combinations.first_round(), combinations.later_rounds()
+        self._first_round = set(first_round)
+        self._result.faults.first_round = len(first_round)
+        self._result.faults.known = len(first_round) + len(later)
+        budget, cpu_before = self._budget, self._cpu_used()
+        self._budget = replace(budget, cost=0.0)
+        self._try(_as_schedules(iter(first_round)), 1.0)
+        # What follows has the whole default budget.
+        self._budget, self._cost = budget, 0.0
+        self._cpu_of_first_round = self._cpu_used() - cpu_before
+        self._cpu_before += self._cpu_of_first_round
+        resets, *others = self._recoveries
+        faults = _as_schedules(chain(resets, in_turns([later, chain(*others)])))
+        return in_turns([*[faults] * FAULTS_PER_ORDER, by_order])
+
+    def _is_spent(self, share: float) -> bool:
+        """Real processor time is the usual end of the later rounds, since no estimate counts the servers."""
+        is_spent = super()._is_spent(share)
+        if self._result.faults.tried:
+            self._result.is_cut_short = False
+        return is_spent
+
+    def _run(
+        self, schedule: HoldSchedule, survey: Survey | None = None, records: bool = False
+    ) -> Run:
+        """Make a run. One that fails only under a doubt is set aside, and passes for now."""
+        limit, budget = self._cpu_limit, self._budget
+        for fault in schedule.faults:
+            is_restart = fault.effect.stops_server
+            self._cpu_limit += RESTART_CPU_SECONDS if is_restart else LASTING_CPU_SECONDS
+        if schedule.faults:  # Otherwise the end of the budget would look like a fault that fails.
+            self._budget = replace(budget, cost=0.0)
+        try:
+            run = super()._run(schedule, survey, records)
+        finally:
+            self._cpu_limit, self._budget = limit, budget
+        if not schedule.faults or records or self._keeps_doubts:
+            return run
+        self._count(run)
+        if run.outcome.doubt not in (GIVES_UP, NO_TIMEOUT):
+            return run
+        self._doubtful.setdefault(run.outcome.doubt, (self._result.runs, run))
+        return replace(run, outcome=Outcome(Ending.PASSED))
+
+    def _count(self, run: Run) -> None:
+        """Note what a run with faults has tried, and which second faults it has shown to be possible."""
+        faults, tally = run.schedule.faults, self._result.faults
+        if run.outcome.ending is Ending.UNFINISHED:
+            self._unfinished[faults[-1].effect] = run.outcome.message
+        elif run.injected == len(faults) and faults not in tally.tried:
+            tally.tried.add(faults)
+            self._completed[faults[-1].effect] += 1
+            if faults in self._first_round and self._combinations is not None:
+                tally.tried_of_first_round += 1
+                for rank, pair in self._combinations.during_recovery(faults[0], run.moments):
+                    self._recoveries[rank].append(pair)
+                    tally.known += 1
+
+
+def _as_schedules(combinations: Iterator[Combination]) -> _Schedules:
+    return (("", HoldSchedule(faults=faults)) for faults in combinations)
+
+
+def search_for(
+    runner: Runner, test: str, budget: Budget, on_run: Callable[[int], object]
+) -> HoldSearch:
+    """Return the search that a budget asks for."""
+    return (FaultSearch if budget.has_faults else HoldSearch)(runner, test, budget, on_run)

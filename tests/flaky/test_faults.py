@@ -1,0 +1,87 @@
+"""`demi test --faults` on small clients, each of which needs another thing that a connection can do."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
+
+from .conftest import Answer, Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace", "redis")]
+
+
+def search(project: Project, name: str, options: str = "", server: str = "redis") -> Answer:
+    project.add(name)
+    program = "node" if name.endswith(".mjs") else sys.executable
+    return project.search(program, name, options=f"--with {server} --faults {options}")
+
+
+@pytest.mark.parametrize(
+    ("name", "error", "fault"),
+    [
+        ("late_reply.py", "asked for b'two'", "stopped waiting, after it has executed ECHO"),
+        ("long_outage.py", "works on without its lease", "for 45 s"),
+        ("setup_hides_bug.py", "counted twice", "after it has executed INCR"),
+    ],
+)
+def test_the_first_round_finds_it(project: Project, name: str, error: str, fault: str) -> None:
+    answer = search(project, name)
+    assert (answer.code, answer.finding["severity"]) == (1, "failure")
+    assert error in answer.finding["message"]
+    assert fault in answer.finding["fault"]
+    project.assert_replays(answer)
+
+
+def test_a_second_fault_hits_the_recovery(project: Project) -> None:
+    answer = search(project, "forgets_name.py", "-n 50")
+    assert answer.finding["message"] == "the name is forgotten"
+    assert answer.finding["fault"].count("redis") == 2
+
+
+def test_a_hang_on_a_half_open_connection_is_possible(project: Project) -> None:
+    answer = search(project, "half_open.py", "-n 9")
+    assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)
+    assert answer.finding["at"].startswith("half_open.py:")
+
+
+def test_giving_up_is_reported_once(project: Project) -> None:
+    project.add(
+        "plain.py",
+        "import socket\n"
+        "server = socket.create_connection(('localhost', 6379), timeout=2)\n"
+        "server.sendall(b'PING\\r\\n')\n"
+        "if not server.makefile().readline():\n"
+        "    raise ConnectionError\n",
+    )
+    answer = project.search(sys.executable, "plain.py", options="--with redis --faults -n 20")
+    assert (answer.code, answer.finding["condition"]) == (0, GIVES_UP)
+    assert answer.of("summary")[0]["faults"]["tried_of_first_round"] == 14
+    project.assert_replays(answer)
+
+
+def test_a_correct_client_passes_the_whole_first_round(project: Project) -> None:
+    answer = search(project, "redis_forgets.py", "-n 24")
+    faults = answer.of("summary")[0]["faults"]
+    assert (answer.code, answer.of("flaky")) == (0, [])
+    assert faults["tried_of_first_round"] == faults["first_round"] == 22
+
+
+def test_a_kind_of_fault_that_was_not_tried_is_inconclusive(project: Project) -> None:
+    assert search(project, "redis_forgets.py", "-n 3").code == 5
+
+
+@pytest.mark.needs("postgres")
+@pytest.mark.sweep
+def test_a_restart_of_postgres_completes(project: Project) -> None:
+    answer = search(project, "postgres_restart.py", server="postgres")
+    assert answer.finding["message"] == "the job is gone"
+
+
+@pytest.mark.needs("node")
+def test_node_names_the_await_that_cannot_end(project: Project) -> None:
+    answer = search(project, "endless_await.mjs")
+    assert (answer.code, answer.finding["at"]) == (1, "endless_await.mjs:6")
+    project.assert_replays(answer)
