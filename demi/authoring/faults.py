@@ -15,6 +15,7 @@ from demi.core.errors import UsageError, nearest, user_line
 from demi.core.events import SILENT, TIME_PASSES, External, Kind, valid_node_name
 from demi.core.world import STALL
 from demi.interpose.payload import to_json
+from demi.machine import damage
 
 SECONDS_MAX = 1e9  # 30 years: more is a mistake in the unit
 
@@ -149,6 +150,24 @@ def power_loss(node: str) -> External:
 def torn_write(node: str) -> External:
     """Return a power loss that keeps part of what was written since the last `fsync`. Not for actors."""
     return External(Kind.INJECT, _nodes("torn_write", node), "torn_write")
+
+
+def damage_file(node: str, how: str, choice: int = 0) -> External:
+    """Return a crash after which one of the files that the node has written is damaged. For processes.
+
+    In a run, this happens to the files of only one node. For any other, it is a plain crash.
+
+    Args:
+        how: `truncate` cuts the file off, `flip` changes one bit, and `remove` deletes it.
+        choice: Any number from 0 on, which selects the file and the place in it.
+    """
+    if how not in damage.KINDS:
+        wanted = " or ".join(map(repr, damage.KINDS))
+        raise _argument_error("damage_file", "how", wanted, how, 'as in how="truncate"')
+    if type(choice) is not int or choice < 0:
+        raise _argument_error("damage_file", "choice", "a number from 0 on", choice, "as in choice=7")
+    args = {"how": how, "choice": choice}
+    return External(Kind.INJECT, _nodes("damage_file", node), damage.DAMAGE_FILE, args)
 
 
 def time_passes(node: str, seconds: float) -> External:
@@ -365,6 +384,12 @@ def _stall(draw: Draw, nodes: Nodes) -> list[External]:
     return [stall(draw.choice(nodes), seconds=draw.choice((0.5, 2.0, 8.0)))]
 
 
+def _damage_file(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a crash of a random node with some damage, and its restart."""
+    node = draw.choice(nodes)
+    return [damage_file(node, draw.choice(damage.KINDS), draw.integer(0, 1 << 24)), restart(node)]
+
+
 def _cut(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the cut of a random link, and its healing."""
     a, b = sorted(
@@ -426,6 +451,7 @@ PROCESSES: dict[str, Make] = {
     STALL: _stall,
     "disk_full": _disk("disk_full"),
     "disk_error": _disk("disk_error"),
+    damage.DAMAGE_FILE: _damage_file,
 }
 ON_LINKS = frozenset({"cut", "cut_one_way", *MESSAGES, *REQUESTS})
 """The faults that need two nodes."""

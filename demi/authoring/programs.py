@@ -375,7 +375,7 @@ def processes_in(
     return builder
 
 
-_CRASHES = ("crash", "crash_stop", "power_loss", "torn_write")
+_CRASHES = ("crash", "crash_stop", "power_loss", "torn_write", "damage_file")
 CLUSTER_SIZE = 3
 EPISODE_STEPS = 3000
 WORKLOAD_EPISODES = 3

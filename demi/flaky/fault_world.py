@@ -58,6 +58,8 @@ class FaultWorld(SuiteWorld):
     ) -> None:
         super().__init__(program, project, servers, start_date, prepared_test)
         self._starts_early = expects_faults and os.path.basename(program.words[0]) in _SLOW_STARTERS
+        for host in self.kernel.hosts:
+            host.saves_syncs = False  # No server loses power here.
         if expects_faults and with_agent(program.words):
             own, *others = self._servers
             self._servers = [replace(own, files={AGENT_FILE: agent_source()}), *others]

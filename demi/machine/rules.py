@@ -28,6 +28,9 @@ class Rules:
 
     replicas_write_outside: bool = False
     """The servers of `demi.replicated` change the real files outside their folders."""
+    crude_disk: bool = False
+    """Nothing is written back by itself. A power loss turns a symbolic link into an empty file, separates
+    hard links, and may confuse a file whose name alone was synced with a later one."""
     lacks_tcp_timers: bool = False
     """Only keepalive ends a connection, only after a power loss, and as a reset. An accepted socket does
     not inherit the options of its listener."""
@@ -175,6 +178,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_4 = Rules(
     machine=4,
+    crude_disk=True,
     lacks_tcp_timers=True,
     buffers_output=True,
     replicas_write_outside=True,

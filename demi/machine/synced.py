@@ -2,7 +2,8 @@
 
 Processes write real files at full speed, and only `fsync` and related calls are trapped. Each sync
 copies the file, and a power loss restores the copies. Files are tracked by inode and each directory
-remembers its names at its last sync, so an unsynced rename is undone.
+remembers its names at its last sync, so an unsynced rename is undone. Like Linux, the disk also writes
+everything back by itself, every 30 virtual seconds.
 
 A full or failing disk is simulated with `RLIMIT_FSIZE`: the kernel stops the write, and demi supplies
 the error.
@@ -11,10 +12,12 @@ the error.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
 import stat
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 from weakref import finalize
@@ -26,6 +29,9 @@ DISK_FULL, DISK_ERROR, DISK_WORKS = "disk_full", "disk_error", "disk_works"
 DISK_FAULTS = {DISK_FULL: errno.ENOSPC, DISK_ERROR: errno.EIO, DISK_WORKS: 0}
 """For each disk fault input, the errno with which writes fail from then on."""
 LOSSES_MAX = 4
+WRITE_BACK_SECONDS = 30
+"""Linux's default `vm.dirty_expire_centisecs`."""
+_GET_GENERATION = 0x80087601  # FS_IOC_GETVERSION
 Draw = Callable[[int], int]
 
 
@@ -65,7 +71,7 @@ def read(path: str) -> Content:
         os.close(descriptor)
 
 
-OPEN_MAX = 100  # directories of a node; of more, a removed one may be taken for a new one
+OPEN_MAX = 100  # directories of a node; further ones are known by the generations of their inodes
 
 
 class _OpenDirectory:
@@ -73,6 +79,19 @@ class _OpenDirectory:
 
     def __init__(self, path: str) -> None:
         finalize(self, os.close, os.open(path, O_PATH))
+
+
+def _generation_of(path: str) -> bytes:
+    """Return what tells a directory from an earlier one with its inode number, or nothing for other files."""
+    with suppress(OSError):  # Of the usual file systems, those that reuse numbers have this call.
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            return fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
+        except OSError:
+            return b"directory"
+        finally:
+            os.close(descriptor)
+    return b""
 
 
 def _is_at(path: str, inode: int) -> bool:
@@ -92,8 +111,17 @@ class SyncedFiles:
         always: The inodes of files whose writes are synced immediately.
     """
 
-    def __init__(self, folder: str) -> None:
-        """Start tracking a folder, treating all its current contents as synced."""
+    def __init__(self, folder: str, now: float = 0.0, is_crude: bool = False) -> None:
+        """Start tracking a folder at a virtual time, treating all its current contents as synced.
+
+        `is_crude` selects the behaviour of `Rules.crude_disk`.
+        """
+        self._is_crude = is_crude
+        self._next_write_back = now + WRITE_BACK_SECONDS
+        self._targets: dict[int, str] = {}  # of symbolic links
+        self._modes: dict[int, int] = {}  # of directories
+        self._generations: dict[int, bytes] = {}  # of the directories that are not kept open
+        self._retired = 0
         self._folder, self._pins = folder, f"{folder}.synced"
         self._open: list[_OpenDirectory] = []
         self.always: set[int] = set()
@@ -110,6 +138,17 @@ class SyncedFiles:
         for path, inode in self._walk():
             self._save(path, inode)
 
+    def write_back(self, now: float) -> None:
+        """Save what the kernel has written back by a virtual time. Call this before the node runs again."""
+        if now < self._next_write_back or self._is_crude:
+            return
+        periods = 1 + (now - self._next_write_back) // WRITE_BACK_SECONDS
+        self._next_write_back += periods * WRITE_BACK_SECONDS
+        for path, inode in self._walk():
+            is_lost = self._failed.get(inode) == os.stat(path).st_mtime_ns
+            if not is_lost and os.access(path, os.R_OK):
+                self._save(path, inode)
+
     def sync(self, inode: int, name: Callable[[], str] = str) -> None:
         """Save a file or directory, as `fsync` does; ignore it if it is not in this folder.
 
@@ -122,6 +161,14 @@ class SyncedFiles:
             return
         self._failed.pop(inode, None)
         self._sync(path, inode)
+
+    def sync_always(self, inode: int) -> None:
+        """Note that a file has been opened for synchronous writes."""
+        self.always.add(inode)
+        path = None if self._is_crude or inode in self._content else self._path_of(inode)
+        if path is not None and os.path.isfile(path):
+            self._notice_reuse(path, inode)
+            self._pin(path, inode)
 
     def has_link_to(self, inode: int) -> bool:
         """Return whether one of a file's hard links is the one that keeps its inode from being reused."""
@@ -150,6 +197,14 @@ class SyncedFiles:
             """
             return -inode if inode in taken else new_inodes.get(inode, inode)
 
+        self._renumber(map_inode)
+        self._paths = {inode: path for path, inode in self._walk()}
+        replaced = sorted({*new_inodes.values()} & self._names.keys() & self._paths.keys())
+        self._open += [_OpenDirectory(self._paths[inode]) for inode in replaced[:OPEN_MAX]]
+        for inode in replaced if not self._is_crude else ():
+            self._generations[inode] = _generation_of(self._paths[inode])
+
+    def _renumber(self, map_inode: Callable[[int], int]) -> None:
         self.always = {*map(map_inode, self.always)}
         self._content = {map_inode(inode): content for inode, content in self._content.items()}
         self._failed = {map_inode(inode): date for inode, date in self._failed.items()}
@@ -161,9 +216,16 @@ class SyncedFiles:
             map_inode(inode): {(map_inode(directory), name) for directory, name in names}
             for inode, names in self._named.items()
         }
-        self._paths = {inode: path for path, inode in self._walk()}
-        replaced = sorted({*new_inodes.values()} & self._names.keys() & self._paths.keys())
-        self._open += [_OpenDirectory(self._paths[inode]) for inode in replaced[:OPEN_MAX]]
+        self._targets = {map_inode(inode): target for inode, target in self._targets.items()}
+        self._modes = {map_inode(inode): mode for inode, mode in self._modes.items()}
+        self._generations = {map_inode(inode): one for inode, one in self._generations.items()}
+
+    def _notice_reuse(self, path: str, inode: int) -> None:
+        """If a file has got the inode of a removed directory, give that directory a number of its own."""
+        if inode in self._generations and self._generations[inode] != _generation_of(path):
+            self._retired += 1
+            unused = -(1 << 64) - self._retired
+            self._renumber(lambda other: unused if other == inode else other)
 
     def _path_of(self, inode: int, name: Callable[[], str] = str) -> str | None:
         """Return the current path of an inode in this folder, or None; `name` returns a hint."""
@@ -179,24 +241,44 @@ class SyncedFiles:
 
     def _save(self, path: str, inode: int) -> None:
         """Save the content of a file, or the names in a directory."""
+        self._notice_reuse(path, inode)
         # The link to a saved file keeps its inode from becoming a directory.
         if inode not in self._content and os.path.isdir(path):
-            names = self._directory(path, inode)
             with os.scandir(path) as entries:
                 found = {entry.name: entry for entry in entries}
+            for entry in found.values() if self._generations else ():
+                self._notice_reuse(entry.path, entry.inode())
+            names = self._directory(path, inode)
+            self._modes[inode] = os.stat(path).st_mode
             for name in [name for name in names if name not in found]:
                 self._named[names.pop(name)].discard((inode, name))
             for name, entry in found.items():
                 if names.get(name) != entry.inode():
-                    self._name(inode, name, entry.inode())
-                    if entry.is_dir(follow_symlinks=False):
-                        self._directory(entry.path, entry.inode())
+                    self._save_name(inode, entry)
         else:
-            if not self._content:
-                os.makedirs(self._pins, exist_ok=True)
-            if inode not in self._content:
-                os.link(path, f"{self._pins}/{len(self._content)}")
+            self._pin(path, inode)
             self._content[inode] = read(path)
+
+    def _save_name(self, directory: int, entry: os.DirEntry[str]) -> None:
+        """Save an entry of a directory, but not the content behind it."""
+        inode = entry.inode()
+        if entry.is_dir(follow_symlinks=False):
+            self._directory(entry.path, inode)
+            if not self._is_crude:  # A directory has one name.
+                for above, name in self._named.pop(inode, ()):
+                    del self._names[above][name]
+        elif not self._is_crude:
+            self._pin(entry.path, inode)
+            if entry.is_symlink():
+                self._targets[inode] = os.readlink(entry.path)
+        self._name(directory, entry.name, inode)
+
+    def _pin(self, path: str, inode: int) -> None:
+        """Keep the host from giving a file's inode to another. Until it is synced, the file is empty."""
+        if inode not in self._content:
+            os.makedirs(self._pins, exist_ok=True)
+            os.link(path, f"{self._pins}/{len(self._content)}", follow_symlinks=False)
+            self._content[inode] = Content(0, (), os.lstat(path).st_mode)
 
     def _sync(self, path: str, inode: int) -> None:
         """Save a file or directory, along with its name and those of the folders above it."""
@@ -204,12 +286,22 @@ class SyncedFiles:
         while path != self._folder:  # with a file last the names that lead to it, and no older ones
             path, _, name = path.rpartition("/")
             above = os.stat(path).st_ino
+            self._notice_reuse(path, above)
             if self._named.get(inode) != {(above, name)}:
-                for directory, old_name in self._named.pop(inode, ()):
-                    del self._names[directory][old_name]
+                for directory, old_name in [*self._named.get(inode, ())]:
+                    if not self._is_hard_link(directory, old_name, inode):
+                        self._named[inode].discard((directory, old_name))
+                        del self._names[directory][old_name]
                 self._directory(path, above)
                 self._name(above, name, inode)
             inode = above
+
+    def _is_hard_link(self, directory: int, name: str, inode: int) -> bool:
+        """Return whether a synced name of a file still leads to it."""
+        if self._is_crude or inode not in self._content:
+            return False
+        above = self._path_of(directory)
+        return above is not None and _is_at(os.path.join(above, name), inode)
 
     def _name(self, directory: int, name: str, inode: int) -> None:
         """Record that `name` in a directory durably refers to `inode`, replacing any earlier entry."""
@@ -223,8 +315,11 @@ class SyncedFiles:
         """Return the synced names of a directory, starting to track it if necessary."""
         if inode not in self._names:
             self._names[inode] = {}
+            self._modes[inode] = os.stat(path).st_mode
             if len(self._open) < OPEN_MAX:
                 self._open.append(_OpenDirectory(path))
+            elif not self._is_crude:
+                self._generations[inode] = _generation_of(path)
         return self._names[inode]
 
     def _walk(self) -> Iterator[tuple[str, int]]:
@@ -248,6 +343,8 @@ class SyncedFiles:
         """Restore the folder to its synced state; with `draw`, keep a random part of the unsynced writes.
         Return what happens to the first files that change.
         """
+        for path, inode in self._walk() if self._generations else ():
+            self._notice_reuse(path, inode)
         for inode in sorted(self.always):
             self.sync(inode)
         if draw is not None:
@@ -261,7 +358,7 @@ class SyncedFiles:
         old = f"{self._folder}.old"
         os.rename(self._folder, old)
         was = os.stat(old)
-        self._restore(self._folder, was.st_ino)
+        self._restore(self._folder, was.st_ino, {})
         os.chmod(self._folder, stat.S_IMODE(was.st_mode))
         change_owner(self._folder, was.st_uid, was.st_gid)
         shutil.rmtree(old)
@@ -279,14 +376,25 @@ class SyncedFiles:
             elif read(path)[:2] != self._content.get(inode, _EMPTY)[:2]:
                 yield f"the last writes to {shown}"
 
-    def _restore(self, path: str, inode: int) -> None:
-        """Recreate the synced file or directory tree of `inode` at `path`."""
-        if inode not in self._names:  # a file whose name alone was synced is empty
-            self._content.get(inode, _EMPTY).write(path)
+    def _restore(self, path: str, inode: int, restored: dict[int, str]) -> None:
+        """Recreate the synced file or tree of `inode` at `path`. `restored` has the files so far."""
+        if inode in self._names:
+            os.mkdir(path, 0o700)
+            for name, inner in sorted(self._names[inode].items()):
+                self._restore(os.path.join(path, name), inner, restored)
+            if not self._is_crude:
+                os.chmod(path, stat.S_IMODE(self._modes[inode]) | 0o700)
             return
-        os.mkdir(path, 0o700)
-        for name, inner in sorted(self._names[inode].items()):
-            self._restore(os.path.join(path, name), inner)
+        content = self._content.get(inode, _EMPTY)
+        if inode in restored and not self._is_crude:
+            os.link(restored[inode], path, follow_symlinks=False)
+        elif inode in self._targets:
+            os.symlink(self._targets[inode], path)
+        elif stat.S_ISFIFO(content.mode):
+            os.mkfifo(path, stat.S_IMODE(content.mode))
+        else:
+            content.write(path)
+        restored[inode] = path
 
 
 def change_owner(folder: str, user: int, group: int) -> None:

@@ -10,6 +10,7 @@ from demi.core.connection_effects import CONNECTION_FAULT, Effect
 from demi.core.events import INTERRUPT, Kind
 from demi.core.invariant import CRASH, SCRIPTS_END, Violation
 from demi.core.locations import RAISED
+from demi.machine.damage import DAMAGE_FILE
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
@@ -126,6 +127,8 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
     if word == CONNECTION_FAULT and arguments.get("effect") in tuple(Effect):
         duration = f"{seconds:g}" if isinstance(seconds, int | float) else 0
         return Effect(arguments["effect"]).describe(str(arguments.get("server")), duration)
+    if word == DAMAGE_FILE:
+        return ", and ".join([f"{name.node} crashes", *entry.log[-1:]])
     if word == INTERRUPT and "line" in arguments:
         place = f"{arguments.get('file')}:{arguments['line']}"
         return f"a thread of {name.node} is held before {place}" + f" for {seconds} s" * bool(

@@ -10,6 +10,7 @@ from demi.core.events import REST, Kind
 from demi.core.invariant import AVAILABLE
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import distinctive_values, without_prefix
+from demi.machine.damage import DAMAGE_FILE
 from demi.machine.disk import CRASHES
 from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.render.client_story import describe_fault
@@ -140,7 +141,7 @@ def _has_half_open_connection(trace: Trace, node: str, peer: str) -> bool:
     for name in (entry.name for entry in trace):
         if (name.peer, name.node, name.label) == (node, peer, CONNECT):
             has_connected, is_half_open = True, False
-        elif name.node == peer and name.kind == Kind.INJECT and name.label in CRASHES:
+        elif name.node == peer and name.label in CRASHES and name.label != DAMAGE_FILE:
             is_half_open = has_connected
     return is_half_open
 

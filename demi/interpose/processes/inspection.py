@@ -35,6 +35,7 @@ from demi.interpose.processes.printed_errors import find_printed_error
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import search_path
 from demi.interpose.processes.stacks import is_standard_library, runtime_of
+from demi.machine.damage import DAMAGE_FILE
 from demi.machine.disk import CRASHES
 
 _EVENT_LOOPS = ("/asyncio/", "/trio/", "/uvloop/")
@@ -145,7 +146,7 @@ class ProcessInspection(ProcessLifecycle):
 
     def lost_writes(self, external: External) -> Sequence[str]:
         """Return what the external event that has just happened has taken from its node's disk."""
-        is_power_loss = external.label in CRASHES
+        is_power_loss = external.label in CRASHES and external.label != DAMAGE_FILE
         return (
             self.kernel.hosts[self.names.index(external.nodes[0])].unsynced if is_power_loss else ()
         )

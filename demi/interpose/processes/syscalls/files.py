@@ -128,7 +128,7 @@ def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
     if result >= 0:
         node.strays.update(dict.fromkeys(strays))
         if is_synced:
-            node.synced.always.add(os.stat(f"/proc/{process.pid}/fd/{result}").st_ino)
+            node.synced.sync_always(os.stat(f"/proc/{process.pid}/fd/{result}").st_ino)
     return result
 
 

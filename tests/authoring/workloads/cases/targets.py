@@ -1,0 +1,22 @@
+"""Small stores whose verdict depends on how faithful the faults and the workload are."""
+
+from wire import ask
+
+import demi
+
+
+def make(name, arguments, program="", **options):
+    return demi.replicated(
+        name,
+        {node: f"python3 -S {program or name}.py {words}" for node, words in arguments.items()},
+        add=lambda host, value: ask(host, "add", value),
+        read=lambda host: ask(host, "read"),
+        **options,
+    )
+
+
+PAIR = {"n1": "primary {n1}", "n2": "replica {n1}"}
+keepalive_lease = make("keepalive_lease", PAIR, faults=["cut_one_way"], fresh_reads=True)
+reused_inode = make("reused_inode", {"n1": ""}, faults=["power_loss"], recovery=10)
+synced_symlink = make("synced_symlink", {"n1": ""}, faults=["power_loss"], recovery=10)
+damaged_log = make("damaged_log", {"n1": ""}, "synced_symlink", faults=["damage_file"], recovery=10)

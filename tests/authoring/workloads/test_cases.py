@@ -1,0 +1,34 @@
+"""The verdicts on the stores in `cases/`, each of which was once judged wrongly."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+import demi
+
+TARGETS = Path(__file__).parent / "cases" / "targets.py"
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+
+
+@pytest.fixture(autouse=True)
+def own_imports(monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    yield
+    sys.modules.pop("wire", None)
+
+
+def fuzz(name, runs):
+    return demi.fuzz(f"{TARGETS}:{name}", seed=1, runs=runs, minimize=False)
+
+
+@pytest.mark.parametrize("name", ["keepalive_lease", "reused_inode", "synced_symlink"])
+def test_a_correct_store_passes(name):
+    hunt = fuzz(name, 1)
+    assert not hunt.violations and hunt.activity.injected
+
+
+def test_a_store_with_one_copy_does_not_survive_its_damage():
+    (found,) = fuzz("damaged_log", 5).violations
+    told = [line for entry in found.run.trace if entry.is_external for line in entry.log]
+    assert any("log-1" in line for line in told)
