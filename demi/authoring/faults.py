@@ -165,7 +165,9 @@ def damage_file(node: str, how: str, choice: int = 0) -> External:
         wanted = " or ".join(map(repr, damage.KINDS))
         raise _argument_error("damage_file", "how", wanted, how, 'as in how="truncate"')
     if type(choice) is not int or choice < 0:
-        raise _argument_error("damage_file", "choice", "a number from 0 on", choice, "as in choice=7")
+        raise _argument_error(
+            "damage_file", "choice", "a number from 0 on", choice, "as in choice=7"
+        )
     args = {"how": how, "choice": choice}
     return External(Kind.INJECT, _nodes("damage_file", node), damage.DAMAGE_FILE, args)
 

@@ -7,10 +7,12 @@ a replay does not compare them, and the digest of a trace leaves them out.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 from demi.core.events import Event, External
-from demi.core.world import Step
+
+if TYPE_CHECKING:  # Native exports use this module without demi's libraries.
+    from demi.core.world import Step
 
 PREEMPTED, RESUMED, CANCELLED = "preempted", "resumed", "cancelled"
 """The kinds of location that a step has. Traces store these words."""

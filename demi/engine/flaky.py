@@ -380,7 +380,11 @@ class SuiteSearch:
                     "it is no known test runner, and no second thread or message offered another order"
                 )
         is_passing = searched and all(one.status is Status.PASSED for one in searched)
-        if self._options.has_faults and is_passing and not any(one.faults.tried for one in searched):
+        if (
+            self._options.has_faults
+            and is_passing
+            and not any(one.faults.tried for one in searched)
+        ):
             unchecked["--faults"] = "no test has met a fault; check that one talks to the server"
         record = completed_runs(sum(result.runs for result in searched), unchecked)
         record.unconfirmed = {

@@ -324,10 +324,11 @@ _SCENARIOS = {"isolate": _make_isolate, "crash_all": _make_crash_all}
 
 
 @dataclass(frozen=True, slots=True)
-class _Consistency:
+class Consistency:
     """The invariant that the ledger has no anomaly. Its memory is why the checker has given up, if so."""
 
     read: Callable[[View], Ledger]
+    make_ledger: Callable[[], Ledger]
     name: str
     doc: str = "What the clients read is explained by what they have written."
 
@@ -366,7 +367,7 @@ def add_checks(
     def serves_every_operation(view: View) -> str | None:
         return read(view).find_unready()
 
-    target.check(_Consistency(read, invariant))
+    target.check(Consistency(read, reader.make, invariant))
 
     def nothing_lost(view: View) -> Detail | None:
         """Once all faults are repaired, every server has every acknowledged write."""

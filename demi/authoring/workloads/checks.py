@@ -32,7 +32,7 @@ class Promises:
     level: str = "serializable"
 
 
-class _Checker(Ledger):
+class Checker(Ledger):
     invariant = "consistent"
     """The name under which its anomalies are reported."""
 
@@ -41,7 +41,7 @@ class _Checker(Ledger):
         self.promises = promises
 
 
-class _Values(_Checker):
+class _Values(Checker):
     """The base of the workloads that write unique values and expect to get them back."""
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
@@ -200,7 +200,7 @@ class QueueChecker(_Values):
         return super().find_outage()
 
 
-class RegisterChecker(_Checker):
+class RegisterChecker(Checker):
     """The reads and writes of each key are linearizable."""
 
     operations = "write", "read"
@@ -239,7 +239,7 @@ class RegisterChecker(_Checker):
         return anomaly
 
 
-class LockChecker(_Checker):
+class LockChecker(Checker):
     """No client is granted the lock while another holds it, and the lock does not stay taken."""
 
     operations = ("acquire",)
@@ -274,7 +274,7 @@ class LockChecker(_Checker):
         return super().find_outage()
 
 
-class TransactionChecker(_Checker):
+class TransactionChecker(Checker):
     """List-append transactions satisfy an isolation level, and acknowledged appends stay."""
 
     operations = ("transact",)
@@ -318,7 +318,7 @@ class TransactionChecker(_Checker):
         self._events.append(history.ClientEvent(call.server, kind, "txn", history.hashable(steps)))
 
 
-CHECKERS: dict[str, type[_Checker]] = {
+CHECKERS: dict[str, type[Checker]] = {
     "set": SetChecker,
     "register": RegisterChecker,
     "log": LogChecker,

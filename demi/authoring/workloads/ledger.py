@@ -184,14 +184,14 @@ class LedgerReader(Generic[Kind]):
     """Returns the ledger of the run that a view shows, and reads only what is new since the last time."""
 
     def __init__(self, make: Callable[[], Kind]) -> None:
-        self._make = make
+        self.make = make
         self._ledger = make()
         self._mark: object = None
 
     def read(self, view: View) -> Kind:
         self._mark, continues, news = view.run_facts().read_since(self._mark)
         if not continues:
-            self._ledger = self._make()
+            self._ledger = self.make()
         ledger = self._ledger
         for node, lines, is_fault in news:
             if is_fault:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -30,9 +31,10 @@ def complete_export_format(incomplete: str) -> list[str]:
     """Return the export formats that start with a text, for the shell's completion."""
     from demi.export.registry import FORMATS
 
-    return [name for name in FORMATS if name.startswith(incomplete)]
+    return [name for name in (*FORMATS, NATIVE) if name.startswith(incomplete)]
 
 
+NATIVE = "native"
 JSON_FORMATS = ("chrome", "otlp")  # formats that are one JSON value
 
 
@@ -43,7 +45,8 @@ def export(
         typer.Option(
             "--to",
             help=(
-                "The format: shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit or sarif."
+                "The format: shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit, sarif"
+                " or native."
             ),
             autocompletion=complete_export_format,
         ),
@@ -56,8 +59,9 @@ def export(
         Path | None,
         typer.Option(help="The trace that this one was minimized from [found by its name]."),
     ] = None,
+    target: TargetOption = "",
 ) -> int:
-    """Write a trace in the format of another tool. The target is not run.
+    """Write a trace in the format of another tool. Except for native, the target is not run.
 
     junit and sarif also take a directory of traces.
 
@@ -72,6 +76,7 @@ def export(
     text     the lanes, as demi view --plain prints them
     junit    one test result for CI services
     sarif    a finding for code scanning services
+    native   a folder that repeats a cluster's finding on the real kernel
 
     \b
     Examples:
@@ -83,6 +88,8 @@ def export(
     from demi.trace.codec import load
 
     session: CommandSession = context.obj
+    if to == NATIVE:
+        return _export_native(session, trace, out, target)
     form = find_format(to)
     trace = session.resolve(trace)
     if trace.is_dir():
@@ -107,6 +114,33 @@ def export(
         write_file(Path(out), text, trace)
         line = Line("saved", out, wrap=False)
         session.writer.emit(Message("export", {"format": to, "saved": out}, (line,)))
+    return int(ExitCode.OK)
+
+
+def _export_native(session: CommandSession, path: Path | None, out: str, target: str) -> int:
+    """Write the folder of `--to native`, and say how to use it."""
+    from demi.engine.native import export_native
+
+    if out == "-":
+        raise UsageError("the format native is a folder", remedy="name a new one, as in -o native")
+    trace = session.read(path)
+    _, subject = session.load_recorded_target(trace, target)
+    with subject, session.progress() as progress:
+        faults = export_native(
+            subject,
+            trace,
+            Path(out),
+            lambda step: progress.update(f"replaying step {step} of {len(trace)}"),
+        )
+    command = shlex.join(["python3", os.path.join(out, "run.py")])
+    lines = (
+        Line("saved", f"{out}, with {len(faults)} faults and repairs", wrap=False),
+        Line("note", "A failure there confirms the finding, but a pass refutes nothing."),
+        Line("next", command, wrap=False),
+    )
+    session.writer.emit(
+        Message("export", {"format": NATIVE, "saved": out, "next": [command]}, lines)
+    )
     return int(ExitCode.OK)
 
 

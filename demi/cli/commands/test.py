@@ -55,7 +55,10 @@ def test(
         ),
     ] = None,
     faults: Annotated[
-        bool, typer.Option("--faults", help="Try what those servers and their connections can do to a client.")
+        bool,
+        typer.Option(
+            "--faults", help="Try what those servers and their connections can do to a client."
+        ),
     ] = False,
     delays: Annotated[
         bool,

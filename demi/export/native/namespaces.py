@@ -134,6 +134,12 @@ class Network:
         """Return the words that run a command on a node."""
         return [tool("nsenter"), f"--net=/run/netns/{self._spaces[node]}", *command]
 
+    def count_packets(self) -> dict[str, int]:
+        """Return how many packets each node has sent and received so far."""
+        rows = (line.split() for line in Path("/proc/net/dev").read_text().splitlines()[2:])
+        counts = {row[0]: int(row[2]) + int(row[10]) for row in rows}
+        return {name: counts[f"{space}:"] for name, space in self._spaces.items()}
+
     def drop(self, sender: str, receiver: str) -> None:
         """Let the router drop the packets in one direction."""
         self._add_rule(sender, receiver, "blackhole")

@@ -304,6 +304,16 @@ class ProcessWorld(ProcessInspection):
         return self.kernel.traps - self._calls_before_run + searches
 
     @property
+    def servers(self) -> Mapping[str, Server]:
+        """The program of each node."""
+        return dict(zip(self.names, self._servers, strict=True))
+
+    @property
+    def beside(self) -> Path:
+        """The folder from which the files that commands name are copied."""
+        return self._beside
+
+    @property
     def workspace(self) -> Workspace:
         """The folder of the current run."""
         assert self._place is not None
@@ -567,8 +577,7 @@ class ProcessWorld(ProcessInspection):
         else:
             host.work.begin()
             self._outside.take(event)
-        if self.client_faults.in_force is not None:
-            self.client_faults.note_step(step)
+        self.client_faults.note_step(step)
         if stall is not None:
             self._end_stall(host, stall)
         self._needs_monitor(node)

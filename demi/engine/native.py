@@ -1,0 +1,90 @@
+"""The operation behind `demi export --to native`."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from demi.authoring.workloads.builder import Consistency
+from demi.authoring.workloads.checks import CHECKERS, Checker
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.invariant import CRASH
+from demi.core.world import now_of
+from demi.export.native.faults import TimedFault, require_native_faults, timetable
+from demi.export.native.folder import write_nodes, write_plan
+from demi.interpose.processes.world import ProcessWorld
+from demi.scheduler.execute import Subject
+from demi.scheduler.replay import replay
+from demi.trace.masking import mask_trace
+from demi.trace.model import Trace
+
+_RECOVERIES = "nothing_lost", "available"
+
+
+def export_native(
+    subject: Subject, trace: Trace, folder: Path, on_step: Callable[[int], object] = int
+) -> list[TimedFault]:
+    """Write a new folder that repeats a finding on the real kernel, and return its faults.
+
+    The trace is replayed once, for the time of each step. Raises UsageError if it cannot be exported.
+    """
+    if folder.exists() and not (folder.is_dir() and not any(folder.iterdir())):
+        raise UsageError(
+            "this exists already", where=str(folder), remedy="name a new folder with -o"
+        )
+    check, world = _require_workload(subject, trace), subject.world
+    assert isinstance(world, ProcessWorld)
+    require_native_faults(trace)
+    times: list[float] = []
+
+    def note_time(step: int) -> None:
+        times.append(now_of(world))
+        on_step(step)
+
+    if (divergence := replay(subject, trace, after=note_time).divergence) is not None:
+        remedy = "export it with the code and the servers that have recorded it"
+        raise DivergenceError(f"the trace does not replay: {divergence.title}", remedy=remedy)
+    ledger, violation = check.make_ledger(), mask_trace(trace).violation
+    assert isinstance(ledger, Checker) and violation is not None
+    limits = (
+        getattr(one, "limit_seconds", 0.0) for one in subject.invariants if one.name in _RECOVERIES
+    )
+    finding = {
+        "invariant": violation.invariant,
+        "text": violation.detail.text,
+        "seconds": round(max(times, default=0.0), 3),
+        "recovery": max(limits),
+    }
+    faults = timetable(trace, times)
+    try:
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        # The folder appears whole or not at all.
+        with tempfile.TemporaryDirectory(prefix=".demi-", dir=folder.parent) as scratch:
+            draft = Path(scratch, "native")
+            draft.mkdir()
+            nodes = write_nodes(draft, world.servers, world.beside, world.addresses(0))
+            write_plan(draft, nodes, faults, ledger.promises, finding)
+            draft.rename(folder)
+    except (OSError, shutil.Error) as error:
+        remedy = "name another folder with -o"
+        raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
+    return faults
+
+
+def _require_workload(subject: Subject, trace: Trace) -> Consistency:
+    """Return the checker of a ready-made workload. Raises UsageError unless the finding is one of that."""
+    checks = (one for one in subject.invariants if isinstance(one, Consistency))
+    check = next((one for one in checks if type(one.make_ledger()) in CHECKERS.values()), None)
+    if check is None:
+        remedy = "for any other target, share the output of demi report"
+        raise UsageError("only findings of demi.replicated can run natively", remedy=remedy)
+    if trace.violation is None:
+        raise UsageError("this trace has no violation", remedy="export that of a finding")
+    if trace.violation.invariant not in (check.name, CRASH, *_RECOVERIES):
+        raise UsageError(
+            f"the invariant {trace.violation.invariant} needs demi, so it cannot be checked natively",
+            remedy="export a finding of the workload's own checks",
+        )
+    return check

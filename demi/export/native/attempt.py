@@ -1,0 +1,271 @@
+"""Run the servers, clients, faults and checker of an exported finding once, in real time.
+
+This file is copied into exported folders, so it imports only the standard library and its neighbours.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import os
+import re
+import selectors
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from demi.authoring.workloads.checks import CHECKERS, Promises
+from demi.authoring.workloads.client import PLAN_FILE
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.export.native.namespaces import PATH, NamespaceError, Network, protect_files, tool
+
+PASSES, NOT_READY = "passes", "not ready"
+CALM_SECONDS = 12.0
+"""An attempt passes after so long without a loss or an outage."""
+ROLE_SECONDS = 2.0
+"""The busiest server is judged by the traffic of so many seconds."""
+BUSIEST_FACTOR = 1.3
+_TICK_SECONDS = 0.05
+_NEW_HOST_NAME = 0x04000000  # CLONE_NEWUTS
+_SIGNALS = {"crash": signal.SIGKILL, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
+
+
+class _Over(Exception):
+    """An attempt has its verdict and a text."""
+
+
+def find_busiest(traffic: Mapping[str, int]) -> str:
+    """Return the server that has clearly more traffic than all others, as a leader has, or ""."""
+    counts = sorted(traffic.values(), reverse=True)
+    is_clear = len(counts) > 1 and counts[0] > BUSIEST_FACTOR * counts[1]
+    return max(traffic, key=traffic.__getitem__) if is_clear else ""
+
+
+def find_program(node: Mapping[str, Any], folder: Path) -> str:
+    """Return the path of a node's program. Raises NamespaceError if it is not installed."""
+    name: str = node["command"][0]
+    if "/" in name:
+        found = name if os.access(folder / name, os.X_OK) else None
+    else:
+        found = shutil.which(name, path=_search_path()) or shutil.which(node["found_at"])
+    if found is None:
+        raise NamespaceError(f"the program {name!r} is not installed, or not in PATH")
+    return found
+
+
+def _search_path() -> str:
+    return os.pathsep.join([os.path.dirname(sys.executable), PATH])
+
+
+class Attempt:
+    """One run of a plan in the scratch folder `work`, with `pace` times the period of its clients."""
+
+    def __init__(
+        self, plan: dict[str, Any], folder: Path, work: str, pace: float, has_faults: bool
+    ) -> None:
+        self._plan, self._folder, self._work = plan, folder, Path(work)
+        self._pace, self._has_faults = pace, has_faults
+        self._nodes: dict[str, Any] = plan["nodes"]
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._selector = selectors.DefaultSelector()
+        self._roles = {name: name for name in self._nodes}
+        """The server that plays the part of each recorded one."""
+        self._traffic: deque[tuple[float, dict[str, int]]] = deque()
+        self._began = time.monotonic()
+        self._owner = [
+            Path(f"/proc/self/{kind}_map").read_text().split()[1] for kind in ("uid", "gid")
+        ]
+
+    def run(self) -> tuple[str, str]:
+        """Return the name of the invariant that has failed, or another verdict, and a text."""
+        try:
+            self._set_up()
+            self._await_start()
+            self._inject_faults()
+            self._await_recovery()
+        except _Over as over:
+            return over.args[0], over.args[1]
+        return PASSES, "no loss and no outage has lasted"
+
+    def _set_up(self) -> None:
+        programs = [
+            find_program(node, self._folder / "nodes" / name) for name, node in self._nodes.items()
+        ]
+        needed = [str(self._folder), sys.executable, *sys.path, *programs]
+        # Servers write to these folders unasked, so they get empty ones unless that would hide something.
+        scratch = [
+            path
+            for path in ("/tmp", "/var/tmp", "/dev/shm")
+            if not any(one.startswith(f"{path}/") for one in needed)
+        ]
+        protect_files(self._work, scratch)
+        shutil.copytree(self._folder / "nodes", self._work / "nodes", symlinks=True)
+        self._log = (self._work / "log").open("w", encoding="utf-8", buffering=1)
+        addresses = {name: node["address"] for name, node in self._nodes.items()}
+        self._network = Network(addresses)
+        hosts = [f"{address} {name}\n" for name, address in addresses.items()]
+        (self._work / "hosts").write_text("".join(["127.0.0.1 localhost\n", *hosts]))
+        subprocess.run([tool("mount"), "--bind", self._work / "hosts", "/etc/hosts"], check=True)
+        settings = self._work / "nodes" / WORKLOAD_CLIENT / PLAN_FILE
+        self._workload = workload = json.loads(settings.read_text(encoding="utf-8"))
+        settings.write_text(json.dumps({**workload, "period": self._pace * workload["period"]}))
+        promises = Promises(**self._plan["promises"])
+        self._ledger = CHECKERS[workload["kind"]](workload["endpoints"], promises)
+        self._selector.register(sys.stdin, selectors.EVENT_READ)
+        for name in self._nodes:
+            self._start(name)
+
+    def _start(self, name: str) -> None:
+        """Start a node's program as the user who has started the script, without any right to its mounts."""
+        node, folder = self._nodes[name], self._work / "nodes" / name
+        temporary = self._work / f"{name}.tmp"
+        temporary.mkdir(exist_ok=True)
+        environment = {"PATH": _search_path(), "TMPDIR": str(temporary), **node["environment"]}
+        if name == WORKLOAD_CLIENT:
+            libraries = str(self._folder / "lib"), os.environ.get("PYTHONPATH", "")
+            environment["PYTHONPATH"] = os.pathsep.join(filter(None, libraries))
+        user, group = self._owner
+        as_owner = tool("unshare"), f"--map-user={user}", f"--map-group={group}"
+        command = [*as_owner, find_program(node, folder), *node["command"][1:]]
+        process = self._running[name] = subprocess.Popen(
+            self._network.on(name, command),
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            process_group=0,
+            preexec_fn=partial(_set_host_name, name),  # noqa: PLW1509 - this process has one thread
+        )
+        for stream in filter(None, (process.stdout, process.stderr)):
+            self._selector.register(stream, selectors.EVENT_READ, (name, bytearray()))
+
+    # ---- the parts of a run
+
+    def _await_start(self) -> None:
+        deadline = self._began + 2 * self._workload["startup"]
+        try:
+            self._wait_until(deadline, lambda: not self._ledger.find_unready())
+        except _Over as over:
+            if over.args[0] == "crash":
+                raise _Over(NOT_READY, over.args[1]) from None
+            raise
+        if why := self._ledger.find_unready():
+            raise _Over(NOT_READY, why)
+
+    def _inject_faults(self) -> None:
+        """Keep the recorded gaps between the faults, and as far as possible the age of the cluster."""
+        faults = self._plan["faults"]
+        if not faults:
+            self._wait_until(max(time.monotonic(), self._began + self._plan["seconds"]))
+            return
+        zero = max(self._began, time.monotonic() + ROLE_SECONDS - faults[0]["at"])
+        for fault in faults:
+            self._wait_until(zero + fault["at"])
+            self._cast(fault["busiest"])
+            nodes = [self._roles[name] for name in fault["nodes"]]
+            if self._has_faults:
+                self._note("FAULT", f"{fault['do']} {' '.join(nodes)}")
+                self._apply(fault["do"], nodes)
+            self._ledger.last_fault = self._ledger.position
+
+    def _cast(self, recorded: str) -> None:
+        """Give the part of the server that was the busiest to the one that is now, if the two are alike."""
+        (_, before), (_, after) = self._traffic[0], self._traffic[-1]
+        busiest = find_busiest({name: after[name] - before[name] for name in after})
+        if not (recorded and busiest):
+            return
+        roles = self._roles
+        other = next(name for name in roles if roles[name] == busiest)
+        if self._nodes[other]["kind"] == self._nodes[recorded]["kind"]:
+            roles[recorded], roles[other] = busiest, roles[recorded]
+
+    def _apply(self, word: str, nodes: Sequence[str]) -> None:
+        network, ways = self._network, [nodes] if word.endswith("one_way") else [nodes, nodes[::-1]]
+        if word in _SIGNALS:
+            with suppress(ProcessLookupError):
+                os.killpg(self._running[nodes[0]].pid, _SIGNALS[word])
+            if word == "crash":
+                self._running.pop(nodes[0]).wait()
+        elif word == "restart":
+            self._start(nodes[0])
+        elif word == "reset":
+            network.reset(*nodes)
+        else:
+            for way in ways:
+                (network.heal if word.startswith("heal") else network.drop)(*way)
+
+    def _await_recovery(self) -> None:
+        """Fail if the same loss or outage lasts for the whole limit. Replication that lags is no loss."""
+        limit, text = self._plan["recovery"], ""
+        repaired = serving_since = since = time.monotonic()
+        while (now := time.monotonic()) < repaired + 3 * limit + CALM_SECONDS:
+            outage = self._ledger.find_outage()
+            trouble = outage or self._ledger.find_loss()
+            if (trouble.text if trouble else "") != text:
+                text, since = trouble.text if trouble else "", now
+            if text and now > since + limit:
+                raise _Over("available" if outage else "nothing_lost", text)
+            serving_since = now if outage else serving_since
+            if (since if text else now) > serving_since + CALM_SECONDS:
+                return
+            self._wait_until(now + _TICK_SECONDS)
+
+    # ---- watching
+
+    def _wait_until(self, moment: float, is_done: Callable[[], bool] = bool) -> None:
+        """Read what the nodes print until a time, and end the attempt if something has failed."""
+        while not is_done() and (left := moment - time.monotonic()) > 0:
+            for key, _ in self._selector.select(min(left, _TICK_SECONDS)):
+                if key.data is None:  # The script outside has ended, or was interrupted.
+                    os._exit(1)
+                self._read(key)
+            self._count_traffic()
+            if (anomaly := self._ledger.anomaly) is not None:
+                raise _Over(self._ledger.invariant, anomaly.text)
+            for name, process in self._running.items():
+                if process.poll() is not None:
+                    for key, _ in self._selector.select(0):
+                        if key.data is not None:
+                            self._read(key)
+                    raise _Over("crash", f"{name} has exited with {process.returncode}")
+
+    def _read(self, key: selectors.SelectorKey) -> None:
+        name, pending = key.data
+        data = os.read(key.fd, 1 << 16)
+        if not data:
+            self._selector.unregister(key.fileobj)
+        *lines, rest = (pending + data).split(b"\n")
+        pending[:] = rest
+        for line in (line.decode(errors="replace") for line in lines):
+            self._note(name, line)
+            if name == WORKLOAD_CLIENT:
+                self._ledger.add_line(line)
+            elif any(re.search(pattern, line) for pattern in self._nodes[name]["fatal"]):
+                raise _Over("crash", f"{name} has printed {line}")
+
+    def _note(self, who: str, line: str) -> None:
+        self._log.write(f"{time.monotonic() - self._began:8.3f} {who} | {line}\n")
+
+    def _count_traffic(self) -> None:
+        now, traffic = time.monotonic(), self._traffic
+        if not traffic or now > traffic[-1][0] + _TICK_SECONDS:
+            counts = self._network.count_packets()
+            del counts[WORKLOAD_CLIENT]
+            traffic.append((now, counts))
+        while traffic[0][0] < now - ROLE_SECONDS:
+            traffic.popleft()
+
+
+def _set_host_name(name: str) -> None:
+    if not ctypes.CDLL(None).unshare(_NEW_HOST_NAME):
+        socket.sethostname(name)

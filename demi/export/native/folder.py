@@ -1,0 +1,140 @@
+"""Write the folder of a native export: the nodes' files, the plan, the script and the checker."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from demi.authoring.workloads.checks import Promises
+from demi.core.quoting import visible_lines
+from demi.export.native import run, stand_in
+from demi.export.native.faults import TimedFault
+from demi.interpose.processes.program import Server, command_of
+from demi.interpose.processes.project_files import copy_packages, link_node_modules, write_files
+
+_SOURCES = Path(run.__file__).parents[3]
+_SCRIPT = '''#!/usr/bin/env python3
+"""Repeat the finding in this folder on the real kernel; see README.md."""
+
+import sys
+from pathlib import Path
+
+if sys.version_info < (3, 11):
+    sys.exit("error: this needs Python 3.11 or newer")
+sys.dont_write_bytecode = True
+FOLDER = Path(__file__).resolve().parent
+sys.path.insert(0, str(FOLDER / "lib"))
+
+from demi.export.native.run import main
+
+sys.exit(main(FOLDER))
+'''
+_README = """# A failure, repeated on the real kernel
+
+A simulation has found this:
+
+{finding}
+
+`python3 run.py` starts the same servers and clients without any simulation, injects the faults below, and
+checks the clients' history. It makes five attempts (`-n` changes that) and one control without faults. It
+exits with 1 if an attempt has failed in the same way, and keeps the merged output of each in `logs/`.
+
+{faults}
+
+If a fault has hit the busiest server, which is usually the leader, it hits the one that is the busiest in
+the attempt. `drop` loses packets silently, and `reset` ends connections at once.
+
+A failure here needs no trust in the simulation. **A pass refutes nothing,** because real time may not meet
+the order of events that the failure needs.
+
+## What it needs
+
+Linux 5.12, Python 3.11 with the libraries that the operations in `nodes/client/` import, iproute2,
+util-linux 2.35, unprivileged user namespaces, and these programs:
+
+{programs}
+
+It needs no root. Each attempt has network namespaces of its own, which no packet can leave, and can write
+only to a scratch folder in this one. `plan.json` has the commands, and `lib/` the script and the checker.
+"""
+
+
+def write_nodes(
+    folder: Path, servers: Mapping[str, Server], beside: Path, addresses: Mapping[str, str]
+) -> dict[str, dict[str, Any]]:
+    """Write the files with which each node starts, and return the description of each."""
+    (folder / "nodes").mkdir()
+    nodes = {}
+    for name, server in servers.items():
+        own, words = folder / "nodes" / name, [*server.words, *server.isolation_arguments]
+        write_files(server, own, beside, addresses)
+        link_node_modules(words, own, beside)
+        copy_packages(words, own, beside)
+        command = command_of(words, own, addresses, server.environment)
+        simulated = {"PATH", "GOMAXPROCS", "ERL_AFLAGS"} - server.environment.keys()
+        names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)
+        nodes[name] = {
+            "address": addresses[name],
+            "command": [words[0], *command.argv[1:]],
+            "found_at": command.argv[0],
+            "environment": {k: v for k, v in command.environment.items() if k not in simulated},
+            "fatal": [getattr(pattern, "pattern", pattern) for pattern in server.fatal_patterns],
+            # Servers of one kind can take each other's parts.
+            "kind": sorted(set(re.sub(rf"{names}|\d+", "", " ".join(words)).split())),
+        }
+    return nodes
+
+
+def write_plan(
+    folder: Path,
+    nodes: Mapping[str, Mapping[str, Any]],
+    faults: Sequence[TimedFault],
+    promises: Promises,
+    finding: Mapping[str, Any],
+) -> None:
+    """Write everything but the nodes' files. `finding` has its invariant, text, seconds and recovery."""
+    plan = {
+        **finding,
+        "promises": asdict(promises),
+        "faults": [fault._asdict() for fault in faults],
+        "nodes": nodes,
+    }
+    (folder / run.PLAN_FILE).write_text(json.dumps(plan, indent=1) + "\n", encoding="utf-8")
+    (folder / "run.py").write_text(_SCRIPT, encoding="utf-8")
+    rows = [f"{one.at:8.3f} s  {one.do} {' '.join(one.nodes)}" for one in faults]
+    readme = _README.format(
+        finding=_as_block([f"{finding['invariant']}: {finding['text']}"]),
+        faults=_as_block(rows or ["(It needs no fault.)"]),
+        programs=_as_block(sorted({node["command"][0] for node in nodes.values()})),
+    )
+    (folder / "README.md").write_text(readme, encoding="utf-8")
+    _copy_modules(run.__name__, folder / "lib")
+    shutil.copyfile(stand_in.__file__, folder / "lib" / "demi" / "__init__.py")
+
+
+def _as_block(texts: Sequence[str]) -> str:
+    """Return texts as a block of code, in which Markdown means nothing."""
+    return "\n".join(f"    {line}" for text in texts for line in visible_lines(text).splitlines())
+
+
+def _copy_modules(name: str, library: Path) -> None:
+    """Copy a module of demi, with those that it imports at its top."""
+    relative = Path(*name.split(".")).with_suffix(".py")
+    source, copy = _SOURCES / relative, library / relative
+    if not name.startswith("demi.") or copy.exists() or not source.is_file():
+        return
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copyfile(source, copy)
+    for package in relative.parents[:-1]:
+        (library / package / "__init__.py").touch()
+    for statement in ast.parse(source.read_bytes()).body:
+        if isinstance(statement, ast.ImportFrom) and statement.module:
+            _copy_modules(statement.module, library)
+            for alias in statement.names:
+                _copy_modules(f"{statement.module}.{alias.name}", library)

@@ -1,0 +1,106 @@
+"""Repeat the finding in this folder on the real kernel. README.md says what that shows.
+
+This file is copied into exported folders, so it imports only the standard library and its neighbours.
+Each attempt is this script again, as the first process of new namespaces.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from demi.export.native.attempt import NOT_READY, PASSES, Attempt, find_program
+from demi.export.native.namespaces import NamespaceError, find_obstacle, isolated
+
+PLAN_FILE = "plan.json"
+PACES = 0.25, 1.0
+"""The attempts take turns with these multiples of the clients' period. Busier clients hit short windows."""
+REPRODUCED, UNUSABLE, INCONCLUSIVE, INTERRUPTED = 1, 2, 5, 130
+
+
+def main(folder: Path) -> int:
+    parser = argparse.ArgumentParser(description="Repeat this finding on the real kernel.")
+    parser.add_argument("-n", "--attempts", type=int, default=5, help="by default 5")
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    plan = json.loads((folder / PLAN_FILE).read_text(encoding="utf-8"))
+    if options.attempts < 1:
+        parser.error("--attempts must be at least 1")
+    try:
+        if options.inside:
+            print(json.dumps(Attempt(plan, folder, **json.loads(options.inside)).run()), flush=True)
+            return 0
+        _require_machine(plan, folder)
+        for number in signal.SIGTERM, signal.SIGHUP:
+            signal.signal(number, signal.default_int_handler)
+        return _repeat(plan, folder, options.attempts)
+    except NamespaceError as error:
+        print(f"error: {error}", file=sys.stderr)
+        return UNUSABLE
+    except KeyboardInterrupt:
+        return INTERRUPTED
+
+
+def _require_machine(plan: dict[str, Any], folder: Path) -> None:
+    if obstacle := find_obstacle():
+        raise NamespaceError(obstacle)
+    for name, node in plan["nodes"].items():
+        find_program(node, folder / "nodes" / name)
+
+
+def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
+    """Make the attempts and the control, print their rate, and return the exit code."""
+    expected, verdicts = plan["invariant"], []
+    for number in range(1, attempts + 1):
+        pace = PACES[(number - 1) % len(PACES)]
+        verdicts.append(_attempt(folder, f"attempt-{number}", pace, has_faults=True))
+    hits, ready = verdicts.count(expected), attempts - verdicts.count(NOT_READY)
+    summary = f"{expected}: reproduced in {hits} of {ready} attempts"
+    if ready < attempts:
+        summary += f"; in {attempts - ready} more the servers never became ready"
+    if plan["faults"] and ready:
+        control = _attempt(folder, "control", PACES[0], has_faults=False)
+        result = "passes" if control == PASSES else f"ends with {control}, so it is no comparison"
+        summary += f"; the control without faults {result}"
+    print(f"{summary}.")
+    if not hits:
+        print(
+            "A pass refutes nothing: real time may not have met the order that the failure needs."
+        )
+    return REPRODUCED if hits else 0 if ready else INCONCLUSIVE
+
+
+def _attempt(folder: Path, title: str, pace: float, has_faults: bool) -> str:
+    """Make one attempt in a scratch folder, keep its log, and return its verdict."""
+    work = tempfile.mkdtemp(prefix="running-", dir=folder)
+    try:
+        given = json.dumps({"work": work, "pace": pace, "has_faults": has_faults})
+        command = isolated([sys.executable, "-B", str(folder / "run.py"), "--inside", given])
+        # However this block ends, it closes the attempt's input, which ends that with all its processes.
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as attempt:
+            assert attempt.stdin is not None and attempt.stdout is not None
+            try:
+                answer = attempt.stdout.read()
+            finally:
+                attempt.stdin.close()
+                attempt.wait()
+        if attempt.returncode:
+            raise NamespaceError(f"{title} could not be made")
+        os.makedirs(folder / "logs", exist_ok=True)
+        shutil.move(Path(work, "log"), folder / "logs" / f"{title}.log")
+    finally:
+        subprocess.run(["chmod", "-R", "u+rwX", work], check=False)
+        shutil.rmtree(work)
+    verdict, text = json.loads(answer)
+    shown = "".join(letter if letter.isprintable() else " " for letter in text[:300])
+    print(f"{title}: {verdict}: {shown} (logs/{title}.log)", flush=True)
+    return str(verdict)

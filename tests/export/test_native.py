@@ -1,0 +1,136 @@
+"""`demi export --to native`, with a store that a silent link leaves behind."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from starter import run_demi
+
+from demi.core.errors import UsageError
+from demi.export.native.attempt import find_busiest
+from demi.export.native.faults import require_native_faults
+from demi.export.native.namespaces import find_obstacle
+from demi.trace.codec import load
+from demi.trace.model import Entry
+
+TARGET = """
+import demi
+from wire import ask
+
+def start(role):
+    # The server tries to leave a file outside its folder, in a name that a shell would expand.
+    script = 'touch "$0"; exec python3 -S "$@"'
+    return ["sh", "-c", script, {outside!r}, "half_open.py", role, "{{n1}}"]
+
+target = demi.replicated(
+    "half_open",
+    {{"n1": start("primary"), "n2": start("replica")}},
+    add=lambda host, value: ask(host, "add", value),
+    read=lambda host: ask(host, "read"),
+    faults=[],
+    postfix=[{faults}, demi.Wait(seconds=30)],
+    period=2,
+    recovery=6,
+)
+"""
+SILENCE = 'demi.cut("n1", "n2", silent=True), demi.Wait(seconds=4), demi.heal("n1", "n2")'
+slow = pytest.mark.slow
+
+
+def find(folder, faults):
+    shutil.copytree(Path(__file__).with_name("stores"), folder, dirs_exist_ok=True)
+    outside = str(folder / "outside $(x)")
+    (folder / "target.py").write_text(TARGET.format(faults=faults, outside=outside))
+    words = ["fuzz", "target.py", "--seed", "1", "-n", "1", "-j", "1", "--no-minimize"]
+    assert run_demi(words, folder, os.environ).returncode == 1
+    return run_demi(["export", "1", "--to", "native", "-o", "native"], folder, os.environ)
+
+
+@pytest.fixture(scope="module")
+def native(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("project")
+    done = find(folder, SILENCE)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return folder / "native"
+
+
+def script(native, *words):
+    if obstacle := find_obstacle():
+        pytest.skip(obstacle)
+    return [sys.executable, "-I", "-S", str(native / "run.py"), *words]  # It cannot import demi.
+
+
+@slow
+@pytest.mark.needs("ptrace")
+def test_the_finding_repeats_and_the_control_passes(native):
+    plan = json.loads((native / "plan.json").read_text())
+    assert [fault["do"] for fault in plan["faults"]] == ["drop", "heal"]
+    # No verdict may depend on the speed of this machine.
+    plan["faults"][0]["at"], plan["faults"][1]["at"], plan["recovery"] = 0, 8, 10
+    (native / "plan.json").write_text(json.dumps(plan))
+    done = subprocess.run(script(native, "-n", "1"), capture_output=True, text=True, check=False)
+    assert done.returncode == 1, done.stderr
+    assert "reproduced in 1 of 1 attempts; the control without faults passes" in done.stdout
+    assert not [*native.parent.glob("outside*"), *native.glob("running-*")]
+
+
+@slow
+@pytest.mark.needs("ptrace")
+def test_ctrl_c_leaves_nothing_behind(native):
+    before = sorted(native.rglob("*"))
+    with subprocess.Popen(script(native)) as running:
+        while not any("client |" in log.read_text() for log in native.glob("running-*/log")):
+            assert running.poll() is None
+            time.sleep(0.1)
+        assert processes_of(native)
+        running.send_signal(signal.SIGINT)
+    assert running.returncode == 130
+    assert (sorted(native.rglob("*")), processes_of(native)) == (before, [])
+
+
+def processes_of(native):
+    def mentions(path):
+        try:
+            return str(native.parent).encode() in path.read_bytes()
+        except OSError:
+            return False
+
+    return [path for path in Path("/proc").glob("[0-9]*/cmdline") if mentions(path)]
+
+
+@slow
+@pytest.mark.needs("ptrace")
+def test_a_missing_program_is_named(native, tmp_path):
+    copy = shutil.copytree(native, tmp_path / "copy")
+    plan = json.loads((copy / "plan.json").read_text())
+    plan["nodes"]["n1"] |= {"command": ["no-such-server"], "found_at": "/nowhere"}
+    (copy / "plan.json").write_text(json.dumps(plan))
+    done = subprocess.run(script(copy), capture_output=True, text=True, check=False)
+    assert (done.returncode, "no-such-server" in done.stderr) == (2, True)
+
+
+@slow
+@pytest.mark.needs("ptrace")
+def test_an_existing_folder_is_left_alone(native):
+    done = run_demi(["export", "1", "--to", "native", "-o", "traces"], native.parent, os.environ)
+    assert (done.returncode, (native.parent / "traces" / "run.py").exists()) == (2, False)
+
+
+def test_a_fault_that_needs_the_simulation_is_refused():
+    recorded = load(Path(__file__).parents[2] / "traces" / "raft" / "raft-45.min.jsonl")
+    entries = Entry("ext:crash(n1)#1"), Entry("ext:power_loss(n2)#1")
+    require_native_faults(replace(recorded, entries=entries[:1]))
+    with pytest.raises(UsageError, match="power_loss"):
+        require_native_faults(replace(recorded, entries=entries))
+
+
+def test_only_a_clearly_busiest_server_has_a_role():
+    assert find_busiest({"n1": 10, "n2": 21, "n3": 11}) == "n2"
+    assert find_busiest({"n1": 10, "n2": 12, "n3": 11}) == ""
