@@ -142,10 +142,12 @@ class SteadyClients:
     Attributes:
         rests: For each client, the input that stops it and the one that lets it go on.
         fewer_writes: Makes all clients write only as often as the checks of recovery need.
+        assumed_limits: The obligations whose time limit the user has not stated.
     """
 
     rests: tuple[tuple[External, External], ...]
     fewer_writes: External
+    assumed_limits: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

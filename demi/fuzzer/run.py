@@ -46,6 +46,7 @@ from demi.fuzzer.results import (
     runs_needed,
 )
 from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
+from demi.fuzzer.slow_recovery import follow_recovery
 from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.warm_up import execute_from_start, start_of
@@ -414,7 +415,7 @@ def _add_run_to_block(
         coverage.world = subject.world
     try:
         observer = _combine_observers(deadline, _combine_observers(coverage, watch))
-        outcome = execute_recipe(subject, recipe, terrain, observer)
+        outcome = execute_recipe(subject, recipe, terrain, observer, follows=True)
     except ContractError as error:
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         block.refused.append((number, error))
@@ -481,9 +482,17 @@ def one_run(
 
 
 def execute_recipe(
-    subject: Subject, recipe: RunRecipe, terrain: Terrain, observer: Observer | None = None
+    subject: Subject,
+    recipe: RunRecipe,
+    terrain: Terrain,
+    observer: Observer | None = None,
+    *,
+    follows: bool = False,
 ) -> Outcome:
-    """Execute the run that `prepare_run` has described."""
+    """Execute the run that `prepare_run` has described.
+
+    With `follows`, a slow recovery is followed beyond its violation, which a recording must not do.
+    """
     plan, seed, program = terrain.plan, recipe.seed, recipe.program
     session, start = session_with_hang_limit(subject, seed), start_of(subject)
     episodes = None
@@ -527,6 +536,8 @@ def execute_recipe(
     elif awaits_scripts and outcome.reason is ExitReason.STRATEGY:
         outcome = replace(outcome, reason=ExitReason.QUIESCENCE)
     outcome = look_for_hang(subject, session, outcome, observer)
+    if follows:
+        outcome = follow_recovery(subject, plan.profile, session, outcome)
     if has_loop_tactics(subject.world, plan):
         outcome = look_for_lost_errors(subject, session, outcome, observer)
     stopped = session.stopped_checks() if outcome.violation is None else ()

@@ -6,7 +6,7 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Unpack
@@ -44,7 +44,17 @@ OPERATIONS = (
     "connect",
     "setup",
 )
-DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": 40.0, "startup": 60.0}
+
+
+class _Assumed(float):
+    """A default number that can be told from the same number given by the user."""
+
+    __slots__ = ()
+
+
+DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": _Assumed(40.0), "startup": 60.0}
+VERSION = "workload_version"
+"""The setting by which traces of earlier releases keep their clients and checks."""
 _ARGUMENTS = {
     **dict.fromkeys(("add", "append", "enqueue"), ("value",)),
     **dict.fromkeys(("acquire", "release"), ("owner",)),
@@ -103,7 +113,8 @@ def replicated(
         period: The average virtual seconds between two rounds of one client.
         timeout: The seconds after which the outcome of an operation counts as unknown.
         recovery: The seconds after the last repair in which every server must serve every operation
-            again, and have every acknowledged write.
+            again, and have every acknowledged write. If it is not given, a run that needs longer is followed
+            for five minutes, and passes if it recovers.
         startup: The seconds in which every operation must succeed once on every server.
         options: As for `demi.processes`. `faults` may also name `isolate` and `crash_all`, and faults
             hit only the servers.
@@ -145,13 +156,17 @@ def replicated_in(
     }
     plan = {"name": name, "kind": kind, "servers": names, "operations": described, **seconds}
     plan["endpoints"] = served
-    nodes = {
-        **servers,
-        WORKLOAD_CLIENT: with_parameters(settings, partial(_make_client, plan, file.parent)),
+    make_client = with_parameters([*settings, VERSION], partial(_make_client, plan, file.parent))
+    nodes = {**servers, WORKLOAD_CLIENT: make_client}
+    options = {
+        **options,
+        "settings": {**options.get("settings", {}), VERSION: 2},
+        "since": {**options.get("since", {}), VERSION: 1},
     }
     checker = CHECKERS[kind]
     reader = LedgerReader(partial(checker, served, promises))
-    target = with_steady_client(file.parent, name, nodes, names, served, framing, options)
+    assumed = ("nothing_lost", "available") if isinstance(seconds["recovery"], _Assumed) else ()
+    target = with_steady_client(file.parent, name, nodes, names, served, framing, options, assumed)
     add_checks(target, reader, checker.invariant, seconds)
     return target
 
@@ -164,6 +179,7 @@ def with_steady_client(
     served: Sequence[str],
     framing: Mapping[int, MakeDecoder] | None,
     options: TargetOptions,
+    assumed_limits: tuple[str, ...] = (),
 ) -> TargetBuilder:
     """Begin a target whose `nodes` include a client that logs its operations as `client.py` does.
 
@@ -172,8 +188,9 @@ def with_steady_client(
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
+    clients = replace(_rests_of(served), assumed_limits=assumed_limits)
     target = processes_in(
-        folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=_rests_of(served)
+        folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients
     )
     target.input(WORKLOAD_CLIENT, weight=0, order=[client.FEWER_WRITES])(demi_rest)
     for word, (places, weight) in faults.items():
@@ -287,6 +304,8 @@ def _path_from(folder: Path, file: Path) -> str:
 
 
 def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
+    if (version := settings.pop(VERSION)) != 1:
+        plan = {**plan, "version": version}
     described = plan["operations"].values()
     words = [word for how in described for word in how.get("command") or [how["file"]]]
     # The client ignores these arguments. Files that a command names are copied into its node's folder.

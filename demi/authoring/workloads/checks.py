@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from demi.authoring.workloads.client import FAILS, KEYS, OK, UNKNOWN, from_ranges, to_ranges
+from demi.authoring.workloads.client import FAILS, KEYS, OK, SECOND, UNKNOWN, from_ranges, to_ranges
 from demi.authoring.workloads.ledger import Call, Ledger
 from demi.core.invariant import Detail
 from demi.history import operations as history
@@ -91,15 +91,21 @@ class SetChecker(_Values):
         super().__init__(servers, promises)
         self._reads: dict[str, tuple[Call, set[int]]] = {}
         self._missing: dict[str, list[int]] = {}
+        self._due: dict[str, int] = {}
 
     def end(self, call: Call) -> Detail | None:
         if call.name != "read" or call.status != OK:
             return None
         values, previous = from_ranges(call.result), self._reads.get(call.server)
+        if (
+            previous is not None and previous[0].began > call.began
+        ):  # A later read has overtaken it.
+            return self.note_read(call, values) or self._check_freshness(call, values)
         # Replication takes time, so a value is due once it is older than the read before, or a fault.
         due = min(call.began, max(previous[0].began if previous else 0, self.last_fault))
         self._reads[call.server] = call, set(values)
         self._missing[call.server] = self.find_missing(values, due)
+        self._due[call.server] = due
         return (
             self.note_read(call, values)
             or self.check_sequence(call, values)
@@ -127,7 +133,7 @@ class SetChecker(_Values):
     def find_loss(self) -> Detail | None:
         lacking = [(missing[0], server) for server, missing in self._missing.items() if missing]
         if not lacking:
-            return None
+            return self._find_disagreement() if self.must_agree else None
         value, server = min(lacking)
         if any(value in values for _, values in self._reads.values()):
             key, text = "missing on a server", f"{server} lacks it, although other servers have it"
@@ -136,6 +142,30 @@ class SetChecker(_Values):
         else:
             key, text = "never read", "no server has ever returned it"
         text = f"{value} was acknowledged, and {text}"
+        return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
+
+    def _find_disagreement(self) -> Detail | None:
+        """Return a value that was not acknowledged and that one server has, but another lacks.
+
+        With fresh reads, a value has also taken effect for good once anybody has read it.
+        """
+        present = set[int]().union(*(values for _, values in self._reads.values()))
+        owed = self.first_reads.keys() if self.promises.fresh_reads else present
+        lacking = [
+            (value, server)
+            for server, (_, values) in self._reads.items()
+            for value in owed - values
+            if value in self.first_reads
+            and self.writes[value].status == UNKNOWN
+            and self.first_reads[value].ended <= self._due[server]
+        ]
+        if not lacking:
+            return None
+        value, server = min(lacking)
+        key, text = "read, then lost", "was read back, but now no server has it"
+        if value in present:
+            key, text = "servers disagree", f"is on other servers, but {server} lacks it"
+        text = f"{value}, whose write had an unknown outcome, {text}"
         return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
 
 
@@ -234,7 +264,7 @@ class RegisterChecker(Checker):
         return self._invariant.why_stopped(((), self._keys))
 
     def _check(self, call: Call, kind: str, value: object) -> Detail | None:
-        event = history.ClientEvent(call.server, kind, call.name, value, call.arguments[0])
+        event = history.ClientEvent(call.client, kind, call.name, value, call.arguments[0])
         self._keys, anomaly = self._invariant.check_events(self._keys, [(call.server, event)])
         return anomaly
 
@@ -303,7 +333,8 @@ class TransactionChecker(Checker):
                     replace(call, name="read", arguments=[key], result=to_ranges(values))
                 )
         for anomaly in find_anomalies(history.pair(self._events), self.promises.level):
-            servers = tuple(dict.fromkeys(one.process for one in anomaly.transactions))
+            clients = (one.process for one in anomaly.transactions)
+            servers = tuple(dict.fromkeys(client.removesuffix(SECOND) for client in clients))
             return Detail(servers, anomaly.sentence, anomaly.name)
         return None
 
@@ -315,7 +346,7 @@ class TransactionChecker(Checker):
         return next(filter(None, (one.find_loss() for one in self._lists.values())), None)
 
     def _record(self, call: Call, kind: str, steps: object) -> None:
-        self._events.append(history.ClientEvent(call.server, kind, "txn", history.hashable(steps)))
+        self._events.append(history.ClientEvent(call.client, kind, "txn", history.hashable(steps)))
 
 
 CHECKERS: dict[str, type[Checker]] = {

@@ -1,4 +1,4 @@
-"""The client of a ready-made workload: one steady thread for each server, which logs its operations.
+"""The client of a ready-made workload: one or two threads for each server, which log their operations.
 
 This file runs as a node of the system under test, so it imports only the standard library. Stored traces
 contain its timers and lines. A change to either needs a new setting that old traces lack.
@@ -10,6 +10,8 @@ contain its timers and lines. A change to either needs a new setting that old tr
     n1 read() ok: "700001-700004 700006"
     n1 read() malformed: REASON        the user's operation returned something of the wrong shape
     n1 rests                           it leaves out its operations, until the line `n1 works`
+    n1+ add(700002) begins             the second client of n1, which works only now and then
+    workload version 2                 the first line; it tells the checker which rules apply
 
 The minimizer shortens a run with the lines `n1 rests`, `n1 works` and `fewer writes` on the standard input.
 """
@@ -37,6 +39,9 @@ from typing import Any
 PLAN_FILE = "demi_workload.json"
 BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "malformed"
 RESTS, WORKS, FEWER_WRITES = "rests", "works", "fewer writes"
+SECOND, VERSION_LINE = "+", "workload version"
+MEETING_PERIODS = 3
+"""Operations take milliseconds, so they overlap only by design: all clients meet once in so many periods."""
 FIRST_VALUE = 700_001
 """Values have six digits, so that they stand out in the servers' messages and logs."""
 KEYS = "k1", "k2"
@@ -229,6 +234,8 @@ class Workload:
     def run(self) -> None:
         """Start the clients, and replace each one whose operation has timed out."""
         timeout = self.plan["timeout"]
+        if "version" in self.plan:
+            log(VERSION_LINE, str(self.plan["version"]))
         Client(self, next(iter(self.plan["hosts"]))).start(is_set_up="setup" not in self.operations)
         while True:
             with self.lock:
@@ -237,7 +244,7 @@ class Workload:
                     if deadline <= now:
                         del self.pending[client]
                         log(call, UNKNOWN, f"no response within {timeout:g} s")
-                        Client(self, client.server, client.operation).start(client.is_set_up)
+                        Client(self, client.name, client.operation).start(client.is_set_up)
                 deadlines = [deadline for deadline, _ in self.pending.values()]
             time.sleep(min(deadlines, default=now + timeout) - now)
 
@@ -260,8 +267,9 @@ def describe_error(error: BaseException) -> str:
 class Client:
     """One thread that works with one server, until an operation times out."""
 
-    def __init__(self, workload: Workload, server: str, timed_out: str = "") -> None:
-        self.workload, self.server, self.is_set_up = workload, server, False
+    def __init__(self, workload: Workload, name: str, timed_out: str = "") -> None:
+        self.workload, self.name, self.is_set_up = workload, name, False
+        self.server = name.removesuffix(SECOND)
         self.operation, self._timed_out = "", timed_out
         self._plan = workload.plan
         self._random = random.Random()  # Under demi, its seed comes from the seed of the run.
@@ -284,6 +292,12 @@ class Client:
                 workload.rounds.update(dict.fromkeys(workload.rounds, 1) if is_first else {})
             for server in [*workload.rounds][1:] if is_first else ():
                 Client(workload, server).start(is_set_up=True)
+            # Two clients with one owner's name could not share a lock.
+            has_seconds = is_first and "version" in self._plan and self._plan["kind"] != "lock"
+            for server in workload.rounds if has_seconds else ():
+                Client(workload, server + SECOND).start(is_set_up=True)
+            while self.name != self.server:
+                self._join_meeting()
             while True:
                 workload.rounds[self.server] += 1
                 if not workload.is_resting(self.server):
@@ -296,8 +310,29 @@ class Client:
             os._exit(1)
 
     def _sleep(self, periods: float) -> None:
-        """Wait for about so many periods. The jitter lets the operations of clients meet."""
-        seconds = periods * self._plan["period"] * self._random.uniform(0.5, 1.5)
+        """Wait for about so many periods, or until the next meeting if that is about as far away."""
+        period = self._plan["period"]
+        seconds = periods * period * self._random.uniform(0.5, 1.5)
+        if "version" in self._plan and periods == 1:
+            left = self._until_meeting()
+            seconds = left if left < seconds + period / 2 else seconds
+        self._pause(seconds)
+
+    def _until_meeting(self, every: int = 1, turn: int = 0) -> float:
+        """Return the seconds until the next meeting, or until the next of those that are one's turn."""
+        interval, now = MEETING_PERIODS * self._plan["period"], time.monotonic()
+        number = int(now / interval + 0.01) + 1
+        number += (turn - number) % every
+        return float(number * interval - now)
+
+    def _join_meeting(self) -> None:
+        """Make one round beside the server's first client. The servers take turns."""
+        workload, servers = self.workload, [*self.workload.rounds]
+        self._pause(self._until_meeting(len(servers), servers.index(self.server)))
+        if not workload.is_resting(self.server):
+            getattr(self, f"_use_{self._plan['kind']}")()
+
+    def _pause(self, seconds: float) -> None:
         if self._loop is None:
             time.sleep(seconds)
         else:  # An asynchronous library answers heartbeats only while its loop runs.
@@ -365,7 +400,7 @@ class Client:
         next_writes = workload.next_writes if name in WRITES else None
         if next_writes and time.monotonic() < next_writes.get(self.server, 0):
             return FAILS, None
-        call = f"{self.server} {name}({json.dumps([*arguments.values()])[1:-1]})"
+        call = f"{self.name} {name}({json.dumps([*arguments.values()])[1:-1]})"
         with workload.lock:
             workload.pending[self] = time.monotonic() + self._plan["timeout"], call
             log(call, BEGINS)

@@ -9,7 +9,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from demi.authoring.workloads.client import BEGINS, MALFORMED, OK, RESTS, WORKS
+from demi.authoring.workloads.client import (
+    BEGINS,
+    MALFORMED,
+    OK,
+    RESTS,
+    SECOND,
+    VERSION_LINE,
+    WORKS,
+)
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 
@@ -34,9 +42,14 @@ class Call:
     status: str = BEGINS
     result: Any = None
     reason: str = ""
+    client: str = ""
+    """The name of its server, with a mark if it comes from that server's second client."""
+
+    def __post_init__(self) -> None:
+        self.client = self.client or self.server
 
     def __str__(self) -> str:
-        return f"{self.server} {self.name}({', '.join(map(str, self.arguments))})"
+        return f"{self.client} {self.name}({', '.join(map(str, self.arguments))})"
 
     @property
     def is_declined(self) -> bool:
@@ -68,6 +81,9 @@ class Ledger:
         """The first thing that has happened and that no later operation can explain."""
         self.malformed: Call | None = None
         self.pending: dict[str, Call] = {}
+        """The call in progress, by client."""
+        self.must_agree = False
+        """Whether the servers must end up with the same values, as since version 2 of the workloads."""
         self.latest: dict[tuple[str, str], Call] = {}
         """The call that has ended last, by server and operation."""
         self.resting: set[str] = set()
@@ -81,15 +97,21 @@ class Ledger:
         if verb in (RESTS, WORKS) and server in self.servers:
             (self.resting.add if verb == RESTS else self.resting.discard)(server)
         found = _LINE.fullmatch(line)
-        if found is None or found[1] not in self.servers:
+        self.must_agree = self.must_agree or line == f"{VERSION_LINE} 2"
+        if found is None or found[1].removesuffix(SECOND) not in self.servers:
             return  # The user's operations have printed it.
-        server, name, arguments, status, detail = found.groups("")
+        client, name, arguments, status, detail = found.groups("")
+        server = client.removesuffix(SECOND)
         self.position += 1
         if status == BEGINS:
-            self.pending[server] = Call(server, name, json.loads(f"[{arguments}]"), self.position)
-            self.begin(self.pending[server])
+            values = json.loads(f"[{arguments}]")
+            self.pending[client] = Call(server, name, values, self.position, client=client)
+            self.begin(self.pending[client])
             return
-        call = self.latest[server, name] = self.pending.pop(server)
+        call = self.pending.pop(client)
+        # A second client works too seldom to show that its server has recovered.
+        if client == server or (status == OK and (server, name) not in self.latest):
+            self.latest[server, name] = call
         call.ended, call.status = self.position, status
         if status == OK:
             call.result = json.loads(detail or "null")

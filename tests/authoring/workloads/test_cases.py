@@ -32,3 +32,21 @@ def test_a_store_with_one_copy_does_not_survive_its_damage():
     (found,) = fuzz("damaged_log", 5).violations
     told = [line for entry in found.run.trace if entry.is_external for line in entry.log]
     assert any("log-1" in line for line in told)
+
+
+@pytest.mark.parametrize(
+    ("name", "fingerprint"),
+    [
+        ("two_writers", "nothing_lost/"),
+        ("one_server_twice", "nothing_lost/"),
+        ("replicas_differ", "nothing_lost/servers disagree"),
+    ],
+)
+def test_a_defect_shows_in_the_first_run(name, fingerprint):
+    (found,) = fuzz(name, 1).violations
+    assert found.violation.fingerprint.startswith(fingerprint)
+
+
+def test_a_slow_recovery_passes_if_no_limit_is_stated():
+    hunt = fuzz("slow_retry", 1)
+    assert not hunt.violations and hunt.activity.injected

@@ -20,3 +20,20 @@ keepalive_lease = make("keepalive_lease", PAIR, faults=["cut_one_way"], fresh_re
 reused_inode = make("reused_inode", {"n1": ""}, faults=["power_loss"], recovery=10)
 synced_symlink = make("synced_symlink", {"n1": ""}, faults=["power_loss"], recovery=10)
 damaged_log = make("damaged_log", {"n1": ""}, "synced_symlink", faults=["damage_file"], recovery=10)
+two_writers = make(
+    "two_writers",
+    {"db": "", "n1": "{db}", "n2": "{db}"},
+    endpoints=["n1", "n2"],
+    faults=[],
+    recovery=10,
+)
+one_server_twice = make(
+    "one_server_twice",
+    {"db": "", "n1": "{db}"},
+    "two_writers",
+    endpoints=["n1"],
+    faults=[],
+    recovery=10,
+)
+replicas_differ = make("replicas_differ", {"n1": "{n2}", "n2": "{n1}"}, faults=["cut"], recovery=10)
+slow_retry = make("slow_retry", {"n1": "", "n2": "{n1}"}, faults=["cut"])

@@ -1,0 +1,77 @@
+"""Tell a cluster that recovers slowly from one that never does, if its target has not stated a limit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from demi.core.events import Event, Kind
+from demi.core.invariant import HANG
+from demi.core.target import Profile
+from demi.core.world import Step, World
+from demi.fuzzer.hangs import has_open_obligation
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import ExitReason, Outcome
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.deviate import OrdinaryOrder
+
+FOLLOW_SECONDS = 300.0
+MAX_STEPS = 200_000
+"""This ends a loop of messages in which no time passes."""
+
+
+def follow_recovery(
+    subject: Subject, profile: Profile, session: Session, outcome: Outcome
+) -> Outcome:
+    """Continue a run that has missed an assumed limit, and drop its violation if it then recovers."""
+    violation, clients = outcome.violation, profile.steady_clients
+    assumed = clients.assumed_limits if clients else ()
+    if not (violation and violation.invariant in assumed and violation.detail.key.endswith(HANG)):
+        return outcome
+    checks: Sequence[Any] = session.invariants
+    (limit,) = {check.limit_seconds for check in checks if check.name == violation.invariant}
+    session.invariants = [
+        replace(check, limit_seconds=FOLLOW_SECONDS) if check.name in assumed else check
+        for check in checks
+    ]
+    session.violation, began = None, session.log.now()
+    strategy = _UntilRecovered(session, began + FOLLOW_SECONDS - limit)
+    execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
+    if session.violation is not None or has_open_obligation(session):
+        return outcome
+    seconds = round(limit + session.log.now() - began, -1)
+    world: Any = subject.world
+    world.notices.add(
+        f"recovering took about {seconds:g} virtual seconds in a run; recovery=SECONDS states a limit"
+    )
+    return Outcome(ExitReason.STRATEGY, session.steps)
+
+
+class _UntilRecovered:
+    """A strategy that follows the default schedule until all obligations are met, or until a time."""
+
+    name = "recovery"
+    offers = False
+
+    def __init__(self, session: Session, end: float) -> None:
+        self._session, self._end = session, end
+        start = Step((int(Kind.START), -1, -1, 0))
+        start.sent = [event for event in session.world.enabled() if event[0] == Kind.DELIVER]
+        self._order = OrdinaryOrder(session.world, start)
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        return True
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last is not None:
+            self._order.note(last)
+            if self._session.log.now() > self._end or not has_open_obligation(self._session):
+                return None
+        return self._order.first(
+            [event for event in enabled if event[0] == Kind.DELIVER],
+            [event for event in enabled if event[0] == Kind.TIMER],
+        )
+
+    def draw(self, kind: str, bound: int) -> int:
+        return 0
