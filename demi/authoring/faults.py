@@ -400,6 +400,12 @@ def _cut(draw: Draw, nodes: Nodes) -> list[External]:
     return [cut(a, b), heal(a, b)]
 
 
+def _cut_of_processes(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a cut and its healing. Half of them are silent, as real partitions are."""
+    begin, end = _cut(draw, nodes)
+    return [cut(*begin.nodes, silent=draw.boolean()), end]
+
+
 def _cut_one_way(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the one-way cut of a random link, and its healing."""
     a, b = _choose_two_nodes(draw, nodes)
@@ -449,6 +455,7 @@ SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew}
 PROCESSES: dict[str, Make] = {
     **PROGRAMS,
     "skew": _skew,
+    "cut": _cut_of_processes,
     "interrupt": _interrupt_request,
     STALL: _stall,
     "disk_full": _disk("disk_full"),

@@ -73,6 +73,9 @@ INTERRUPT = "interrupt"
 NEXT_TURN = "next turn"
 """The name of the timer that resumes a preempted node."""
 
+ASSUMED = "assumed"
+"""The argument of a power loss that the user has not asked for."""
+
 SILENT = "silent"
 """The argument of a two-way cut that drops packets, and so tells neither end."""
 

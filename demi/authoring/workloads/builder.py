@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Unpack
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.faults import crash, cut, heal, restart
+from demi.authoring.faults import crash, cut, heal, power_loss, restart
 from demi.authoring.inputs import Draw, bind, with_parameters
 from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
@@ -20,7 +20,7 @@ from demi.authoring.workloads import client
 from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.ledger import Ledger, LedgerReader
 from demi.core.errors import TargetError, nearest, user_frame, user_line
-from demi.core.events import REST, External, Kind
+from demi.core.events import ASSUMED, REST, External, Kind
 from demi.core.invariant import Detail, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import SteadyClients
@@ -63,6 +63,8 @@ _ARGUMENTS = {
 }
 DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
 DEFAULT_FAULTS["cut_one_way"] = 0.5  # The only one under which a server lags without noticing.
+ASSUMED_POWER_LOSS_WEIGHT = 0.5
+"""The default faults also have power losses of one server or of all. What needs one is only possible."""
 _FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
 
 
@@ -116,8 +118,8 @@ def replicated(
             again, and have every acknowledged write. If it is not given, a run that needs longer is followed
             for five minutes, and passes if it recovers.
         startup: The seconds in which every operation must succeed once on every server.
-        options: As for `demi.processes`. `faults` may also name `isolate` and `crash_all`, and faults
-            hit only the servers.
+        options: As for `demi.processes`. `faults` may also name `isolate`, `crash_all` and
+            `power_loss_all`, and faults hit only the servers.
     """
     frame = user_frame()
     file = Path(frame.f_code.co_filename) if frame is not None else Path("target.py")
@@ -186,6 +188,7 @@ def with_steady_client(
     Faults hit the servers in `names`, and the client works with those in `served`.
     """
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
+    adds_power_losses = "faults" not in options
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
     clients = replace(_rests_of(served), assumed_limits=assumed_limits)
@@ -199,6 +202,8 @@ def with_steady_client(
             target.external(weight=weight)(_SCENARIOS[word](among, names))
         elif not word.startswith("cut") or len(among) > 1:
             target.fault(word, *among, weight=weight)
+    if adds_power_losses:
+        target.external(weight=ASSUMED_POWER_LOSS_WEIGHT)(_make_assumed_power_loss(names))
     return target
 
 
@@ -325,7 +330,8 @@ def _make_isolate(among: Sequence[str], servers: Sequence[str]) -> Callable[[Dra
     def isolate(draw: Draw) -> list[External]:
         one = draw.choice(among)
         links = [sorted((one, other)) for other in servers if other != one]
-        return [cut(*link) for link in links] + [heal(*link) for link in links]
+        is_silent = draw.boolean()
+        return [cut(*link, silent=is_silent) for link in links] + [heal(*link) for link in links]
 
     return isolate
 
@@ -339,7 +345,29 @@ def _make_crash_all(
     return crash_all
 
 
-_SCENARIOS = {"isolate": _make_isolate, "crash_all": _make_crash_all}
+def _make_power_loss_all(
+    among: Sequence[str], servers: Sequence[str]
+) -> Callable[[Draw], list[External]]:
+    def power_loss_all(draw: Draw) -> list[External]:
+        return [*map(power_loss, among), *map(restart, among)]
+
+    return power_loss_all
+
+
+def _make_assumed_power_loss(servers: Sequence[str]) -> Callable[[Draw], list[External]]:
+    def power_loss(draw: Draw) -> list[External]:
+        hit = servers if draw.boolean() else [draw.choice(servers)]
+        losses = (External(Kind.INJECT, (name,), "power_loss", {ASSUMED: True}) for name in hit)
+        return [*losses, *map(restart, hit)]
+
+    return power_loss
+
+
+_SCENARIOS = {
+    "isolate": _make_isolate,
+    "crash_all": _make_crash_all,
+    "power_loss_all": _make_power_loss_all,
+}
 
 
 @dataclass(frozen=True, slots=True)
