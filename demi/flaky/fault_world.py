@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -12,7 +11,7 @@ from demi.core.world import Step
 from demi.flaky.commands import Program
 from demi.flaky.outcomes import Ending, Outcome, innermost_own
 from demi.flaky.world import NODE, RunInput, SuiteWorld
-from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
+from demi.interpose.processes.client_faults import DEFECTS, GIVES_UP, NO_TIMEOUT
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.requests import open_gate
 from demi.interpose.processes.inspection import pending_awaits
@@ -32,11 +31,6 @@ from demi.interpose.processes.startup_state import StartupState
 from demi.interpose.processes.world import ProcessWorld
 
 _SLOW_STARTERS = "node", "nodejs", "java"
-_DEFECTS = re.compile(
-    r"(\w+\.)*(Assertion|Attribute|Type|Key|Index|Name|UnboundLocal|Reference|Range|Recursion|InvalidState"
-    r"|NullPointer|ClassCast|IndexOutOfBounds)(Error|Exception)\b|SIG[A-Z]+$|fatal error|data race"
-)
-"""The errors by which a language says that a program is wrong. Any other may be its way of giving up."""
 
 
 class FaultWorld(SuiteWorld):
@@ -141,7 +135,7 @@ class FaultWorld(SuiteWorld):
             return
         if self._has_agent(node):
             outcome = self._describe_node_error(outcome)
-        has_given_up = outcome.ending is Ending.FAILED and not _DEFECTS.match(outcome.error)
+        has_given_up = outcome.ending is Ending.FAILED and not DEFECTS.match(outcome.error)
         if has_given_up and self.client_faults.is_unanswered and not outcome.doubt:
             outcome = replace(outcome, doubt=GIVES_UP)
         self.outcome = outcome

@@ -8,8 +8,8 @@ from demi.core.errors import DemiError
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, STEPS_FACTOR, Exercise
 from demi.core.world import diagnostics_of
 from demi.fuzzer.instrumentation import modules_to_try
-from demi.fuzzer.plan import FuzzPlan, generate
-from demi.fuzzer.survey import INPUT_SPREAD_STEPS, without_faults
+from demi.fuzzer.plan import FuzzPlan, generate, without_faults
+from demi.fuzzer.survey import INPUT_SPREAD_STEPS
 from demi.fuzzer.tactics import STATEMENTS
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject

@@ -311,3 +311,14 @@ def counts(plan: FuzzPlan, found: Violation) -> bool:
     """Return whether a violation is of the kind that was asked for."""
     named = not plan.only or found.invariant in plan.only
     return named and found.fingerprint.startswith(plan.wanted)
+
+
+def without_faults(program: Program) -> Program:
+    """Return a run's program without the faults that the search has drawn."""
+    return Program(
+        tuple(
+            item
+            for item in program.items
+            if not (isinstance(item, External) and is_drawn_fault(item))
+        )
+    )

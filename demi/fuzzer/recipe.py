@@ -20,11 +20,13 @@ from demi.fuzzer.plan import (
     INTERRUPTION_STREAM,
     TACTICS_VARIABLE,
     FuzzPlan,
+    without_faults,
     without_spacing,
 )
 from demi.fuzzer.tactics import (
     AIMED_FAULT,
     BLIND,
+    CONNECTION,
     EARLY_INPUT,
     EXTRA_RUNS,
     IMPORTS,
@@ -32,6 +34,7 @@ from demi.fuzzer.tactics import (
     MEETING,
     NONE,
     PLAIN,
+    RECOVERY,
     SECOND_FAULT,
     SINGLE_FAULT,
     SLOW_THREAD,
@@ -82,6 +85,8 @@ class RunRecipe:
     extras: tuple[Pick, ...] = ()
     is_episode: bool = False
     """It draws its inputs and faults while it goes on, and has no other tactic."""
+    client_faults: tuple[Any, ...] = ()
+    """The faults of its scripts' connections, in place of any that are drawn."""
 
     @property
     def tactics(self) -> list[str]:
@@ -215,6 +220,10 @@ def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program
         is_full, _ = deal("pile", {True: 3, False: 1}, disturbance.turn)
         profile = without_spacing(replace(profile, items=(high if is_full else low, high)))
     program = draw(profile)
+    if disturbance.tactic in (CONNECTION, RECOVERY):
+        faults = disturbance.targets[disturbance.turn % len(disturbance.targets)]
+        variant = terrain.plan.variant or PLAIN.name
+        return RunRecipe(seed, without_faults(program), variant, disturbance, client_faults=faults)
     extras = choose_extras(terrain, seed, program)
     dealt = [pick.tactic for pick in extras]
     if SECOND_FAULT in dealt:

@@ -45,15 +45,17 @@ from demi.fuzzer.results import (
     HuntResult,
     runs_needed,
 )
+from demi.fuzzer.script_faults import follow_faults
 from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
 from demi.fuzzer.slow_recovery import follow_recovery
-from demi.fuzzer.survey import prepare_run
+from demi.fuzzer.survey import INPUT_SPREAD_STEPS, prepare_run
 from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.strategies.base import Strategy
+from demi.scheduler.strategies.deviate import Deviate
 from demi.scheduler.strategies.novelty import RepetitionLimiter
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 from demi.trace.model import Trace
@@ -502,6 +504,9 @@ def execute_recipe(
         profile = replace(plan.profile, steps=plan.steps + start.found_steps)
         episodes = Episodes(session, subject.target, profile, start.prefix_items)
         strategy: Strategy = episodes
+    elif recipe.client_faults:
+        order = Deviate(0, INPUT_SPREAD_STEPS)
+        strategy = follow_faults(order, subject.target, plan.profile, session, recipe.client_faults)
     else:
         if start.prefix_items:
             plan = replace(plan, profile=start.after_warm_up(plan.profile))

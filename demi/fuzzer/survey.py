@@ -10,10 +10,10 @@ from dataclasses import replace
 from functools import partial
 
 from demi.core.errors import DemiError
-from demi.core.events import External, Program
+from demi.core.events import Program
 from demi.core.phase import in_phase
 from demi.core.target import EPISODES, Profile
-from demi.core.world import STATEMENTS, SupportsLoopTurns, diagnostics_of, supports
+from demi.core.world import STATEMENTS, SupportsLoopTurns, diagnostics_of, now_of, supports
 from demi.fuzzer.overtime import overtime_for
 from demi.fuzzer.patience import MIN_PATIENCE_STEPS
 from demi.fuzzer.plan import (
@@ -21,13 +21,14 @@ from demi.fuzzer.plan import (
     FuzzPlan,
     generate,
     has_loop_tactics,
-    is_drawn_fault,
     is_left_to_search,
     program_of,
     runs_in_episodes,
+    without_faults,
     without_spacing,
 )
 from demi.fuzzer.recipe import RunRecipe, choose_recipe, strategy_of, wants_aimed_fault
+from demi.fuzzer.script_faults import declared_places, enumerate_faults, follow_faults
 from demi.fuzzer.scripts import ScriptAwaiter, check_undisturbed_run, ends_with_scripts, is_built_in
 from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.traffic import Contacts
@@ -139,7 +140,33 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
             break
     if is_cut_short and world.capabilities.turns == STATEMENTS and not shape.needs_time_slices:
         shape.steps_to_end = _steps_to_end(subject, plan, shape, observer)
+    if world.capabilities.how == "processes":
+        _list_client_faults(subject, plan, shape, observer)
     return shape
+
+
+def _list_client_faults(
+    subject: Subject, plan: FuzzPlan, shape: RunShape, observer: Observer | None
+) -> None:
+    """Make one run that notes where the connections of the scripts can fail, if the target lets them."""
+    world, profile = subject.world, plan.profile
+    if not (places := declared_places(profile, world.names)):
+        return
+    session, program = Session(world, (), 0), without_faults(generate(profile, world.names, 0))
+    order = ScriptAwaiter(Deviate(0, INPUT_SPREAD_STEPS), profile.scripts)
+    follower = follow_faults(order, subject.target, profile, session)
+    overtime = overtime_for(world, plan, program)
+    execute_from_start(
+        subject,
+        start_of(subject, observer),
+        follower,
+        session,
+        program=program,
+        steps=plan.steps,
+        observer=Observers(*filter(None, (observer, overtime))),
+        overtime=overtime.grant if overtime else int,
+    )
+    shape.client_faults = enumerate_faults(follower.moments, now_of(world), places)
 
 
 def _disturbed_strategy(
@@ -229,14 +256,3 @@ def _has_inputs(plan: FuzzPlan, subject: Subject) -> bool:
     names = subject.world.names
     programs = [without_faults(generate(plan.profile, names, seed)) for seed in range(2)]
     return [*programs[0].externals()] != [*programs[1].externals()]
-
-
-def without_faults(program: Program) -> Program:
-    """Return a run's program without the faults that the search has drawn."""
-    return Program(
-        tuple(
-            item
-            for item in program.items
-            if not (isinstance(item, External) and is_drawn_fault(item))
-        )
-    )

@@ -517,6 +517,20 @@ SLOW_THREAD = Tactic(
     _where(_has_loop_threads),
     _delay_thread,
 )
+CONNECTION = Tactic(
+    "connection",
+    _DISTURBANCE,
+    16,
+    "Try each thing that a connection can do to a script, once at each kind of exchange",
+    lambda terrain: terrain.shape.client_faults[0],
+)
+RECOVERY = Tactic(
+    "recovery",
+    _DISTURBANCE,
+    4,
+    "The same while the script recovers from a first fault, at later requests, and for other durations",
+    lambda terrain: terrain.shape.client_faults[1],
+)
 AIMED_FAULT = Tactic(
     "aimed_fault",
     _EXTRA,
@@ -628,6 +642,8 @@ _ROWS = (
         _timed_steps,
         _timeout,
     ),
+    CONNECTION,
+    RECOVERY,
     MEETING,
     BLIND,
     SLOW_THREAD,

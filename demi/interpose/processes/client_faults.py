@@ -7,6 +7,7 @@ keepalive and the other timers for both.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Annotated, Protocol
@@ -16,9 +17,11 @@ import msgspec
 from demi.core.connection_effects import CONNECTION_FAULT, FAULT_IS_OVER, Effect
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
+from demi.core.invariant import CRASH, SCRIPTS_END, Violation
 from demi.core.world import Step
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.processes.node_output import NodeOutput
+from demi.interpose.processes.printed_errors import find_printed_error
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.tcp_timers import TcpTimers
 from demi.interpose.random_stream import Stream
@@ -29,6 +32,11 @@ GIVES_UP = (
     "the program is meant to outlast this fault; it ended before its server could respond again"
 )
 NO_TIMEOUT = "the program is meant to notice a dead connection, which takes a timeout or keepalive"
+DEFECTS = re.compile(
+    r"(\w+\.)*(Assertion|Attribute|Type|Key|Index|Name|UnboundLocal|Reference|Range|Recursion|InvalidState"
+    r"|NullPointer|ClassCast|IndexOutOfBounds)(Error|Exception)\b|SIG[A-Z]+$|fatal error|data race"
+)
+"""The errors by which a language says that a program is wrong. Any other may be its way of giving up."""
 MAX_PIECES = 32
 _LAST_WORDS = {Effect.CLOSE: FIN, Effect.RESET: RESET}
 
@@ -164,6 +172,23 @@ class ClientFaults:
             return
         if step.event[:2] == (Kind.TIMER, self._client) and step.sent:
             self._end(fault)
+
+    def find_doubt(self, violation: Violation) -> str:
+        """Return the condition under which the hang or the exit of a script is a failure, or ""."""
+        world = self._world
+        if not self.has_begun or world.names[self._client] not in violation.detail.nodes:
+            return ""
+        if violation.invariant == SCRIPTS_END:
+            is_waiting = world.tcp_timers.has_half_open(world.kernel.hosts[self._client])
+            return NO_TIMEOUT if self.has_forgotten and is_waiting else ""
+        printed = find_printed_error(world.speech[self._client].lines)
+        status = violation.detail.key.partition("@")[0]
+        # Node exits with 13 if an await can never end.
+        has_exited = (
+            violation.invariant == CRASH and status.startswith("exit ") and status != "exit 13"
+        )
+        is_defect = printed is not None and DEFECTS.match(printed.text)
+        return GIVES_UP if has_exited and self.is_unanswered and not is_defect else ""
 
     def _end(self, fault: FaultArguments | None) -> None:
         """End a lasting effect, unless it is over."""

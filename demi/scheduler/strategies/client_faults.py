@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import NamedTuple
@@ -100,8 +100,11 @@ class FaultFollower(Wrapper):
         clients: Collection[str],
         servers: Collection[str],
         faults: Sequence[ClientFault] = (),
+        is_ready: Callable[[], bool] | None = None,
     ) -> None:
+        """Follow the exchanges between these nodes. Moments count only once `is_ready` has held."""
         super().__init__(inner)
+        self._is_ready = is_ready
         self.offers = True
         self._client_names, self._server_names, self._faults = clients, servers, faults
         self.moments: list[Moment] = []
@@ -180,12 +183,20 @@ class FaultFollower(Wrapper):
 
     def _meet(self, exchange: Exchange, lane: int) -> None:
         """Note a moment, and plan the events of the next fault if that is due at it."""
+        if self._is_ready is not None and not self._is_ready():
+            return
+        self._is_ready = None
         world, now = self._world, now_of(self._world)
         clock = self._clocks.get(world.names.index(exchange.client))
         timeout = max(0.0, due_of(world, clock) - now) if clock else 0.0
         self.moments.append(Moment(exchange, self._counts[exchange], now, timeout))
         kinds = [exchange, None] if lane else [exchange]
         fault = next(iter(self._faults[self.injected :]), None)
+        if (
+            fault and fault.exchange is None
+        ):  # It belongs to the connections of the fault before it.
+            first = self._faults[0].exchange
+            kinds = kinds if first is None or first[:2] == exchange[:2] else [exchange]
         if fault and fault.exchange in kinds and self._counts[fault.exchange] == fault.nth:
             self._plan(fault, exchange, lane)
         else:

@@ -137,6 +137,8 @@ class RunShape:
     """The bytes of source of each module that Python threads have executed."""
     contested_imports: dict[str, int] = field(default_factory=dict)
     """The bytes of lazily imported source of each package from which several threads import."""
+    client_faults: tuple[Sequence[Any], Sequence[Any]] = (), ()
+    """The first round of the faults of its scripts, and the later ones."""
     crashed_runs: int = 0
     steps_to_end: int = 0
     """If a threaded program ends only after the step limit: the steps that it needs. Otherwise 0."""

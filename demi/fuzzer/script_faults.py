@@ -1,0 +1,66 @@
+"""Search the scripts of a target with the faults of `client_faults.py`, as far as it declares them.
+
+`cut` between a script and a server stands for all that their connections can do, and `crash` of a server
+for its restarts and outages. Such a run has no other fault, and otherwise follows the default schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from demi.core.events import Kind, Wait
+from demi.core.target import Profile, Target, offer
+from demi.fuzzer.client_faults import Combination, FaultCombinations, in_turns
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.client_faults import ClientFault, FaultFollower, Moment
+from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+
+Place = frozenset[str]
+"""A node that may crash, or the two ends of a link that may be cut."""
+
+
+def declared_places(profile: Profile, names: Sequence[str]) -> set[Place]:
+    """Return where the faults `crash` and `cut` of a target with scripts and installed servers can hit."""
+    if not (profile.scripts and profile.installed_servers):
+        return set()
+    below = Draws(0).below
+    return {
+        frozenset(event.nodes)
+        for choice in profile.choices
+        if choice.name in ("crash", "cut")
+        for _ in range(SAMPLES_PER_CHOICE)
+        for event in offer(choice, below, names, 0)
+        if event.kind in (Kind.RESTART, Kind.HEAL)
+    }
+
+
+def follow_faults(
+    inner: Strategy, target: Target, profile: Profile, session: Session, faults: Combination = ()
+) -> FaultFollower:
+    """Return the strategy that injects some faults once the programs are ready."""
+    waits = [item.condition for item in profile.prefix if isinstance(item, Wait) and item.condition]
+
+    def is_ready() -> bool:
+        return all(target.conditions[name](session.view) for name in waits)
+
+    return FaultFollower(inner, profile.scripts, profile.installed_servers, faults, is_ready)
+
+
+def enumerate_faults(
+    moments: Sequence[Moment], end: float, places: set[Place]
+) -> tuple[list[Combination], list[Combination]]:
+    """Return the first round and the later ones, without the faults that the target does not declare."""
+
+    def is_declared(faults: Combination) -> bool:
+        exchange = faults[0].exchange
+        assert exchange is not None
+        return all(_place_of(one, exchange.client, exchange.server) in places for one in faults)
+
+    combinations = FaultCombinations(moments, end, seed=0)
+    later = in_turns([combinations.during_any_recovery(), combinations.later_rounds()])
+    return [*filter(is_declared, combinations.first_round())], [*filter(is_declared, later)]
+
+
+def _place_of(fault: ClientFault, client: str, server: str) -> Place:
+    return frozenset([server] if fault.effect.stops_server else [client, server])

@@ -1,0 +1,39 @@
+"""A target's scripts get the enumerated faults of `demi test --faults`, as far as it declares them."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.core.connection_effects import CONNECTION_FAULT
+from demi.fuzzer.plan import TACTICS_VARIABLE
+from demi.interpose.processes.client_faults import NO_TIMEOUT
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("redis", "ptrace")]
+CASES = Path(__file__).parents[1] / "flaky" / "cases"
+
+
+def search(name, faults, monkeypatch, runs=8):
+    monkeypatch.setenv(TACTICS_VARIABLE, "connection")
+    script = demi.script([sys.executable, "-S", str(CASES / name)], within=5)
+    target = demi.processes("client", {"redis": demi.server("redis"), "app": script}, faults=faults)
+    return demi.fuzz(target, seed=1, runs=runs, strict=True, minimize=False).violations
+
+
+def effects_of(found):
+    return [entry.msg["effect"] for entry in found.run.trace if CONNECTION_FAULT in entry.id]
+
+
+def test_a_cut_stands_for_a_late_response_too(monkeypatch):
+    (found,) = search("late_reply.py", ["cut"], monkeypatch, runs=12)
+    assert effects_of(found) in (["late"], ["silence"]) and not found.violation.detail.condition
+
+
+def test_what_is_not_declared_is_not_tried(monkeypatch):
+    assert not search("late_reply.py", ["crash"], monkeypatch, runs=4)
+
+
+def test_a_hang_on_a_half_open_connection_is_possible(monkeypatch):
+    (found,) = search("half_open.py", ["cut"], monkeypatch)
+    assert (effects_of(found), found.violation.detail.condition) == (["half_open"], NO_TIMEOUT)
