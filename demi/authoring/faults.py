@@ -12,9 +12,10 @@ from typing import Any
 
 from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
-from demi.core.events import TIME_PASSES, External, Kind, valid_node_name
+from demi.core.events import SILENT, TIME_PASSES, External, Kind, valid_node_name
 from demi.core.world import STALL
 from demi.interpose.payload import to_json
+from demi.machine import damage
 
 SECONDS_MAX = 1e9  # 30 years: more is a mistake in the unit
 
@@ -50,15 +51,17 @@ def restart(node: str) -> External:
     return External(Kind.RESTART, _nodes("restart", node))
 
 
-def cut(a: str, b: str, *, one_way: bool = False) -> External:
+def cut(a: str, b: str, *, one_way: bool = False, silent: bool = False) -> External:
     """Return an event that cuts the link between two nodes, or with `one_way` only from a to b.
 
     Actors lose the messages that cross the cut. Services and programs lose their connections, except
-    that a one-way cut only delays data until it is healed.
+    that a one-way or `silent` cut only holds data back until it is healed. Meanwhile `connect` waits, and
+    for processes keepalive, `TCP_USER_TIMEOUT` and the limit of retransmissions run as on Linux.
     """
-    return External(
-        Kind.CUT, _check_pair("cut", a, b), one_way=_check_flag("cut", "one_way", one_way)
-    )
+    is_one_way = _check_flag("cut", "one_way", one_way)
+    is_silent = _check_flag("cut", "silent", silent)
+    args = {SILENT: True} if is_silent and not is_one_way else None
+    return External(Kind.CUT, _check_pair("cut", a, b), args=args, one_way=is_one_way)
 
 
 def heal(a: str, b: str, *, one_way: bool = False) -> External:
@@ -147,6 +150,26 @@ def power_loss(node: str) -> External:
 def torn_write(node: str) -> External:
     """Return a power loss that keeps part of what was written since the last `fsync`. Not for actors."""
     return External(Kind.INJECT, _nodes("torn_write", node), "torn_write")
+
+
+def damage_file(node: str, how: str, choice: int = 0) -> External:
+    """Return a crash after which one of the files that the node has written is damaged. For processes.
+
+    In a run, this happens to the files of only one node. For any other, it is a plain crash.
+
+    Args:
+        how: `truncate` cuts the file off, `flip` changes one bit, and `remove` deletes it.
+        choice: Any number from 0 on, which selects the file and the place in it.
+    """
+    if how not in damage.KINDS:
+        wanted = " or ".join(map(repr, damage.KINDS))
+        raise _argument_error("damage_file", "how", wanted, how, 'as in how="truncate"')
+    if type(choice) is not int or choice < 0:
+        raise _argument_error(
+            "damage_file", "choice", "a number from 0 on", choice, "as in choice=7"
+        )
+    args = {"how": how, "choice": choice}
+    return External(Kind.INJECT, _nodes("damage_file", node), damage.DAMAGE_FILE, args)
 
 
 def time_passes(node: str, seconds: float) -> External:
@@ -363,12 +386,24 @@ def _stall(draw: Draw, nodes: Nodes) -> list[External]:
     return [stall(draw.choice(nodes), seconds=draw.choice((0.5, 2.0, 8.0)))]
 
 
+def _damage_file(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a crash of a random node with some damage, and its restart."""
+    node = draw.choice(nodes)
+    return [damage_file(node, draw.choice(damage.KINDS), draw.integer(0, 1 << 24)), restart(node)]
+
+
 def _cut(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the cut of a random link, and its healing."""
     a, b = sorted(
         _choose_two_nodes(draw, nodes), key=nodes.index
     )  # both directions: one name for one link
     return [cut(a, b), heal(a, b)]
+
+
+def _cut_of_processes(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a cut and its healing. Half of them are silent, as real partitions are."""
+    begin, end = _cut(draw, nodes)
+    return [cut(*begin.nodes, silent=draw.boolean()), end]
 
 
 def _cut_one_way(draw: Draw, nodes: Nodes) -> list[External]:
@@ -420,10 +455,12 @@ SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew}
 PROCESSES: dict[str, Make] = {
     **PROGRAMS,
     "skew": _skew,
+    "cut": _cut_of_processes,
     "interrupt": _interrupt_request,
     STALL: _stall,
     "disk_full": _disk("disk_full"),
     "disk_error": _disk("disk_error"),
+    damage.DAMAGE_FILE: _damage_file,
 }
 ON_LINKS = frozenset({"cut", "cut_one_way", *MESSAGES, *REQUESTS})
 """The faults that need two nodes."""

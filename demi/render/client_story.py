@@ -6,9 +6,11 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from demi.core.connection_effects import CONNECTION_FAULT, Effect
 from demi.core.events import INTERRUPT, Kind
 from demi.core.invariant import CRASH, SCRIPTS_END, Violation
 from demi.core.locations import RAISED
+from demi.machine.damage import DAMAGE_FILE
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
@@ -27,13 +29,14 @@ _AT_NODE = {
 }
 _ON_LINK = {
     "cut": "the link between {} and {} is cut",
+    "cut_silently": "the link between {} and {} drops all packets",
     "cut_one_way": "the messages from {} to {} are held back",
     "delay": "the messages from {} to {} are delayed by {seconds} s",
     "refuse": "a connection from {} to {} is reset",
     "stale_dns": "{} cannot connect to {} for {seconds} s",
     "pieces": "a message from {} to {} arrives in two parts",
 }
-_REPAIR_OF = {"crash": Kind.RESTART, "cut": Kind.HEAL}
+_REPAIR_OF = {"crash": Kind.RESTART, "cut": Kind.HEAL, "cut_silently": Kind.HEAL}
 
 
 class Disturbance(NamedTuple):
@@ -51,6 +54,11 @@ def is_client_failure(violation: Violation) -> bool:
     """Return whether a violation is the exit or the hang of a program."""
     has_ended = violation.invariant == CRASH and _PROGRAM_ENDED.match(violation.detail.key)
     return bool(has_ended) or violation.invariant == SCRIPTS_END
+
+
+def has_connection_fault(trace: Trace) -> bool:
+    """Return whether a search has tried one of the effects of a connection on a client."""
+    return any(entry.is_external and entry.name.label == CONNECTION_FAULT for entry in trace)
 
 
 def describe_exit(trace: Trace, violation: Violation) -> str:
@@ -89,7 +97,9 @@ def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Itera
     unanswered, unsent = 0, list[str]()
     for step, entry in enumerate(entries, 1):
         name = entry.name
-        if entry.is_external and (sentence := describe_fault(entries, step)):
+        # The crash of a server that is down or restarts is part of that fault.
+        is_told = name.kind == Kind.CRASH and entry.group.startswith(CONNECTION_FAULT)
+        if entry.is_external and not is_told and (sentence := describe_fault(entries, step)):
             yield Disturbance(step, sentence, unanswered, "" if unanswered else "".join(unsent[:1]))
         elif name.kind == Kind.DELIVER and name.node in clients:
             unanswered = 0  # The client has got an answer, or has learned that none will come.
@@ -114,6 +124,11 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
     entry = entries[step - 1]
     name, arguments = entry.name, entry.msg if isinstance(entry.msg, dict) else {}
     word, seconds = name.label or name.kind.name.lower(), arguments.get("seconds")
+    if word == CONNECTION_FAULT and arguments.get("effect") in tuple(Effect):
+        duration = f"{seconds:g}" if isinstance(seconds, int | float) else 0
+        return Effect(arguments["effect"]).describe(str(arguments.get("server")), duration)
+    if word == DAMAGE_FILE:
+        return ", and ".join([f"{name.node} crashes", *entry.log[-1:]])
     if word == INTERRUPT and "line" in arguments:
         place = f"{arguments.get('file')}:{arguments['line']}"
         return f"a thread of {name.node} is held before {place}" + f" for {seconds} s" * bool(
@@ -125,6 +140,8 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
         return f"the next message or thread of {name.node} is held back for up to {seconds} s"
     if name.kind == Kind.CUT and entry.external().one_way:
         word = "cut_one_way"
+    elif name.kind == Kind.CUT and entry.external().is_silent:
+        word = "cut_silently"
     template = (_ON_LINK if len(name.nodes) == 2 else _AT_NODE).get(word, "")
     sentence = template.format(*name.nodes, seconds=seconds)
     for later, other in enumerate(entries[step:] if sentence and entry.group else (), step + 1):

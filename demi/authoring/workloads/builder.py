@@ -6,13 +6,13 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Unpack
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.faults import crash, cut, heal, restart
+from demi.authoring.faults import crash, cut, heal, power_loss, restart
 from demi.authoring.inputs import Draw, bind, with_parameters
 from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
@@ -20,7 +20,7 @@ from demi.authoring.workloads import client
 from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.ledger import Ledger, LedgerReader
 from demi.core.errors import TargetError, nearest, user_frame, user_line
-from demi.core.events import REST, External, Kind
+from demi.core.events import ASSUMED, REST, External, Kind
 from demi.core.invariant import Detail, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import SteadyClients
@@ -44,7 +44,17 @@ OPERATIONS = (
     "connect",
     "setup",
 )
-DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": 40.0, "startup": 60.0}
+
+
+class _Assumed(float):
+    """A default number that can be told from the same number given by the user."""
+
+    __slots__ = ()
+
+
+DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": _Assumed(40.0), "startup": 60.0}
+VERSION = "workload_version"
+"""The setting by which traces of earlier releases keep their clients and checks."""
 _ARGUMENTS = {
     **dict.fromkeys(("add", "append", "enqueue"), ("value",)),
     **dict.fromkeys(("acquire", "release"), ("owner",)),
@@ -53,6 +63,8 @@ _ARGUMENTS = {
 }
 DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
 DEFAULT_FAULTS["cut_one_way"] = 0.5  # The only one under which a server lags without noticing.
+ASSUMED_POWER_LOSS_WEIGHT = 0.5
+"""The default faults also have power losses of one server or of all. What needs one is only possible."""
 _FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
 
 
@@ -103,10 +115,11 @@ def replicated(
         period: The average virtual seconds between two rounds of one client.
         timeout: The seconds after which the outcome of an operation counts as unknown.
         recovery: The seconds after the last repair in which every server must serve every operation
-            again, and have every acknowledged write.
+            again, and have every acknowledged write. If it is not given, a run that needs longer is followed
+            for five minutes, and passes if it recovers.
         startup: The seconds in which every operation must succeed once on every server.
-        options: As for `demi.processes`. `faults` may also name `isolate` and `crash_all`, and faults
-            hit only the servers.
+        options: As for `demi.processes`. `faults` may also name `isolate`, `crash_all` and
+            `power_loss_all`, and faults hit only the servers.
     """
     frame = user_frame()
     file = Path(frame.f_code.co_filename) if frame is not None else Path("target.py")
@@ -145,13 +158,17 @@ def replicated_in(
     }
     plan = {"name": name, "kind": kind, "servers": names, "operations": described, **seconds}
     plan["endpoints"] = served
-    nodes = {
-        **servers,
-        WORKLOAD_CLIENT: with_parameters(settings, partial(_make_client, plan, file.parent)),
+    make_client = with_parameters([*settings, VERSION], partial(_make_client, plan, file.parent))
+    nodes = {**servers, WORKLOAD_CLIENT: make_client}
+    options = {
+        **options,
+        "settings": {**options.get("settings", {}), VERSION: 2},
+        "since": {**options.get("since", {}), VERSION: 1},
     }
     checker = CHECKERS[kind]
     reader = LedgerReader(partial(checker, served, promises))
-    target = with_steady_client(file.parent, name, nodes, names, served, framing, options)
+    assumed = ("nothing_lost", "available") if isinstance(seconds["recovery"], _Assumed) else ()
+    target = with_steady_client(file.parent, name, nodes, names, served, framing, options, assumed)
     add_checks(target, reader, checker.invariant, seconds)
     return target
 
@@ -164,16 +181,19 @@ def with_steady_client(
     served: Sequence[str],
     framing: Mapping[int, MakeDecoder] | None,
     options: TargetOptions,
+    assumed_limits: tuple[str, ...] = (),
 ) -> TargetBuilder:
     """Begin a target whose `nodes` include a client that logs its operations as `client.py` does.
 
     Faults hit the servers in `names`, and the client works with those in `served`.
     """
     faults = faults_of(options.get("faults", DEFAULT_FAULTS))
+    adds_power_losses = "faults" not in options
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
+    clients = replace(_rests_of(served), assumed_limits=assumed_limits)
     target = processes_in(
-        folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=_rests_of(served)
+        folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients
     )
     target.input(WORKLOAD_CLIENT, weight=0, order=[client.FEWER_WRITES])(demi_rest)
     for word, (places, weight) in faults.items():
@@ -182,6 +202,8 @@ def with_steady_client(
             target.external(weight=weight)(_SCENARIOS[word](among, names))
         elif not word.startswith("cut") or len(among) > 1:
             target.fault(word, *among, weight=weight)
+    if adds_power_losses:
+        target.external(weight=ASSUMED_POWER_LOSS_WEIGHT)(_make_assumed_power_loss(names))
     return target
 
 
@@ -287,6 +309,8 @@ def _path_from(folder: Path, file: Path) -> str:
 
 
 def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
+    if (version := settings.pop(VERSION)) != 1:
+        plan = {**plan, "version": version}
     described = plan["operations"].values()
     words = [word for how in described for word in how.get("command") or [how["file"]]]
     # The client ignores these arguments. Files that a command names are copied into its node's folder.
@@ -306,7 +330,8 @@ def _make_isolate(among: Sequence[str], servers: Sequence[str]) -> Callable[[Dra
     def isolate(draw: Draw) -> list[External]:
         one = draw.choice(among)
         links = [sorted((one, other)) for other in servers if other != one]
-        return [cut(*link) for link in links] + [heal(*link) for link in links]
+        is_silent = draw.boolean()
+        return [cut(*link, silent=is_silent) for link in links] + [heal(*link) for link in links]
 
     return isolate
 
@@ -320,14 +345,37 @@ def _make_crash_all(
     return crash_all
 
 
-_SCENARIOS = {"isolate": _make_isolate, "crash_all": _make_crash_all}
+def _make_power_loss_all(
+    among: Sequence[str], servers: Sequence[str]
+) -> Callable[[Draw], list[External]]:
+    def power_loss_all(draw: Draw) -> list[External]:
+        return [*map(power_loss, among), *map(restart, among)]
+
+    return power_loss_all
+
+
+def _make_assumed_power_loss(servers: Sequence[str]) -> Callable[[Draw], list[External]]:
+    def power_loss(draw: Draw) -> list[External]:
+        hit = servers if draw.boolean() else [draw.choice(servers)]
+        losses = (External(Kind.INJECT, (name,), "power_loss", {ASSUMED: True}) for name in hit)
+        return [*losses, *map(restart, hit)]
+
+    return power_loss
+
+
+_SCENARIOS = {
+    "isolate": _make_isolate,
+    "crash_all": _make_crash_all,
+    "power_loss_all": _make_power_loss_all,
+}
 
 
 @dataclass(frozen=True, slots=True)
-class _Consistency:
+class Consistency:
     """The invariant that the ledger has no anomaly. Its memory is why the checker has given up, if so."""
 
     read: Callable[[View], Ledger]
+    make_ledger: Callable[[], Ledger]
     name: str
     doc: str = "What the clients read is explained by what they have written."
 
@@ -366,7 +414,7 @@ def add_checks(
     def serves_every_operation(view: View) -> str | None:
         return read(view).find_unready()
 
-    target.check(_Consistency(read, invariant))
+    target.check(Consistency(read, reader.make, invariant))
 
     @lru_cache(maxsize=1)
     def find_owed(ledger: Ledger, revision: int) -> tuple[Detail | None, Detail | None]:

@@ -304,6 +304,16 @@ class ProcessWorld(ProcessInspection):
         return self.kernel.traps - self._calls_before_run + searches
 
     @property
+    def servers(self) -> Mapping[str, Server]:
+        """The program of each node."""
+        return dict(zip(self.names, self._servers, strict=True))
+
+    @property
+    def beside(self) -> Path:
+        """The folder from which the files that commands name are copied."""
+        return self._beside
+
+    @property
     def workspace(self) -> Workspace:
         """The folder of the current run."""
         assert self._place is not None
@@ -567,6 +577,7 @@ class ProcessWorld(ProcessInspection):
         else:
             host.work.begin()
             self._outside.take(event)
+        self.client_faults.note_step(step)
         if stall is not None:
             self._end_stall(host, stall)
         self._needs_monitor(node)
@@ -634,11 +645,14 @@ class ProcessWorld(ProcessInspection):
         lane, packet = self.links.take(event)
         if packet.args is not None and host.up and workers_of(host) > 1:
             self.has_workers = True
+        if self.client_faults.is_unanswered:
+            self.client_faults.note_arrival(lane, packet)
         self._last = event, packet
         host.work.begin(packet, lane.end)
         host.past.append((event[2], packet.label, packet.data))
         self._arrived.add((node, event[2], packet.label in _NO_ANSWER))
         self.kernel.clock.now += _DELIVERY
+        self.tcp_timers.arrivals[lane] = self.kernel.clock.now
         if self.capabilities.exact:
             host.begin_loop_turn()  # The turn that reads this message is the first.
         host.serving = ""

@@ -1,0 +1,39 @@
+"""Small stores whose verdict depends on how faithful the faults and the workload are."""
+
+from wire import ask
+
+import demi
+
+
+def make(name, arguments, program="", **options):
+    return demi.replicated(
+        name,
+        {node: f"python3 -S {program or name}.py {words}" for node, words in arguments.items()},
+        add=lambda host, value: ask(host, "add", value),
+        read=lambda host: ask(host, "read"),
+        **options,
+    )
+
+
+PAIR = {"n1": "primary {n1}", "n2": "replica {n1}"}
+keepalive_lease = make("keepalive_lease", PAIR, faults=["cut_one_way"], fresh_reads=True)
+reused_inode = make("reused_inode", {"n1": ""}, faults=["power_loss"], recovery=10)
+synced_symlink = make("synced_symlink", {"n1": ""}, faults=["power_loss"], recovery=10)
+damaged_log = make("damaged_log", {"n1": ""}, "synced_symlink", faults=["damage_file"], recovery=10)
+two_writers = make(
+    "two_writers",
+    {"db": "", "n1": "{db}", "n2": "{db}"},
+    endpoints=["n1", "n2"],
+    faults=[],
+    recovery=10,
+)
+one_server_twice = make(
+    "one_server_twice",
+    {"db": "", "n1": "{db}"},
+    "two_writers",
+    endpoints=["n1"],
+    faults=[],
+    recovery=10,
+)
+replicas_differ = make("replicas_differ", {"n1": "{n2}", "n2": "{n1}"}, faults=["cut"], recovery=10)
+slow_retry = make("slow_retry", {"n1": "", "n2": "{n1}"}, faults=["cut"])
