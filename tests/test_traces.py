@@ -119,12 +119,12 @@ import sys
 from pathlib import Path
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure
+from demi.target import configure_recorded
 from demi.trace.codec import load
 from demi.targets.sdn import TARGET
 for bug in sys.argv[2:]:
     trace = load(Path(sys.argv[1]) / f"{bug}.min.jsonl")
-    subject = Subject(TARGET, configure(TARGET, "", trace.header.config))
+    subject = Subject(TARGET, configure_recorded(TARGET, trace.header.config))
     result = replay(subject, trace)
     assert result.divergence is None, (bug, result.divergence)
     print(bug, result.outcome.violation.fingerprint)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from demi import __version__
 from demi.core.events import Kind
+from demi.core.formatting import plural
 from demi.core.quoting import markup
 from demi.export.page_data import DIFFERS, Data, lines, one_run, reversed_races, two_runs
 from demi.export.page_source import network_data, source_data
@@ -66,7 +67,8 @@ def write(source: Source) -> str:
             "HEAD": _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
             "LEGEND": _legend(),
-            "MORE": _deciding_races_section(trace)
+            "MORE": _evidence(source)
+            + _deciding_races_section(trace)
             + ("" if trace is not source.trace else _certificate(source, shown)),
         },
         one_run(trace, shown)
@@ -90,7 +92,7 @@ def compare(left: Source, right: Source) -> str:
             ),
             "PICTURE": "",
             "LEGEND": _legend() + marks,
-            "MORE": _races(traces),
+            "MORE": _races(traces) + "".join(map(_evidence, sources)),
         },
         two_runs(traces, runs),
     )
@@ -122,17 +124,21 @@ def _head(source: Source) -> str:
         for fact in facts_of_cause
     )
     verdict += f'<dl class="summary">{rows}</dl>' if rows else ""
-    lines_of_cause = explanation_lines(source.trace, CAUSE_WIDTH, with_deciding=False)
-    if cause := "\n".join(
-        markup(text) for text, _ in lines_of_cause if source.drawn is source.trace
-    ):
-        verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
     if marks := legend(source.trace):
         verdict += f'<p class="facts">{"<br>".join(map(markup, marks))}</p>'
     whole, settings = map(markup, facts(source.trace))
     if not settings:
         return f'{verdict}<p class="facts">{whole}</p>'
     return f'{verdict}<details class="facts"><summary>{whole}</summary>{settings}</details>'
+
+
+def _evidence(source: Source) -> str:
+    """Return the HTML section with all that the terminal says about the cause, or ""."""
+    told = explanation_lines(source.trace, CAUSE_WIDTH, with_deciding=False)
+    if source.drawn is not source.trace or not told:
+        return ""
+    text = "\n".join(markup(line) for line, _ in told)
+    return f'<section><h2>Evidence</h2><pre class="cause">{text}</pre></section>'
 
 
 def facts(trace: Trace) -> tuple[str, str]:
@@ -143,7 +149,8 @@ def facts(trace: Trace) -> tuple[str, str]:
     settings = ", ".join(f"{safe(k)}={brief(v, 40)}" for k, v in user_settings(header).items())
     return (
         f"{safe(header.target)} {safe(header.target_version)}".strip()
-        + f" · {len(header.nodes)} nodes · network {safe(header.network)} · timers {safe(header.timers)}"
+        + f" · {plural(len(header.nodes), 'node')} · network {safe(header.network)}"
+        + f" · timers {safe(header.timers)}"
         + f" · {safe(header.strategy)}, seed {header.seed}"
     ), settings
 

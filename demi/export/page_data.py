@@ -7,7 +7,7 @@ text, never as markup.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -112,11 +112,17 @@ def _row(
         "causes": sorted({*step.causes, *([] if step.sent is None else [step.sent])}),
         "label": step.label or step.words,
         "words": step.words,
-        "said": "; ".join(part for part in (step.trouble, *step.locations, *step.changes) if part),
+        "said": _join_clauses((step.trouble, *step.locations, *step.changes)),
         "lost": step.trouble.startswith("lost:"),
         "wide": wide,
         "state": msgspec.Raw(msgspec.json.encode(state)) if state else None,
     }
+
+
+def _join_clauses(parts: Iterable[str]) -> str:
+    """Join some texts with semicolons, of which a line of C has its own."""
+    *others, last = [*filter(None, parts)] or [""]
+    return "; ".join([*(part.removesuffix(";") for part in others), last])
 
 
 def _step_details(step: ExportedStep, message: object) -> Data:

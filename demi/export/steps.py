@@ -268,6 +268,8 @@ def cause_line(trace: Trace) -> str:
 def title(source: Source) -> str:
     """Return a title such as `raft: ElectionSafety in 22 events`."""
     trace = source.trace
+    if source.drawn is not trace:  # The rows are the lines of its threads, and not its few events.
+        return f"{safe(trace.header.target)} fails if a thread is late"
     about = safe(trace.violation.fingerprint) if trace.violation else _verdict(trace)
     count = f"{len(trace)} event{'' if len(trace) == 1 else 's'}"
     return f"{safe(trace.header.target)}: {about} in {count}"

@@ -123,6 +123,9 @@ def test_a_known_finding_fails_nothing_and_hides_nothing(project: Project) -> No
     assert known.code == 0, known
     assert known.findings
     assert all(one["known"] for one in known.findings)
+    # Scripts written against the releases expect this type for a known race, and for no other known finding.
+    is_race = column.search.startswith("races")
+    assert {one["type"] == "violation" for one in known.findings} == {is_race}
     again = project.demi("again")
     assert again.code == 0, again
     assert {(one["outcome"], one["known"]) for one in again.of("again")} == {("still", True)}

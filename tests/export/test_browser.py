@@ -181,7 +181,7 @@ def test_a_timer_that_fires_again_and_again_is_one_row_until_all_are_wanted(tmp_
     said = "document.querySelector('#step-1 .said').textContent"
     with Page(exported(trace, tmp_path / "run.html")) as page:
         assert page.ask(EVENTS.format("")) == [1, 6]
-        assert page.ask(said).startswith("timer beat of a fires 5 times, to st")
+        assert page.ask(said) == "timer beat of a fires 5 times, to step 5"
         page.click("#only-essential")
         assert page.ask(EVENTS.format("")) == [1, 2, 3, 4, 5, 6]
         assert page.ask(said) == ""

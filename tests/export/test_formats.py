@@ -80,10 +80,10 @@ def test_the_nearest_format_is_named() -> None:
 
 
 def test_the_formats_of_the_help_are_those_of_the_registry() -> None:
-    from demi.cli.commands.export import export
+    from demi.cli.commands.export import NATIVE, export
 
     told = re.findall(r"^(\w+)  +\w", inspect.cleandoc(export.__doc__ or ""), re.M)
-    assert told == list(FORMATS)
+    assert told == [*FORMATS, NATIVE]
 
 
 # ---- ShiViz

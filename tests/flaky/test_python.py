@@ -96,7 +96,12 @@ def test_loopback_data_can_be_late(project: Project) -> None:
 def test_tests_with_one_cause_are_one_finding_whatever_the_workers(project: Project) -> None:
     source = (CASES / "lost_stop.py").read_text()
     project.add("test_it.py", source + "\n\ndef test_stops_too():\n    test_stops()\n")
-    answers = [project.search(*PYTEST, "test_it.py", options=f"-j {count}") for count in (1, 2)]
+    answers = []
+    for count in (1, 2):
+        answers.append(project.search(*PYTEST, "test_it.py", options=f"-j {count}"))
+        # pytest lists its folder, so what a search leaves there is another input to the next one.
+        for left in (".demi", "traces"):
+            shutil.rmtree(project.folder / left)
     assert [test["status"] for test in answers[0].of("test")] == ["flaky", "flaky"]
     assert answers[0].held_lines == ["self.active = True"]
     assert answers[0].finding == answers[1].finding

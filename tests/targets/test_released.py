@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from demi.authoring.workloads.builder import VERSION
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
 from demi.scheduler.execute import as_recorded
@@ -29,7 +30,8 @@ def test_a_trace_gets_the_workload_that_recorded_it(name, servers, settings, bug
     def inputs(clients):
         recorded = replace(header, nodes=(*servers.split(), *clients))
         found = as_recorded(target, recorded)
-        assert (found.name, dict(found.defaults), [*found.bugs]) == (name, settings, bugs)
+        own = {key: value for key, value in found.defaults.items() if key != VERSION}
+        assert (found.name, own, [*found.bugs]) == (name, settings, bugs)
         return {choice.name for choice in found.profile(settings).choices}
 
     assert "read" in inputs(["c1", "c2"])

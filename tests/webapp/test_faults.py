@@ -129,7 +129,10 @@ def test_as_processes_a_crash_loses_a_job(project):
     assert story in trace.violation.detail.text
     shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
     assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 12
-    assert trace.entries[outline(trace).opening - 1].name.label == "SET"
+    # The view opens on the last statement that took effect before the crash.
+    opening = outline(trace).opening
+    crash = [entry.id for entry in trace.entries].index("ext:crash(api)#1") + 1
+    assert trace.entries[opening - 1].name.label == "SET" and opening < crash
 
 
 @pytest.mark.sweep

@@ -26,14 +26,12 @@ class Demonstration:
     """A known bug of an installed target.
 
     about: a description of the system.
-    seconds: the time limit of the search.
     """
 
     target: str
     bug: str
     about: str
     seed: int = 1
-    seconds: float = 45.0
 
 
 SYSTEMS = {
@@ -47,13 +45,13 @@ SYSTEMS = {
         "lost_write",
         "a primary, a replica and a sentinel of Redis, unmodified, and two clients",
         seed=1005,
-        seconds=180.0,
     ),
     "raft": Demonstration("raft", "raft-45", "the Raft that demi includes, four nodes"),
 }
 """The demonstrations by name, in the order of a tour."""
 LAST_RELEASE = "0.3.15"  # of pysyncobj that has the bug
 RUNS = 20_000
+MAX_TIME = "5m"  # The default seeds need seconds; a slow or busy machine must get there too.
 OUT = "traces/demo"
 SERVERS_NEED = ("redis-server", "redis-cli"), "apt-get install redis-server"
 
@@ -114,7 +112,7 @@ def demo(
     shown = SYSTEMS[system]
     seed = shown.seed if seed is None else seed
     loaded = session.load(shown.target)
-    given = {"seed": str(seed), "out": out, "runs": RUNS, "max_time": f"{shown.seconds:g}s"}
+    given = {"seed": str(seed), "out": out, "runs": RUNS, "max_time": MAX_TIME}
     settings = session.settings(shown.target, {**given, "minimize": True, "store": NOWHERE})
     job = prepare_hunt(session.project, loaded, settings, bug=shown.bug)
     version = loaded.target.version(job.config)

@@ -80,6 +80,9 @@ def what_if(
             lines += [Line("" if n else "or", name, wrap=False) for n, name in enumerate(others)]
             if not others:
                 lines.append(Line("or", _describe_no_choice(run)))
+                if earlier := _last_choice(run, step):
+                    following = command("what-if", trace, "--at", earlier)
+                    lines.append(Line("next", following, wrap=False))
             data = {"step": step, "recorded": recorded, "enabled": others}
             session.writer.emit(Message("choices", data, tuple(lines)))
             return ExitCode.OK
@@ -109,6 +112,12 @@ def what_if(
         )
     )
     return code
+
+
+def _last_choice(run: Trace, before: int) -> int:
+    """Return the number of the last earlier step at which several events were enabled, or 0."""
+    numbered = enumerate(run.entries[: before - 1], 1)
+    return max((number for number, entry in numbered if entry.en > 1), default=0)
 
 
 def _describe_no_choice(run: Trace) -> str:

@@ -23,6 +23,7 @@ const ROW = 28, GUTTER = 56, HEADS = 30, LANE_MIN = 74, LANE_MAX = 210, SAID_MIN
 const LED_MAX = 500; // causes that are listed
 const PRINT_MAX = 2000; // events on paper; of a longer run, those in view
 const PICTURE_MAX = 250; // events of a saved picture: browsers make none that is much higher
+const LANE_READABLE = 130, MEASURED = 500; // wider lanes yield to what the first rows say
 const SPARE = 16; // rows drawn above and below what is in view, so that most scrolling draws nothing
 const NODES_ALL = 8; // of more nodes, those without any part in the run begin hidden
 const KINDS = ["deliver", "timer", "input", "fault"];
@@ -104,7 +105,9 @@ function arrange() {
   }
   const open = nodes.map((_, node) => node).filter(node => !hiddenNodes.has(node));
   const gap = split < nodes.length ? GUTTER : 0; // before the second run
-  const room = chart.clientWidth / scale - GUTTER - gap - FIRST - LAST - SAID_MIN;
+  const free = chart.clientWidth / scale - GUTTER - gap - FIRST - LAST;
+  const longest = Math.max(0, ...shown.slice(0, MEASURED).map(at => saidOf(at).length)) * LETTER + 8;
+  const room = free - Math.max(SAID_MIN, Math.min(longest, free - LANE_READABLE * open.length));
   lane = Math.min(LANE_MAX, Math.max(LANE_MIN, room / Math.max(1, open.length)));
   lanes = new Map(open.map((node, at) => [node, GUTTER + FIRST + lane * at + (node < split ? 0 : gap)]));
   const first = open.filter(node => node < split).length;

@@ -115,6 +115,7 @@ class Sending:
         self, destination: HostPort, request: Request, on_reply: Callable[[], object]
     ) -> None:
         self.reply: Reply | None = None
+        self.is_sent = False
         self._server: socket.socket | None = None
         threading.Thread(
             target=self._run, args=(destination, request, on_reply), daemon=True
@@ -129,6 +130,7 @@ class Sending:
                 ConnectionError
             ):  # A server may refuse a request before it has read it all.
                 server.sendall(encode_request(request))
+            self.is_sent = True
             reply = _read_reply(server, request)
             if reply.rest is None:
                 server.close()

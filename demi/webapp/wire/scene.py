@@ -35,6 +35,11 @@ wait last is then always the victim.
 """
 STALL_SECONDS = 0.15
 """A request that is silent for this much longer than it ever was alone waits for the other one."""
+IDLE_LOOKS = 8
+"""How often in a row all threads must be seen asleep.
+
+One look proves nothing: the threads are read one after another, and work can pass between them meanwhile.
+"""
 WAIT = Statement("WAIT", "(waits inside the application)", locks=frozenset([ANY_TABLE]))
 """Stands for a wait that no database sees, as for a mutex or for a connection of the pool."""
 
@@ -136,6 +141,7 @@ class ServerRequest(RacingRequest):
         self.is_blocked = self.can_resume = False
         self._statement_count = 0
         self._has_heard_reply = False
+        self._idle_looks = 0
         self._take_turn()
         # The other variants only show which values are generated.
         self._traffic.preload.want_frames(start.seed.startswith(f"{PLAIN}/"))
@@ -196,11 +202,14 @@ class ServerRequest(RacingRequest):
     def _is_stalled(self, silence: float) -> bool:
         """Return whether the request does nothing, although alone it would have gone on by now."""
         if silence < STALL_SECONDS + 2 * self._server.longest_silence:
+            self._idle_looks = 0
             return False
         heard = self.sender.last_heard
         # On a busy machine, a database can take long to start the process for a new connection.
         is_logging_in = any(one.awaits_login for one in self._traffic.connections)
-        if (is_logging_in or self._traffic.is_busy()) and silence < PATIENCE_SECONDS / 3:
+        is_working = is_logging_in or not self.sending.is_sent or self._traffic.is_busy()
+        self._idle_looks = 0 if is_working else self._idle_looks + 1
+        if self._idle_looks < IDLE_LOOKS and silence < PATIENCE_SECONDS / 3:
             return False
         self._traffic.relay(0)
         return self.sender.last_heard == heard and self.sending.reply is None

@@ -66,8 +66,9 @@ def found(under: Subject, runs: int) -> set[str]:
 
 
 @pytest.mark.slow
-def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path) -> None:
-    assert found(subject(tmp_path), 16) == {"crash/KeyError@packet"}
+@pytest.mark.parametrize(("settings", "runs"), [({"hosts": "plain"}, 8), ({}, 16)])
+def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path, settings, runs) -> None:
+    assert found(subject(tmp_path, **settings), runs) == {"crash/KeyError@packet"}
 
 
 @pytest.mark.slow

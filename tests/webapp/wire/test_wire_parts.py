@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from contextlib import ExitStack, closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,8 +16,10 @@ from demi.webapp.scenes.messages import Request
 from demi.webapp.wire import http
 from demi.webapp.wire.front import HttpFront
 from demi.webapp.wire.options import CommandOptions
+from demi.webapp.wire.scene import IDLE_LOOKS, ServerRequest
 from demi.webapp.wire.sources import frames_in_comment
 from demi.webapp.wire.stores import Store, parse_copy, parse_servers
+from demi.webapp.wire.traffic import Sender
 from demi.webapp.wire.variables import guess_sql_server, make_variables
 
 
@@ -180,3 +183,20 @@ def test_the_final_response_follows_early_hints_and_announces_the_close():
         reply = http._read_reply(near, Request("POST /", "POST", "/"))
     assert reply.status == 201
     assert http.announce_close(reply.raw) == hints + final.replace(b"keep-alive", b"close")
+
+
+def stalls(looks, is_sent=True):
+    """Return whether a request counts as waiting after each look at the threads of its server."""
+    request = ServerRequest.__new__(ServerRequest)
+    busy = iter(looks)
+    request._traffic = SimpleNamespace(connections=[], is_busy=busy.__next__, relay=lambda _: None)
+    request._server = SimpleNamespace(longest_silence=0.0)
+    request.sending = SimpleNamespace(is_sent=is_sent, reply=None)
+    request.sender, request._idle_looks = Sender(), 0
+    return [request._is_stalled(silence=1.0) for _ in looks]
+
+
+def test_a_busy_server_that_seems_idle_for_a_moment_does_not_wait():
+    assert not any(stalls([True, False, True, *[False] * (IDLE_LOOKS - 1), True]))
+    assert stalls([False] * IDLE_LOOKS)[-2:] == [False, True]
+    assert not any(stalls([False] * 2 * IDLE_LOOKS, is_sent=False))

@@ -5,17 +5,16 @@ import time
 
 from wire import ask, serve
 
-values, next_try = set(), 0
+values, retries = set(), [0]
 
 
 def forward(*words):
-    global next_try
-    if time.monotonic() < next_try:
+    if time.monotonic() < retries[-1]:
         raise OSError
     try:
         return ask(sys.argv[1], *words, timeout=1)
     except OSError:
-        next_try = time.monotonic() + 60
+        retries.append(time.monotonic() + 60)
         raise
 
 
