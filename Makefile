@@ -20,7 +20,9 @@ PLUGINS := --disable-plugin-autoload -p xdist.plugin -p _hypothesis_pytestplugin
 WORKERS := $(shell expr 3 \* $$(getconf _NPROCESSORS_ONLN) / 2)
 PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs) $(SHARD:%=--shard=%)
 # uv writes no bytecode, and the tests may not.  It is compiled once, except for what few or no tests import.
-NOT_IMPORTED := /(tests?|mypy|mypyc|debugpy|pip|setuptools|babel|z3|mkdocs\w*|material|pymdownx|locale)/
+TOOLS := mypy|mypyc|debugpy|pip|setuptools|babel|z3|mkdocs\w*|material|pymdownx|griffe|backrefs|paramiko|invoke
+UNUSED_PARTS := _?tests?|testing|locale|gis|mssql|oracle|dask/(array|bag|dataframe)|os_ken/services|dashboard
+NOT_IMPORTED := /($(TOOLS)|$(UNUSED_PARTS))/|/pygments/lexers/(?!__init__|_mapping|python|c_cpp|go|javascript)
 PYSYNCOBJ_VERSIONS := 0.3.11 0.3.12 0.3.17
 PYTHONS := 3.11 3.12 3.13 3.14
 AXE := axe-core@4.14.1

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.core.connection_effects import CONNECTION_FAULT, Effect
 from demi.fuzzer.plan import TACTICS_VARIABLE
 from demi.render.cause import cause_lines, find_cause
 from demi.render.client_story import describe_exit
@@ -45,6 +46,12 @@ const alive = setInterval(() => {}, 60000);
   process.exit(0);
 }
 """
+
+
+@pytest.fixture(autouse=True)
+def only_drawn_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The enumerated effects of a connection would come first, and tell other stories."""
+    monkeypatch.setenv(TACTICS_VARIABLE, "-connection,-recovery")
 
 
 def failure_of(folder: Path, name: str, source: str, faults: list[str]) -> demi.Trace:
@@ -89,3 +96,14 @@ def test_a_hang_of_node_names_its_await_and_the_listener_that_ignores_the_fault(
     trace = failure_of(tmp_path, "client.mjs", source, ["cut"])
     assert lines_of(trace, "in the end")[0] == [8]
     assert lines_of(trace, "connection is lost") == [[1]]
+
+
+def test_a_hang_names_the_effect_of_a_connection_and_where_a_task_awaits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(TACTICS_VARIABLE, "connection")
+    trace = failure_of(tmp_path, "client.py", PYTHON.replace("TIMEOUT", "None"), ["cut"])
+    (fault,) = [entry for entry in trace if entry.name.label == CONNECTION_FAULT]
+    sentence = Effect(fault.msg["effect"]).describe("redis", 45)
+    assert any(sentence in line for line, _ in cause_lines(trace))
+    assert lines_of(trace, "in the end") in ([[4, 12]], [[16]])
