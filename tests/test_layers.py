@@ -269,6 +269,17 @@ def test_every_module_keeps_to_its_layer() -> None:
     assert not found, "\n" + "\n".join(found)
 
 
+def test_only_the_verdict_turns_findings_into_an_exit_code() -> None:
+    # These define the codes, or read that of another process.
+    readers = {"core/errors.py", "engine/recheck.py", "cli/commands/races.py"}
+    naming = {
+        path.relative_to(ROOT / "demi").as_posix()
+        for path in (ROOT / "demi").rglob("*.py")
+        if "ExitCode.VIOLATION" in path.read_text("utf-8")
+    }
+    assert naming - readers == {"engine/verdict.py"}
+
+
 def test_packages_define_nothing_in_their_init_files() -> None:
     files = [file for file in modules(ROOT / "demi").values() if file.name == "__init__.py"]
     definitions = [

@@ -10,6 +10,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import HEAD, WIDTH, Line, Message
 from demi.core.errors import ExitCode, TraceError
 from demi.core.formatting import plural
+from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
     from demi.core.target import Target
@@ -113,11 +114,15 @@ class _ServiceVerdict:
     """The result of checking a HAR recording. `longer` says whether a larger budget might decide it."""
 
     verdict: str
-    code: ExitCode
     style: str
     text: str
     why: SerialViolation | None = None
     longer: bool = False
+
+    @property
+    def code(self) -> ExitCode:
+        """The exit code of the command."""
+        return exit_code_of(self.verdict == "violated", is_answered=self.verdict != "unknown")
 
 
 def _check_recording(
@@ -129,7 +134,7 @@ def _check_recording(
 
     def unknown(why: str, longer: bool = False) -> _ServiceVerdict:
         """Return the verdict `unknown` with a reason."""
-        return _ServiceVerdict("unknown", ExitCode.NOTHING, "warn", f"unknown: {why}", None, longer)
+        return _ServiceVerdict("unknown", "warn", f"unknown: {why}", None, longer)
 
     judge = HistoryJudge(repeats(target, service), int(seconds * REQUESTS_A_SECOND))
     try:
@@ -140,7 +145,7 @@ def _check_recording(
         return unknown("the service responds differently to the same requests in the same order")
     if fault is None:
         text = "a sequential order of the requests gives these responses"
-        return _ServiceVerdict("holds", ExitCode.OK, "good", text)
+        return _ServiceVerdict("holds", "good", text)
     changed = changed_since(target, recording.begun)
     if changed:
         return unknown(
@@ -156,4 +161,4 @@ def _check_recording(
         "no sequential order of the requests gives these responses, assuming that the"
         " recording began with a freshly started service"
     )
-    return _ServiceVerdict("violated", ExitCode.VIOLATION, "bad", text, fault.why)
+    return _ServiceVerdict("violated", "bad", text, fault.why)

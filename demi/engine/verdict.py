@@ -103,3 +103,8 @@ def completed_runs(count: int, unchecked: dict[str, str] | None = None) -> Exerc
     `unchecked` has the reason for everything that should have been run, and was not.
     """
     return Exercise(runs=count, is_systematic=True, unchecked=unchecked or {})
+
+
+def exit_code_of(is_violated: bool, is_answered: bool = True) -> ExitCode:
+    """Return the exit code for a single question, such as whether a history is linearizable."""
+    return decide([True] if is_violated else [], completed_runs(int(is_answered))).exit_code

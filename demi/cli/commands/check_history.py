@@ -12,6 +12,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, TraceError, UsageError
 from demi.core.formatting import count, plural
+from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
     from demi.history.linearizability import PartFinding
@@ -23,7 +24,6 @@ SHOWN_MAX = 12  # operations of a failing prefix that people see without -v
 BANK = "bank"
 TRANSACTIONS = ("list-append", "rw-register")
 _BLIND_WRITES = frozenset({"write", "put", "append", "delete", "enqueue", "add", "remove"})
-_CODES = {"holds": ExitCode.OK, "violated": ExitCode.VIOLATION, "unknown": ExitCode.NOTHING}
 _STYLES = {"holds": "good", "violated": "bad", "unknown": "warn"}
 
 
@@ -247,7 +247,7 @@ def _check_objects(
             session.writer.emit(_finding_message(finding, session.verbose))
     if answer is Judgement.YES and not _observes_anything(operations):
         return _report_untested(session, operations)
-    code = _CODES[answer.value]
+    code = exit_code_of(answer is Judgement.NO, answer is not Judgement.UNKNOWN)
     keys = plural(len(findings), "key")
     text = {
         Judgement.YES: f"linearizable: {plural(len(operations), 'operation')} on {keys}",
@@ -409,7 +409,7 @@ def _check_transactions(
                 " was found"
             ),
         }[answer]
-    code = _CODES[answer.value]
+    code = exit_code_of(answer is Judgement.NO, answer is not Judgement.UNKNOWN)
     line = Line("result", text, _STYLES[answer.value])
     session.writer.emit(
         summary(answer.value, code, (line,), operations=len(operations), anomalies=len(anomalies))
@@ -431,7 +431,7 @@ def _check_bank(session: CommandSession, operations: list[Operation]) -> ExitCod
             Message("finding", data, (Line("VIOLATED", text, "bad"),) if shown else ())
         )
     bad = bool(found.wrong)
-    code = ExitCode.VIOLATION if bad else ExitCode.OK if found.reads else ExitCode.NOTHING
+    code = exit_code_of(bad, is_answered=bool(found.reads))
     text = (
         f"{len(found.wrong)} of {plural(found.reads, 'read')} with another total"
         if bad

@@ -14,10 +14,11 @@ from demi.cli.options import Bug, Minimize, Out, Sets, TargetName, parse_target_
 from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.console.writer import Line, Message
-from demi.core.errors import ExitCode, UsageError
+from demi.core.errors import UsageError
 from demi.core.formatting import count, plural
 from demi.core.target import restrict_invariants
 from demi.engine.project import make_subject
+from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
     from demi.core.events import Item
@@ -85,12 +86,13 @@ def decide(
         inputs = ", ".join(external.id for external in question.inputs)
         text = f"{question.invariant}: {question.text}. A run of {inputs} does not show it"
         lines.append(Line("spurious", text, "warn"))
-    verdict, code, text, style = "holds", ExitCode.OK, "nothing can go wrong", "good"
+    code = exit_code_of(bool(shown), is_answered=not open_questions)
+    verdict, text, style = "holds", "nothing can go wrong", "good"
     if shown:
-        verdict, code, style = "violated", ExitCode.VIOLATION, "bad"
+        verdict, style = "violated", "bad"
         text = f"{plural(shown, 'proposal')} confirmed by a run; the rest holds"
     if open_questions:
-        verdict, code = ("unknown", ExitCode.NOTHING) if not shown else (verdict, code)
+        verdict = verdict if shown else "unknown"
         text = (
             f"{count(shown)} of {plural(len(decision.proposals), 'proposal')} confirmed by a run; "
         )

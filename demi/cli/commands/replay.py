@@ -25,7 +25,7 @@ from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import matches_expected
 from demi.engine.project import changed_settings, setting_options
 from demi.engine.settings import parse
-from demi.engine.verdict import completed_runs, decide
+from demi.engine.verdict import exit_code_of
 from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
 
 if TYPE_CHECKING:
@@ -285,7 +285,7 @@ def _replay_strictly(
         )
     data = {"steps": steps, "times": times, "lenient": False, "new": list(result.new)}
     job.session.writer.emit(Message("replay", data, tuple(lines)))
-    return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
+    return exit_code_of(seen is not None), seen
 
 
 def _report_rate(job: ReplayJob, hits: int, times: int) -> None:
@@ -310,7 +310,7 @@ def _report_replayed_faults(job: ReplayJob, again: Trace) -> tuple[ExitCode, Vio
         **{"steps": len(again), "fingerprint": seen and seen.fingerprint, "only_faults": True},
     }
     job.session.writer.emit(Message("replay", data, (Line("replayed", text),)))
-    return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
+    return exit_code_of(seen is not None), seen
 
 
 def _replay_leniently(
@@ -368,7 +368,7 @@ def _replay_leniently(
         message = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
         job.session.writer.emit(notice("expected", message, showed=len(met), times=times))
     seen = next(iter([*met, *found]), None)
-    return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
+    return exit_code_of(seen is not None), seen
 
 
 def _recheck(
@@ -409,7 +409,7 @@ def _recheck(
     data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
     data["hit_step_limit"] = result.hit_step_limit
     job.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
-    return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
+    return exit_code_of(seen is not None), seen
 
 
 def _conclude(
@@ -428,11 +428,11 @@ def _conclude(
     diverged = code is ExitCode.DIVERGED
     fails = seen is not None and seen.severity.fails(strict)
     if not diverged:
-        code = decide([seen] if fails else [], completed_runs(1)).exit_code
+        code = exit_code_of(fails)
     lines = []
     if expect:
         met = seen is not None and not diverged and matches_expected(expect, seen.fingerprint)
-        code = ExitCode.OK if met else ExitCode.VIOLATION
+        code = exit_code_of(not met)
         text = f"{expect} was {'reproduced' if met else 'not reproduced'}"
         lines.append(Line("expected", text, "good" if met else "bad"))
     if seen is None and not diverged:

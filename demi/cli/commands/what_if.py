@@ -15,7 +15,7 @@ from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
-from demi.engine.verdict import completed_runs, decide
+from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
     from demi.trace.model import Trace
@@ -96,7 +96,7 @@ def what_if(
     )
     missing = f"; {plural(found.absent, 'event')} could not happen" if found.absent else ""
     text = f"{event} in place of step {step}: {ended}{missing}"
-    code = decide([seen] if seen else [], completed_runs(1)).exit_code
+    code = exit_code_of(seen is not None)
     session.writer.emit(
         summary(
             "violated" if seen else "not found",
