@@ -285,11 +285,12 @@ class PythonProcessDebugger:
 
     def _before_step(self, step: int) -> None:
         """Note that a step begins, and arm the agents if it is the goal's step."""
-        if step == self._attach_step:
+        previous = self._step  # A run that has diverged leaves out steps.
+        if previous < self._attach_step <= step:
             take_over(self._subject.world)
             self._hits = self._skipped_hits
         self._step, self._earlier_hits = step, self._hits
-        if step == self._goal.step:
+        if previous < self._goal.step <= step:
             self._arm(True)
 
     def _after_step(self, step: int) -> None:

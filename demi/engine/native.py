@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
+from typing import cast
 
 from demi.authoring.workloads.builder import Consistency
 from demi.authoring.workloads.checks import CHECKERS, Checker
@@ -34,8 +35,8 @@ def export_native(
         raise UsageError(
             "this exists already", where=str(folder), remedy="name a new folder with -o"
         )
-    check, world = _require_workload(subject, trace), subject.world
-    assert isinstance(world, ProcessWorld)
+    check = _require_workload(subject, trace)
+    world = cast(ProcessWorld, subject.world)  # Every workload runs as processes.
     require_native_faults(trace)
     times: list[float] = []
 

@@ -110,7 +110,10 @@ def _held_line(trace: Trace) -> DecidingStep | None:
 
 
 def _racing_write(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
-    """Requests have raced in a database, or one was repeated. The last write completes the damage."""
+    """Requests have raced in a database, or one was repeated. The last write completes the damage.
+
+    With a crash, it is the last before that, since the retry only meets the damage.
+    """
     statements = [site for site in sites if site.statement]
     listed = [site for site in statements if not site.step]
     writes = [site for site in statements if site.is_write] or listed
@@ -119,6 +122,11 @@ def _racing_write(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     last = next((site for site in reversed(writes) if site.frames), writes[-1])
     steps = (step for step, site in statement_steps(trace, listed).items() if site is last)
     step = last.step or next(steps, violating_step(trace))
+    crashes = (number for number, entry in enumerate(trace) if entry.name.kind == Kind.CRASH)
+    before_crash = statement_steps(trace, writes, until=next(crashes, 0))
+    if before_crash:
+        step = max(before_crash)
+        last = next(site for site in writes if site.statement == before_crash[step].statement)
     entry = trace.entries[step - 1]
     who = last.what.removeprefix(f"step {step}, ")
     what = f"{who} sends {shorten_sql(last.statement)}"

@@ -91,10 +91,13 @@ def violating_step(trace: Trace) -> int:
     return min(trace.violation.step + 1, len(trace))
 
 
-def statement_steps(trace: Trace, statements: Sequence[Site]) -> dict[int, Site]:
-    """Return the racing statements that a violation lists by the steps that run them."""
+def statement_steps(
+    trace: Trace, statements: Sequence[Site], until: int | None = None
+) -> dict[int, Site]:
+    """Return the racing statements that a violation lists by the last steps that run them, up to `until`."""
     found: dict[int, Site] = {}
-    steps = range(len(trace), max(0, len(trace) - STEPS_MAX), -1)
+    last = len(trace) if until is None else until
+    steps = range(last, max(0, last - STEPS_MAX), -1)
     for site in reversed(statements):
         free = (step for step in steps if step not in found)
         step = next((step for step in free if _runs(trace, step, site)), 0)

@@ -320,10 +320,12 @@ class Client:
 
     def _until_meeting(self, every: int = 1, turn: int = 0) -> float:
         """Return the seconds until the next meeting, or until the next of those that are one's turn."""
-        interval, now = MEETING_PERIODS * self._plan["period"], time.monotonic()
-        number = int(now / interval + 0.01) + 1
+        interval = round(MEETING_PERIODS * self._plan["period"] * 1e9)
+        now = time.monotonic_ns()
+        number: int = (now + interval // 100) // interval + 1
         number += (turn - number) % every
-        return float(number * interval - now)
+        # `sleep` rounds up to nanoseconds. An error of one would wake the clients in separate steps.
+        return float((number * interval - now - 0.5) / 1e9)
 
     def _join_meeting(self) -> None:
         """Make one round beside the server's first client. The servers take turns."""

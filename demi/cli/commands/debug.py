@@ -276,6 +276,8 @@ def _debug_python_process(
         return None
     lines = [f"no line of the project runs on {visit.node} from step {visit.step} on; in the end:"]
     lines += python_process.describe_threads(world, visit.node)
+    if ended.divergence is not None:
+        lines.append(f"this run has diverged from the recording at {ended.divergence.title}")
     lines.append("choose another step with --at STEP, and another node with --node NAME")
     data = {"step": visit.step, "node": visit.node, "text": "\n".join(lines)}
     job.session.writer.emit(Message("debug", data, tuple(Line("", line, room=0) for line in lines)))

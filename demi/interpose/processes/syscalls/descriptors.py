@@ -32,7 +32,7 @@ from demi.interpose.processes.syscalls.directories import getdents64
 from demi.interpose.processes.syscalls.file_status import STAT, STATX, answer_status
 from demi.interpose.processes.syscalls.locks import ASKING, WAITING, lock_part, who_has
 from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give, of_files, take
-from demi.interpose.processes.syscalls.sockets import Socket
+from demi.interpose.processes.syscalls.sockets import Socket, note_closing
 from demi.machine.pipes import PAGE, PipeEnd
 
 _DUPFD, _GETFD, _SETFD, _GETFL, _SETFL, _DUPFD_CLOEXEC, _SETPIPE, _GETPIPE = (
@@ -61,6 +61,7 @@ def close(thread: Thread, fd: int, *_: int) -> int:
         return -errno.EBADF
     if number(fd) not in thread.process.files:
         return PASS
+    note_closing(thread, fd)
     thread.process.close(number(fd))
     return PASS if of_files(thread, number(fd)) else 0
 

@@ -287,15 +287,14 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
         return None
     if end.state != SYN_SENT:
         node_of(thread).work.sends(thread, end)
-    peer = node_of(thread).network.named(node_of(thread), address[0])
-    if peer is None:
+    if node_of(thread).network.named(node_of(thread), address[0]) is None:
         node_of(thread).unreachable[f"{address[0]}:{address[1]}"] = None
     code: int = end.connect(address)
     if is_new and end.state == CLOSED:
         thread.refusals, thread.refused = thread.refusals + 1, node_of(thread).time.now
-        on_refusal = node_of(thread).on_refusal
-        if on_refusal is not None and peer not in (None, node_of(thread)):
-            on_refusal(thread, peer.index)
+        _report_unreached(thread, address)
+    elif code == -errno.ETIMEDOUT:
+        _report_unreached(thread, address)
     asks = thread.may_wait(opened) or end.ports.lax
     if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:
         code = end.connect(address)
@@ -304,6 +303,23 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
         return code
     thread.block_on(opened, "connect")
     return None
+
+
+def note_closing(thread: Thread, fd: int) -> None:
+    """Report a connection that its program gives up before the peer has answered."""
+    opened = found(thread, fd)
+    end = opened.pollable if opened else None
+    if isinstance(end, TcpSocket) and end.state == SYN_SENT and end.remote:
+        _report_unreached(thread, end.remote)
+
+
+def _report_unreached(thread: Thread, address: Any) -> None:
+    """Tell a recording that a thread could not connect to another node."""
+    node = node_of(thread)
+    if node.on_refusal is not None:
+        peer = node.network.named(node, address[0])
+        if peer not in (None, node):
+            node.on_refusal(thread, peer.index)
 
 
 def _waits_after_refusals(thread: Thread) -> bool:
