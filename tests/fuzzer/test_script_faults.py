@@ -37,3 +37,25 @@ def test_what_is_not_declared_is_not_tried(monkeypatch):
 def test_a_hang_on_a_half_open_connection_is_possible(monkeypatch):
     (found,) = search("half_open.py", ["cut"], monkeypatch)
     assert (effects_of(found), found.violation.detail.condition) == (["half_open"], NO_TIMEOUT)
+
+
+BUYER = """
+import socket, sys, time
+time.sleep(float(sys.argv[2]))
+connection = socket.create_connection((sys.argv[1], 6379))
+replies = connection.makefile()
+connection.sendall(b"EXISTS seat\\r\\n")
+if replies.readline().strip() == ":0":
+    connection.sendall(b"INCR seat\\r\\n")
+    assert replies.readline().strip() == ":1"
+"""
+
+
+def test_a_client_without_a_timeout_is_overtaken_by_a_later_one(tmp_path, monkeypatch):
+    monkeypatch.setenv(TACTICS_VARIABLE, "timeout")
+    (tmp_path / "buy.py").write_text(BUYER)
+    nodes = {"redis": "redis-server --protected-mode no --hz 1"}
+    for name, delay in ("a", 0.2), ("b", 0.25):
+        nodes[name] = demi.Server(f"python -S {tmp_path}/buy.py {{redis}} {delay}", ends=True)
+    result = demi.fuzz(demi.processes("seat", nodes), seed=1, runs=40, strict=True, minimize=False)
+    assert "AssertionError" in result.violations[0].violation.detail.text

@@ -127,6 +127,10 @@ class Delayer(_TimerRacer):
         ends = event[1:3] if event[0] == Kind.DELIVER else event[1:2]
         suspects = [node for node in ends if node not in self._trusted]
         seconds = self._draw_delay(event, suspects or ends) if self._max_seconds else 0.0
+        if self._max_seconds and not seconds and len(suspects) < len(ends):
+            # A client without a timeout can still be overtaken by another client of its server.
+            rivals = [node for node in range(len(world.names)) if node not in self._trusted]
+            seconds = self._draw_delay(event, rivals)
         if self._max_seconds and not seconds:
             return event  # No timer is armed yet, so a later step of this kind is delayed.
         self._held = event
