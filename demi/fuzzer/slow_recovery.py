@@ -8,6 +8,7 @@ from typing import Any
 
 from demi.core.events import Event, Kind
 from demi.core.invariant import HANG
+from demi.core.phase import in_phase
 from demi.core.target import Profile
 from demi.core.world import Step, World
 from demi.fuzzer.hangs import has_open_obligation
@@ -37,7 +38,8 @@ def follow_recovery(
     ]
     session.violation, began = None, session.log.now()
     strategy = _UntilRecovered(session, began + FOLLOW_SECONDS - limit)
-    execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
+    with in_phase("following a slow recovery"):
+        execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
     if session.violation is not None or has_open_obligation(session):
         return outcome
     seconds = round(limit + session.log.now() - began, -1)
