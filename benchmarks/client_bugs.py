@@ -101,7 +101,35 @@ EARLIER_REPORTS = {
     ),
 }
 """The search was changed with these in view, and `REPORTS` were chosen afterwards."""
-ALL_REPORTS = REPORTS | EARLIER_REPORTS
+LATER_REPORTS = {
+    "asyncpg_1307": Report("postgres", "asyncpg==0.29.0"),
+    "go_redis_2339": Report("redis", "github.com/go-redis/redis/v8@v8.11.5"),
+    "ioredis_2197": Report("redis", "ioredis@5.8.2"),
+    "node_postgres_2648": Report("postgres", "pg@8.7.1"),
+    "node_postgres_3399": Report("postgres", "pg@8.14.0"),
+    "node_redis_2205": Report("redis", "redis@4.2.0"),
+    "postgres_js_1195": Report("postgres", "postgres@3.4.9"),
+    "psycopg_370": Report("postgres", "psycopg[binary]==3.1.4 psycopg-pool==3.1.1"),
+    "redis_py_1257": Report("redis", "redis==3.3.11"),
+    "redis_py_1573": Report("redis", "redis==3.5.3"),
+    "redis_py_3092": Report("redis", "redis==5.0.1"),
+    "tedis_63": Report("redis", "tedis@0.1.12"),
+}
+"""These were chosen after the effects of a connection had been enumerated."""
+CORRECT_CLIENTS = {
+    "correct_asyncpg": Report("postgres", "asyncpg"),
+    "correct_go_redis": Report("redis", "github.com/go-redis/redis/v8@v8.11.5"),
+    "correct_ioredis": Report("redis", "ioredis"),
+    "correct_node_postgres": Report("postgres", "pg"),
+    "correct_node_redis": Report("redis", "redis"),
+    "correct_pg8000": Report("postgres", "pg8000"),
+    "correct_redis_asyncio": Report("redis", "redis"),
+    "correct_redis_pipeline": Report("redis", "redis"),
+    "correct_redis_py": Report("redis", "redis"),
+    "correct_valkey_py": Report("redis", "valkey"),
+}
+"""These retry as they should, so they must pass."""
+ALL_REPORTS = REPORTS | EARLIER_REPORTS | LATER_REPORTS | CORRECT_CLIENTS
 TARGET = """import demi
 
 app = demi.script({command!r}, ready="set up", environment={environment}, {report.script_options})
