@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
-from demi.core.invariant import Violation
+from demi.core.invariant import Violation, worst_first
 from demi.core.world import World
 from demi.minimizer.episodes.script import Directed
 from demi.minimizer.model import (
@@ -246,6 +246,14 @@ class Problem:
             return None
         return outcome.violation
 
+    def is_wanted(self, violation: Violation) -> bool:
+        """Return whether a violation is the original one, and no milder.
+
+        A certain failure must not become one that needs an assumption.
+        """
+        is_milder = worst_first(violation)[0] > worst_first(self.first.violation)[0]
+        return violation.fingerprint == self.fingerprint and not is_milder
+
     def limit_spending(self, share: float) -> None:
         """Let only this share of the whole budget be used, until the next call."""
         self._spending.usable_share = share
@@ -318,8 +326,8 @@ class Problem:
                 self.elsewhere.record_duration(clock() - began)
         self._refused = 0
         found = None if run is None else run.violation
-        if run is not None and run.violation.fingerprint != self.fingerprint:
-            if self.subject is self.home:
+        if run is not None and not self.is_wanted(run.violation):
+            if self.subject is self.home and run.violation.fingerprint != self.fingerprint:
                 self._note_other(run)
             run = None
         return Trial(

@@ -30,6 +30,17 @@ def test_half_of_the_runs_have_a_script_but_not_the_first():
     assert sum(map(bool, scripts)) == 32 and not any(scripts[:RUNS_IN_A_ROW])
 
 
+def test_a_power_loss_is_a_long_fault_only_if_the_target_names_it():
+    def kinds(**options):
+        servers = dict.fromkeys(SERVERS, "sleep 1")
+        target = demi.replicated("store", servers, add="true", read="true", **options).target
+        faults = find_long_faults(target.profile({}).choices, (*SERVERS, "client"))
+        return {fault.kind for fault in faults["n1"]}
+
+    assert "crash" in kinds() and "power_loss" not in kinds()
+    assert kinds(faults=["power_loss"]) == {"power_loss"}
+
+
 def test_a_short_search_follows_each_small_fault_with_a_failover():
     scripts = list_scripts(["pause", "crash", "isolate"], 2 * RUNS_IN_A_ROW)
     for first, second in ("pause", "crash"), ("crash", "pause"):

@@ -14,7 +14,7 @@ from systems import LOCK_PROFILE, Relay, fault, field_is, inject, lock, never, p
 
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import External, Kind, Program, Wait
-from demi.core.invariant import Detail, StateInvariant, View, check_all, initial_memories
+from demi.core.invariant import Detail, Severity, StateInvariant, View, check_all, initial_memories
 from demi.core.world import World
 from demi.fuzzer.plan import generate
 from demi.interpose.actors.node import Context, Node
@@ -251,6 +251,18 @@ def first_run_of(subject: Subject, trace: Trace) -> Any:
 def recorded_choices(subject: Subject, trace: Trace) -> Trace:
     plain = replace(trace, footer=None)
     return record(subject, replay(subject, plain).choices, trace.header.seed, strategy="x")
+
+
+def test_a_certain_failure_is_not_reduced_to_a_possible_one() -> None:
+    def too_much(view: View) -> Detail | None:
+        total = (view.state(0) or {}).get("total", 0)
+        severity = Severity.FAILURE if total > 20 else Severity.POSSIBLE
+        return Detail(("a",), "too much", severity=severity) if total >= 20 else None
+
+    subject = subject_of(lambda: ActorWorld({"a": Sum}), StateInvariant("Sum", "", too_much))
+    trace = recorded(subject, 1, program(inject("a", "add", 1), inject("a", "add", 20)), 10)
+    assert trace.violation.severity is Severity.FAILURE
+    assert minimize(subject, trace).trace.violation.severity is Severity.FAILURE
 
 
 def test_a_group_stays_or_leaves_as_one() -> None:

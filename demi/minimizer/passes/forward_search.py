@@ -203,7 +203,7 @@ class ForwardSearch:
 
     def _is_wanted(self, broken: Violation) -> bool:
         """Return whether a violation is the one being minimized."""
-        return broken.fingerprint == self.problem.fingerprint
+        return self.problem.is_wanted(broken)
 
     def _spend(self) -> None:
         """Charge one step, and any re-executed ones, to the budget. Raise StepBudgetSpent if it is
@@ -290,7 +290,7 @@ def rerun(problem: Problem, choices: list[Taken]) -> ShorterRun | None:
     planner = CandidateRecorder(problem.subject.world)
     outcome = execute(problem.subject, Scripted(choices), problem.seed, observer=planner)
     found = outcome.violation
-    if found is None or found.fingerprint != problem.fingerprint:
+    if found is None or not problem.is_wanted(found):
         return None
     run = ShorterRun(tuple(planner.plan), found, tuple(planner.causes))
     if run.size < problem.best.size:

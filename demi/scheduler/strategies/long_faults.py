@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from demi.core.events import External
+from demi.core.events import ASSUMED, External
 from demi.core.target import Choice, offer
 from demi.scheduler.run_log import is_fault, is_repair
 from demi.scheduler.strategies.base import Draws
@@ -51,7 +51,12 @@ def find_long_faults(choices: Sequence[Choice], names: Sequence[str]) -> dict[st
 
 
 def _split(kind: str, action: Sequence[External]) -> LongFault | None:
-    """Return an action as a long fault, or None if it is anything but faults and their repairs."""
+    """Return an action as a long fault, or None if it is anything but faults and their repairs.
+
+    A fault that the user has not chosen is none, since it would make a certain failure only possible.
+    """
+    if any(isinstance(event.args, dict) and ASSUMED in event.args for event in action):
+        return None
     events = [replace(event, among=()) for event in action]
     begin = tuple(event for event in events if not is_repair(event))
     repair = tuple(event for event in events if is_repair(event))
