@@ -309,7 +309,7 @@ def _path_from(folder: Path, file: Path) -> str:
 
 
 def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
-    if (version := settings.pop(VERSION, 1)) != 1:  # Old traces lack the setting.
+    if (version := settings.pop(VERSION)) != 1:
         plan = {**plan, "version": version}
     described = plan["operations"].values()
     words = [word for how in described for word in how.get("command") or [how["file"]]]

@@ -130,7 +130,7 @@ def test_servers_change_no_real_file_except_in_old_traces():
             data.write_text("precious")
             server = f"sh -c 'echo overwritten > {data}; cat {data}; exec sleep 1000'"
             target = demi.replicated("store", {"n1": server}, add="true", read="true").target
-            with Subject(replace(target, machine=machine), {}) as subject:
+            with Subject(replace(target, machine=machine), dict(target.defaults)) as subject:
                 assert "overwritten" in subject.session(1).start().boot_logs[0]
             return data.read_text().strip()
 
