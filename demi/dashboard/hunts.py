@@ -21,6 +21,7 @@ from pathlib import Path
 import msgspec
 
 from demi.confinement.scope import own_process
+from demi.core.conversion import convert
 from demi.core.errors import DemiError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.engine.status import list_running_searches
@@ -228,7 +229,7 @@ class WhatIfRunner:
                 timeout=SECONDS,
                 check=False,
             )
-            answer = msgspec.json.decode(done.stdout, type=Answer)
+            answer = convert(msgspec.json.decode(done.stdout), Answer)
         except subprocess.TimeoutExpired:
             return Answer(problem=f"no answer within {SECONDS:.0f} s")
         except msgspec.MsgspecError:

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from demi.core.atomic_write import remove, write
+from demi.core.conversion import convert
 
 FOLDER = "live"  # inside the directory of the findings store
 
@@ -84,7 +85,7 @@ def list_running_searches(folder: Path) -> Iterator[LiveCampaign]:
 
     for file in sorted((folder / FOLDER).glob("*.json")):
         try:
-            campaign = msgspec.json.decode(file.read_bytes(), type=LiveCampaign)
+            campaign = convert(msgspec.json.decode(file.read_bytes()), LiveCampaign)
         except (OSError, msgspec.MsgspecError):
             continue  # it has just ended, or is no file of ours
         if psutil.pid_exists(campaign.pid):

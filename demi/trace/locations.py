@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from demi.core.conversion import convert
 from demi.core.locations import RESUMED, SENT, UNREACHED, CodePoint, Suspension
 from demi.core.secrets import mask_literals
 
@@ -79,7 +80,7 @@ def _read_locations(extra: Mapping[str, object]) -> list[Location]:
     if LOCATIONS not in extra:
         return []
     try:
-        return msgspec.convert(extra[LOCATIONS], list[Location])[:LOCATIONS_MAX]
+        return convert(extra[LOCATIONS], list[Location])[:LOCATIONS_MAX]
     except (msgspec.ValidationError, UnicodeError):
         return []
 

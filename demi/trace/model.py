@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from demi.core.branching import SharedStart
+from demi.core.conversion import convert
 from demi.core.errors import TraceError
 from demi.core.events import (
     REST,
@@ -309,7 +310,7 @@ def stored_in_footer(footer: Footer | None, key: str, kind: type[Stored]) -> Sto
     if footer is None or key not in footer.extra:
         return None
     try:
-        return msgspec.convert(footer.extra[key], kind)
+        return convert(footer.extra[key], kind)
     except (msgspec.ValidationError, UnicodeError):  # A later version has written it.
         return None
 
