@@ -51,6 +51,8 @@ _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
+_MAX_UNFINISHED_SHARE = 0.25
+"""A test has not passed if demi has given up more of its runs than this, and than the number above."""
 _MAX_SPIN_LOOPS = 4
 _SURVEY_EVERY = 8
 _EARLY_PLANS = 6
@@ -387,6 +389,12 @@ class HoldSearch:
             result.status = Status.UNTESTED
             finished = plural(result.runs - result.unfinished, "run")
             result.reason = f"it got only {finished}; raise --max-time"
+        elif result.unfinished > max(_MAX_UNFINISHED_RUNS, _MAX_UNFINISHED_SHARE * result.runs):
+            result.status = Status.UNTESTED
+            result.reason = (
+                f"demi gave up {result.unfinished} of its {result.runs} runs, which stayed busy;"
+                " look for a loop that does not end in some orders"
+            )
         # Of the findings that need a delay, the one with the shortest says the most.
         result.findings.sort(
             key=lambda one: (
@@ -469,6 +477,8 @@ class HoldSearch:
             survey = Survey(known=self._planner.places) if is_surveyed else None
             run = self._run(schedule, survey)
             self._planner.learn(survey.visits if survey else ())
+            if run.outcome.ending is Ending.UNFINISHED and not result.unfinished:
+                run = self._repeat_with_more_time(run)
             self._charge(run)
             if run.outcome.ending is Ending.UNFINISHED:
                 result.unfinished += 1
@@ -477,6 +487,28 @@ class HoldSearch:
             if run.outcome.is_failure and identity not in self._seen:
                 self._seen.add(identity)
                 self._reduce(run)
+
+    def _repeat_with_more_time(self, unfinished: Run) -> Run:
+        """Give a run the processor time of a first run, and keep that limit if the run then ends.
+
+        The usual limit comes from a run that has passed, but describing a failure can cost much more.
+        """
+        usual = self._cpu_limit
+        if usual >= FIRST_RUN_CPU_SECONDS or self._lacks_time():
+            return unfinished
+        self._cpu_limit = FIRST_RUN_CPU_SECONDS
+        run = self._run(unfinished.schedule)
+        if run.outcome.ending is Ending.UNFINISHED:
+            self._cpu_limit = usual
+        elif run.outcome.is_failure:
+            # A recording of the failure must not end just above the limit.
+            self._cpu_limit = 2 * FIRST_RUN_CPU_SECONDS
+        return run
+
+    def _lacks_time(self) -> bool:
+        """Return whether the real time of all tests would end before a longer run does."""
+        allowed = max(self._budget.seconds, self._budget.seconds_left)
+        return 0 < allowed < time.monotonic() - self._began + FIRST_RUN_CPU_SECONDS
 
     def _reduce(self, failure: Run) -> None:
         """Reduce a failure, record it, and keep it if it repeats."""

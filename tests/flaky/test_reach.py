@@ -67,6 +67,7 @@ def test_a_race_in_a_late_round_is_found(project: Project) -> None:
 def test_random_numbers_vary_unless_the_project_has_chosen_them(
     project: Project, preamble: str, status: str
 ) -> None:
+    project.environment["CI"] = "true"  # There, pytest would take long to compare the two states.
     project.add(
         "test_it.py",
         f"import random, threading\n{preamble}\n"
@@ -134,3 +135,18 @@ def test_a_limit_of_time_goes_to_the_concurrent_tests(project: Project) -> None:
     answer = project.search(*PYTEST, options="--max-time 1h")
     assert [*answer.statuses.values()] == [*["passed"] * 5, "flaky"]
     assert "test_a.py::test_stops" in (project.folder / ".demi/reached.json").read_text()
+
+
+def test_a_test_that_stays_busy_in_many_runs_has_not_passed(project: Project) -> None:
+    project.add(
+        "test_it.py",
+        "import random, threading\n"
+        "state = random.getstate()\n"
+        "def test_dice():\n"
+        "    threading.Thread(target=int).start()\n"
+        "    if random.getstate() != state:\n"
+        "        sum(range(10**15))\n",
+    )
+    answer = project.search(*PYTEST, options="-n 14 --no-delays")
+    assert (answer.code, [*answer.statuses.values()]) == (5, ["untested"])
+    assert "stayed busy" in answer.of("test")[0]["reason"]

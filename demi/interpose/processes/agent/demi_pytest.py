@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from collections.abc import Generator
 from typing import Any
 
@@ -108,6 +109,18 @@ def _run_predecessors(items: list[pytest.Item]) -> None:
     _endings.clear()
 
 
+def _shorten_explanations(options: Any) -> None:
+    """Let a failed comparison say only where its sides first differ.
+
+    In CI and with `-v`, pytest adds a full diff. That can cost far more processor time than a run may
+    use, so that demi would give up exactly the runs that fail.
+    """
+    options.verbose = min(getattr(options, "verbose", 0), 0)
+    for name, module in [*sys.modules.items()]:
+        if name.startswith("_pytest.assertion.") and hasattr(module, "running_on_ci"):
+            vars(module)["running_on_ci"] = lambda: False
+
+
 def pytest_collectreport(report: Any) -> None:
     """Remember a module that cannot be collected, so that its tests do not count as passed."""
     if report.failed:
@@ -128,6 +141,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     if not is_chosen:
         session.testsfailed = 0
         return True
+    _shorten_explanations(options)
     demi_holds.note_fixtures([item.nodeid for item in session.items if _has_lasting_fixture(item)])
     index = demi_holds.wait_for_test(names)
     item = session.items[index]
