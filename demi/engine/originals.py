@@ -13,7 +13,8 @@ from pathlib import Path
 
 from demi.core.errors import DemiError
 from demi.engine.recheck import Reproduction
-from demi.store.findings import GONE, UNCLEAR
+from demi.store.database import Store
+from demi.store.findings import GONE, UNCLEAR, Finding, replace_trace
 from demi.trace.codec import digest, load, save
 from demi.trace.model import Trace
 
@@ -24,6 +25,24 @@ def keep_original(stored: Path, original: Trace) -> None:
         minimized = load(stored)
         if minimized.has_replaced_faults and minimized.header.parent == digest(original):
             save(original, _original_path(stored))
+
+
+def store_minimized(store: Store, found: Finding, source: Trace, minimized: Trace) -> bool:
+    """Replace `source`, the trace of a finding, by one minimized from it. Return whether that was done.
+
+    However often a finding is minimized, its original stays the run before any fault was replaced.
+    """
+    if source.has_replaced_faults and not minimized.has_replaced_faults:
+        return False  # Its original would no longer be checked.
+    stored = replace_trace(store, found, minimized)
+    if stored is None:
+        return False
+    if source.has_replaced_faults:
+        with suppress(DemiError):  # `recheck_with_original` says so if the file is missing.
+            save(load(_original_path(found.trace)), _original_path(stored))
+    else:
+        keep_original(stored, source)
+    return True
 
 
 def recheck_with_original(stored: Path, check: Callable[[Path], Reproduction]) -> Reproduction:

@@ -273,8 +273,7 @@ def record(
             row = _identical_row(store, change, minimized, program, is_reduced)
         else:
             row = _matching_row(store, change, minimized, key, program, choosing)
-        text = masker_for(minimized.header, minimized.entries).text(violation.detail.text)
-        text = text.encode("utf-8", "replace").decode()
+        text = _stored_text(minimized)
         values = (*key[:2], f"{classes} {program}", name, text, len(minimized))
         if row is None:
             save(minimized, _trace_file(store, name))
@@ -316,6 +315,33 @@ def record(
             )
         assert row_id is not None  # SQLite gives each row a number
         return finding(store, before.id if before else row_id), before
+
+
+def replace_trace(store: Store, found: Finding, trace: Trace) -> Path | None:
+    """Give a finding another trace of its violation, and return the new file.
+
+    Return None if another command has replaced its trace or deleted it since `found` was read.
+    """
+    name = digest(trace)
+    path = _trace_file(store, name)
+    with store.change() as change:
+        row = change.execute("SELECT trace FROM findings WHERE id = ?", (found.id,)).fetchone()
+        if row is None or row["trace"] != found.trace.stem:
+            return None
+        save(trace, path)
+        change.execute(
+            "UPDATE findings SET trace = ?, text = ?, events = ? WHERE id = ?",
+            (name, _stored_text(trace), len(trace), found.id),
+        )
+        _delete_unused(change, found.trace)
+    return path
+
+
+def _stored_text(trace: Trace) -> str:
+    """Return the description of a trace's violation, without secrets and as valid UTF-8."""
+    assert trace.violation is not None  # only violations are stored
+    text = masker_for(trace.header, trace.entries).text(trace.violation.detail.text)
+    return text.encode("utf-8", "replace").decode()
 
 
 def find_recorded(store: Store, campaign: int, seed: int) -> tuple[Finding, Finding | None] | None:

@@ -5,13 +5,20 @@ from __future__ import annotations
 import json
 import re
 import signal
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from demi.engine import minimize as shrink
+from demi.engine.originals import recheck_with_original, store_minimized
+from demi.engine.recheck import Reproduction
+from demi.engine.references import open_findings, resolve_finding
+from demi.minimizer.driver import link_to_original
+from demi.store.findings import GONE, STILL, finding
 from demi.trace.codec import load
+from demi.trace.model import REPLACED
 
 from .conftest import Demi
 
@@ -230,3 +237,41 @@ def test_only_what_happens_in_the_run_that_passes_is_named_in_another_order(demi
     said = " ".join(done.out.split())
     assert "passes has ext:restart(primary)#1 before ext:write(primary)#1 at primary" in said
     assert "before ext:crash" not in said and "ext:crash(primary)#1 before" not in said
+
+
+@pytest.fixture
+def store_folder(demi: Demi) -> Path:
+    """The store of a project whose finding 1 is not minimized."""
+    done = demi("fuzz", "toy.py", "--bug", "forgetful", "--seed", 1, "-j", 1, "--no-minimize")
+    assert done.code == 1, done.text
+    return demi.folder / ".demi"
+
+
+@pytest.mark.slow
+def test_a_finding_gets_its_minimized_trace(demi: Demi, store_folder: Path) -> None:
+    before = resolve_finding(store_folder, 1).finding
+    assert demi("minimize", 1, "-o", "small.jsonl").code == 0
+    assert resolve_finding(store_folder, 1).finding == before
+    events = demi("minimize", 1, "--json").last("summary")["after"]
+    after = resolve_finding(store_folder, 1).finding
+    assert len(load(after.trace)) == after.events == events < before.events
+    assert after.seen == before.seen
+    assert demi("replay", 1).code == 1
+    assert demi("minimize", 1).code == 0
+    assert resolve_finding(store_folder, 1).finding == after
+
+
+@pytest.mark.slow
+def test_a_finding_keeps_its_original_however_often_it_is_minimized(store_folder: Path) -> None:
+    def check(path: Path) -> Reproduction:
+        return Reproduction(GONE if load(path).has_replaced_faults else STILL, "")
+
+    with open_findings(store_folder) as store:
+        for _ in range(2):
+            found = finding(store, 1)
+            source = load(found.trace)
+            footer = replace(source.footer, extra={REPLACED: True})
+            small = link_to_original(replace(source, footer=footer), source)
+            assert store_minimized(store, found, source, small)
+            assert not store_minimized(store, found, source, small)  # `found` is out of date.
+            assert recheck_with_original(finding(store, 1).trace, check).verdict == STILL

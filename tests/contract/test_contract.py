@@ -93,6 +93,9 @@ def check_follow_ups(project: Project, number: int, file: str, line: int) -> Non
     debugged = project.demi(f"debug {number}" + (" --do where" if file.endswith(".py") else ""))
     if project.column.file.endswith(".js"):
         assert debugged.code == 2 and debugged.of("error"), debugged
+        shell = project.demi(f"shell {number} --do ls")
+        assert shell.code == 2, shell
+        assert shell.of("error")[0]["remedy"] == debugged.of("error")[0]["remedy"]
     elif file.endswith(".py") or shutil.which("gdb"):
         text = debugged.of("debug")[0]["text"]
         assert f"{file}({line})" in text or f"{file}:{line}" in text, text

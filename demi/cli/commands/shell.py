@@ -18,6 +18,7 @@ from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
+from demi.engine.loader import COMMAND_RACES_TARGET
 
 if TYPE_CHECKING:
     from demi.debugger.stopped_system import StoppedSystem
@@ -69,6 +70,11 @@ def shell(
 
     session: CommandSession = context.obj
     run = session.read(trace)
+    if run.header.target == COMMAND_RACES_TARGET:
+        raise UsageError(
+            "demi cannot inspect an application that a test command starts",
+            remedy="run demi view, which shows the statements in their order",
+        )
     visit = visit_of(run, at or str(len(run)), node)
     if run.header.target.startswith(TESTS_PREFIX) and visit.node == "test" and not (ask or core):
         text = "a test runs in your project, so its own folder is empty; use demi debug"
