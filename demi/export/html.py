@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from demi import __version__
@@ -54,6 +54,11 @@ _LEGEND = (
     ("bad", "●", "violation"),
     ("bad", "★", "deciding step"),
 )
+_THREADS_LEGEND = (
+    ("deliver", "●", "line that a thread runs"),
+    ("fault", "■", "thread is held, or resumes"),
+    *_LEGEND[-2:],
+)
 
 
 def write(source: Source) -> str:
@@ -66,7 +71,7 @@ def write(source: Source) -> str:
             "TITLE": markup(title(source)),
             "HEAD": _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
-            "LEGEND": _legend(),
+            "LEGEND": _legend(_LEGEND if trace is source.trace else _THREADS_LEGEND),
             "MORE": _evidence(source)
             + _deciding_races_section(trace)
             + ("" if trace is not source.trace else _certificate(source, shown)),
@@ -91,7 +96,7 @@ def compare(left: Source, right: Source) -> str:
                 for which, source in zip(("First", "Second"), sources, strict=True)
             ),
             "PICTURE": "",
-            "LEGEND": _legend() + marks,
+            "LEGEND": _legend(_LEGEND) + marks,
             "MORE": _races(traces) + "".join(map(_evidence, sources)),
         },
         two_runs(traces, runs),
@@ -127,6 +132,8 @@ def _head(source: Source) -> str:
     if marks := legend(source.trace):
         verdict += f'<p class="facts">{"<br>".join(map(markup, marks))}</p>'
     whole, settings = map(markup, facts(source.trace))
+    if not settings and whole in rows:  # The requests of a race are its inputs.
+        return verdict
     if not settings:
         return f'{verdict}<p class="facts">{whole}</p>'
     return f'{verdict}<details class="facts"><summary>{whole}</summary>{settings}</details>'
@@ -155,11 +162,11 @@ def facts(trace: Trace) -> tuple[str, str]:
     ), settings
 
 
-def _legend() -> str:
+def _legend(symbols: Sequence[tuple[str, str, str]]) -> str:
     """Return the HTML legend of the event symbols."""
     return "".join(
         f'<span><b style="color:var(--{name})">{mark}</b> {text}</span>'
-        for name, mark, text in _LEGEND
+        for name, mark, text in symbols
     )
 
 

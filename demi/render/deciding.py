@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from demi.core.events import INTERRUPT, Kind
 from demi.core.locations import (
     CHANGES,
+    HANDLED,
     PREEMPTED,
     RAISED,
     READS,
@@ -37,7 +38,7 @@ from demi.render.sites import (
     violating_step,
 )
 from demi.render.value_story import cited_values
-from demi.render.waits import find_endless_wait, find_wait_after_cancellation
+from demi.render.waits import find_endless_wait, find_failing_wait, find_wait_after_cancellation
 from demi.trace.deciding import Basis, DecidingStep
 from demi.trace.locations import Location, SourceLine, failed_connections, locations_in
 from demi.trace.model import DECIDES, DECIDING, Trace, stored_in_footer
@@ -237,6 +238,11 @@ def _interruption(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     else:
         return None
     what = f"on {location.node}, {site.what.partition(': ')[2]}"
+    if location.kind == HANDLED:
+        # Every listener of a connection learns of its loss, so a wait that fails says more.
+        if (wait := find_failing_wait(trace)) is not None:
+            return wait
+        what += " here"
     what += " (the last of several interruptions)" if len(stops) > 1 else ""
     return deciding_at(trace, site.step, basis, what, location)
 

@@ -7,6 +7,7 @@ Its text is shown only if it still has the line that the trace recorded.
 
 from __future__ import annotations
 
+import os
 import re
 import site
 import sys
@@ -64,7 +65,10 @@ class Listing(NamedTuple):
 
 def _roots(frame: SourceLine) -> list[tuple[Path, str]]:
     """Return the folders that may hold a frame's file, each with the file's name below it."""
-    if not frame.external:
+    package, slash, _ = frame.file.partition("/")
+    # The statements of a race name an installed application's files as if they were the project's.
+    may_be_installed = slash and not frame.text and not os.path.lexists(package or slash)
+    if not (frame.external or may_be_installed):
         return [(Path.cwd(), frame.file)]
     if frame.file.startswith("demi/targets/"):
         return [(_DEMI / "targets", frame.file.removeprefix("demi/targets/"))]
@@ -74,6 +78,7 @@ def _roots(frame: SourceLine) -> list[tuple[Path, str]]:
         Path.cwd() / "node_modules",
     ]
     folders += Path.cwd().glob(f".venv/lib/{version}/site-packages")
+    folders += (folder for folder in map(Path, sys.path) if folder.name == "site-packages")
     return [(folder, frame.file) for folder in folders]
 
 

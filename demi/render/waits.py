@@ -16,7 +16,7 @@ from demi.render.sites import (
     short_place,
 )
 from demi.trace.deciding import DecidingStep
-from demi.trace.locations import Location
+from demi.trace.locations import Location, locations_in
 from demi.trace.model import Trace
 
 WAITING_FRAMES = 2
@@ -65,6 +65,19 @@ def find_endless_wait(trace: Trace, sites: Sequence[Site]) -> DecidingStep | Non
     function = function_name(wait.frames[0])
     what = _describe_wait(wait) + (f" in {function}" if function else "")
     return deciding_at(trace, _last_step_of(trace, wait.node), "waits", what, wait)
+
+
+def find_failing_wait(trace: Trace) -> DecidingStep | None:
+    """The violation itself names the line of a wait, as that of a test that hangs does."""
+    assert trace.violation is not None and trace.footer is not None
+    waits = [one for one in locations_in(trace.footer.extra) if one.kind == WAITING and one.frames]
+    for file, line, *_ in trace.violation.detail.sites[:1]:
+        for wait in waits:
+            if wait.frames[0].line == line and file.endswith(wait.frames[0].file):
+                step = _last_step_of(trace, wait.node)
+                found = deciding_at(trace, step, "waits", _describe_wait(wait), wait)
+                return replace(found, is_exact=True)
+    return None
 
 
 def find_wait_after_cancellation(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:

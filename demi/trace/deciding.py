@@ -25,7 +25,7 @@ Basis = Literal[
     "state",
 ]
 BASES: dict[Basis, str] = {
-    "raised": "the error is raised here",
+    "raised": "the failure appears here",
     "race": "the last write of the racing statements or lines",
     "held": "the failure needs the thread to be late here; the line itself may be right",
     "entry": "traced back from the packets of the violation",

@@ -378,7 +378,7 @@ class ViewerModel:
             return
         self._expanded.clear()
         self._show_outline()
-        marks = " (! and * are tested)" if self._shown.sequence else ""
+        marks = " (!, *)" if self._shown.sequence else ""
         self.note = f"{self._shown.description}{marks}; z: all {self.steps}"
 
     def _show_outline(self) -> None:

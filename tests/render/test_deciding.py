@@ -6,7 +6,9 @@ from dataclasses import replace
 
 from demi.core.invariant import Detail, Verdict, Violation
 from demi.render.cause import find_cause
+from demi.render.deciding import choose_deciding_step
 from demi.render.explanation import NO_BLAME, Explanation
+from demi.render.sites import Site
 from demi.trace.locations import Location, SourceLine, own_line
 from demi.trace.model import Entry, Footer, RunHeader, Trace, as_stored
 from demi.trace.sequence import CausalSequence, SequenceRow, with_sequence
@@ -127,3 +129,18 @@ def test_the_caller_of_a_driver_is_shown_before_the_driver() -> None:
     assert own_line([driver, caller, HANDLER]) == HANDLER
     assert own_line([driver, caller]) == caller
     assert own_line([driver]) == driver
+
+
+def test_the_wait_at_which_a_test_hangs_says_more_than_a_listener() -> None:
+    listens = Location("handled", "a", "a listener", (library("parse", 3),))
+    waits = Location("waiting", "a", "a task", (library("end", 9), HANDLER))
+    entries = Entry("b>a:fin#1", extra=at(listens)), Entry("a!clock#1")
+
+    def deciding(line: int) -> tuple[str, SourceLine]:
+        sites = (("node_modules/pool/lock.py", line, "end", "the test fails"),)
+        trace = run(Detail(("a",), "", sites=sites), *entries, end=at(waits))
+        found = choose_deciding_step(trace, [Site("", listens.frames, step=1, location=listens)])
+        return found.basis, found.line
+
+    assert deciding(9) == ("waits", library("end", 9))
+    assert deciding(20) == ("stopped", library("parse", 3))

@@ -61,3 +61,8 @@ def test_no_output_lists_the_settings_of_a_replay() -> None:
 def test_only_the_rules_of_a_web_application_are_hidden() -> None:
     assert GENERATED.header.config.keys() - user_settings(GENERATED.header).keys() == {"rules"}
     assert user_settings(replace(GENERATED.header, config={"rules": 3})) == {"rules": 3}
+
+
+def test_a_page_names_the_requests_once() -> None:
+    head = html.write(Source(race(), "race.jsonl")).partition("<noscript><pre>")[0]
+    assert head.count("A is request 2") == 1

@@ -16,6 +16,7 @@ from viewing import RAFT, ROOT, Session, drive, kept, screen
 from demi.cli.commands.view import ViewRequest
 from demi.core.invariant import Detail, Verdict, Violation
 from demi.core.secrets import Masker
+from demi.export import html
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.render.cause import find_cause, with_deciding_step
@@ -210,3 +211,8 @@ def test_the_editor_gets_the_line_in_its_own_syntax(monkeypatch: pytest.MonkeyPa
     assert editor_command(Path("/a b.py"), 3) == ["code", "--wait", "--goto", "/a b.py:3"]
     monkeypatch.setenv("VISUAL", "'unclosed")
     assert editor_command(Path("/a.py"), 3) == []
+
+
+def test_a_page_of_threads_has_their_legend() -> None:
+    page = html.write(Source(load(FLAKY), "flaky.jsonl"))
+    assert "thread is held, or resumes" in page and "message delivered" not in page
