@@ -14,8 +14,8 @@ import pytest
 from starter import run_demi
 
 from demi.core.errors import UsageError
-from demi.export.native.attempt import find_busiest
-from demi.export.native.faults import require_native_faults
+from demi.export.native.attempt import choose_leader, find_busiest
+from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.namespaces import find_obstacle
 from demi.trace.codec import load
 from demi.trace.model import Entry
@@ -134,3 +134,20 @@ def test_a_fault_that_needs_the_simulation_is_refused():
 def test_only_a_clearly_busiest_server_has_a_role():
     assert find_busiest({"n1": 10, "n2": 21, "n3": 11}) == "n2"
     assert find_busiest({"n1": 10, "n2": 12, "n3": 11}) == ""
+
+
+def test_a_narrow_lead_counts_among_the_servers_that_no_fault_has_hit():
+    traffic = {"n1": 10, "n2": 12, "n3": 11}
+    assert choose_leader(traffic, "n1", hit=[]) == "n2"
+    assert choose_leader(traffic, "n1", hit=["n2"]) == "n3"
+    assert choose_leader(traffic, "n1", hit=["n1"]) == "n1"
+    assert choose_leader({**traffic, "n2": 21}, "n1", hit=["n1", "n2"]) == "n2"
+
+
+@pytest.mark.parametrize(("more", "busiest"), [(["n2>n1", "n2>n3"], "n2"), ([], "")])
+def test_a_narrow_lead_is_recorded_as_a_role(more, busiest):
+    recorded = load(Path(__file__).parents[2] / "traces" / "raft" / "raft-45.min.jsonl")
+    links = ["n1>n2", "n2>n3", "n3>n1"] * 5 + more
+    messages = [Entry(f"{link}:ping#{nth}") for nth, link in enumerate(links, 1)]
+    trace = replace(recorded, entries=(*messages, Entry("ext:crash(n2)#1")))
+    assert timetable(trace, [0.0] * len(trace))[0].busiest == busiest

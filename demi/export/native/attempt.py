@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -43,11 +43,21 @@ class _Over(Exception):
     """An attempt has its verdict and a text."""
 
 
-def find_busiest(traffic: Mapping[str, int]) -> str:
+def find_busiest(traffic: Mapping[str, int], factor: float = BUSIEST_FACTOR) -> str:
     """Return the server that has clearly more traffic than all others, as a leader has, or ""."""
     counts = sorted(traffic.values(), reverse=True)
-    is_clear = len(counts) > 1 and counts[0] > BUSIEST_FACTOR * counts[1]
+    is_clear = len(counts) > 1 and counts[0] > factor * counts[1]
     return max(traffic, key=traffic.__getitem__) if is_clear else ""
+
+
+def choose_leader(traffic: Mapping[str, int], assumed: str, hit: Collection[str]) -> str:
+    """Return the server that most likely leads, in place of the one that is `assumed` to.
+
+    Without a clear lead, servers that were `hit` keep their parts, since catching up is traffic too.
+    """
+    others = {name: count for name, count in traffic.items() if name not in hit}
+    likeliest = "" if assumed in hit else find_busiest(others, 1.0)
+    return find_busiest(traffic) or likeliest or assumed
 
 
 def find_program(node: Mapping[str, Any], folder: Path) -> str:
@@ -74,6 +84,7 @@ class Attempt:
     ) -> None:
         self._plan, self._folder, self._work = plan, folder, Path(work)
         self._pace, self._has_faults = pace, has_faults
+        self._hit: set[str] = set()
         self._nodes: dict[str, Any] = plan["nodes"]
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self._selector = selectors.DefaultSelector()
@@ -173,6 +184,7 @@ class Attempt:
             self._wait_until(zero + fault["at"])
             self._cast(fault["busiest"])
             nodes = [self._roles[name] for name in fault["nodes"]]
+            self._hit.update(nodes)
             if self._has_faults:
                 self._note("FAULT", f"{fault['do']} {' '.join(nodes)}")
                 self._apply(fault["do"], nodes)
@@ -180,11 +192,12 @@ class Attempt:
 
     def _cast(self, recorded: str) -> None:
         """Give the part of the server that was the busiest to the one that is now, if the two are alike."""
-        (_, before), (_, after) = self._traffic[0], self._traffic[-1]
-        busiest = find_busiest({name: after[name] - before[name] for name in after})
-        if not (recorded and busiest):
+        if not recorded:
             return
+        (_, before), (_, after) = self._traffic[0], self._traffic[-1]
+        traffic = {name: after[name] - before[name] for name in after}
         roles = self._roles
+        busiest = choose_leader(traffic, roles[recorded], self._hit)
         other = next(name for name in roles if roles[name] == busiest)
         if self._nodes[other]["kind"] == self._nodes[recorded]["kind"]:
             roles[recorded], roles[other] = busiest, roles[recorded]

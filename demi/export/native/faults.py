@@ -10,6 +10,7 @@ from demi.core.errors import UsageError
 from demi.core.events import REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.export.native.attempt import CALM_SECONDS, ROLE_SECONDS, find_busiest
+from demi.scheduler.strategies.roles import TRAFFIC_MESSAGES
 from demi.trace.model import Trace
 
 _REPAIRS = {
@@ -26,7 +27,7 @@ class TimedFault(NamedTuple):
 
     Attributes:
         at: The seconds since the start.
-        busiest: The server that had clearly the most traffic, if no other fault was in force.
+        busiest: The server that had the most traffic, if no other fault was in force.
     """
 
     at: float
@@ -74,12 +75,17 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
 
 
 def _busiest_before(trace: Trace, times: Sequence[float], end: int) -> str:
-    """Return the server with clearly the most messages to and from others just before a step, or ""."""
-    traffic = Counter[str]()
-    for index in reversed(range(end)):
-        if times[index] < times[end] - ROLE_SECONDS:
-            break
-        name = trace.entries[index].name
-        if name.kind == Kind.DELIVER and WORKLOAD_CLIENT not in (name.node, name.peer):
-            traffic.update((name.node, name.peer))
-    return find_busiest(traffic)
+    """Return the server with the most messages to and from others just before a step, or "".
+
+    If the last seconds show no clear lead, the latest messages decide, by which a search aims its faults.
+    """
+    messages = [
+        (now, (name.node, name.peer))
+        for entry, now in zip(trace.entries[:end], times, strict=False)
+        if (name := entry.name).kind == Kind.DELIVER
+        and WORKLOAD_CLIENT not in (name.node, name.peer)
+    ]
+    since = times[end] - ROLE_SECONDS
+    recent = Counter(node for now, nodes in messages if now >= since for node in nodes)
+    latest = Counter(node for _, nodes in messages[-TRAFFIC_MESSAGES:] for node in nodes)
+    return find_busiest(recent) or find_busiest(latest, 1.0)
