@@ -213,7 +213,8 @@ class TargetBuilder:
                 `drop` or `delay`. Except for actors, also `refuse`, `pieces`, `fail_before`,
                 `fail_after`, `wrong_status`, `slow_body`, `reset_midway`, `stale_dns`, `power_loss`,
                 `torn_write` (and restart) and `pause` (and resume). For services and processes, also
-                `skew` and `interrupt`. For processes, also `disk_full`, `disk_error` and `stall`.
+                `skew` and `interrupt`. For processes, also `disk_full`, `disk_error`, `damage_file`
+                and `stall`.
             nodes: Where it may happen; by default, anywhere. A link fault picks a link that carries
                 traffic, in either direction. If exactly two nodes are named, the first is the sender or
                 client.

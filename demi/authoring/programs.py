@@ -563,7 +563,7 @@ class _Processes:
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ProcessWorld:
         """Build the world, falling back to black-box mode if processes cannot be intercepted here."""
         roles, sdk_files = Roles(self._servers(config)), self.sdk_files(config)
-        servers = roles.with_addresses()
+        servers = roles.with_addresses() | roles.durable_servers()
         for name in sdk_files:
             environment = {OUTPUT_VARIABLE: OUTPUT_FILE, **servers[name].environment}
             servers[name] = replace(servers[name], environment=environment)

@@ -21,7 +21,7 @@ from demi.core.errors import TargetError, nearest, user_line
 from demi.core.events import Item, Wait
 from demi.core.invariant import SCRIPTS_END, Detail, View
 from demi.interpose.processes.node_sites import AGENT_FILE, agent_source, with_agent
-from demi.interpose.processes.program import Server, split_command
+from demi.interpose.processes.program import DataServer, Server, split_command
 
 READY = "ready"
 """The field of `Server.shows` whose line says that a program has finished starting."""
@@ -31,7 +31,7 @@ SCRIPT_FIELDS = ("files", "environment", "shows", "fatal", "folder", "user", "pr
 
 
 @dataclass(frozen=True, slots=True)
-class ReadyMadeServer(Server):
+class ReadyMadeServer(DataServer):
     """An installed server that demi knows how to start; see `demi.server`."""
 
     client_environment: Mapping[str, str] = field(default_factory=dict)
@@ -115,6 +115,11 @@ class Roles:
             else program
             for name, program in self._programs.items()
         }
+
+    def durable_servers(self) -> dict[str, Server]:
+        """Return the servers of scripts, set to keep their data: a correct script relies on its writes."""
+        servers = self.servers if self.scripts else {}
+        return {name: replace(server, keeps_data=True) for name, server in servers.items()}
 
     def readiness(self) -> list[Readiness]:
         """Return the checks that the servers, and then the other programs, become ready."""

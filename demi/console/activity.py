@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
+from demi.console.messages import COMBINATIONS_TRIED
 from demi.console.writer import Line
 from demi.core.calls import status_of
 from demi.core.errors import nearest
@@ -77,6 +78,8 @@ def activity_lines(result: HuntResult) -> list[Line]:
     lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
     if stats.goals & {FINAL_READS} or any(kind == END for kind, _ in stats.goals):
         lines.append(Line("reached", describe_progress(stats)))
+    if stats.combinations:
+        lines.append(Line("faults", COMBINATIONS_TRIED.format(**stats.combinations)))
     if stats.packets:
         sent, delivered = count(stats.packets["sent"]), count(stats.packets["delivered"])
         sample = "" if stats.runs == result.runs else f" in {_describe_sample(result)}"

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from statistics import median
 
-from demi.console.messages import KNOWN, command, summary
+from demi.console.messages import COMBINATIONS_TRIED, KNOWN, command, summary
 from demi.console.violation import baseline_lines
 from demi.console.writer import Line, Message
 from demi.core.exercise import Gap
@@ -250,12 +250,8 @@ def _count_faults(results: Sequence[Result]) -> dict[str, int]:
 
 
 def _fault_lines(results: Sequence[Result]) -> list[Line]:
-    text = (
-        "{tried} of {known} combinations were tried, with {tried_of_first_round} of the {first_round}"
-        " that have each effect once at each kind of exchange"
-    )
     counts = _count_faults(results)
-    return [Line("faults", text.format(**counts))] if counts["known"] else []
+    return [Line("faults", COMBINATIONS_TRIED.format(**counts))] if counts["known"] else []
 
 
 def summarize(

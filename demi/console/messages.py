@@ -36,6 +36,10 @@ if TYPE_CHECKING:
 TEXT_MAX = 400  # characters of a violation's text on the screen: five rows
 
 
+COMBINATIONS_TRIED = (
+    "{tried} of {known} combinations were tried, with {tried_of_first_round} of the {first_round}"
+    " that have each effect once at each kind of exchange"
+)
 KNOWN = "KNOWN"
 """Introduces a finding that the baseline lists."""
 

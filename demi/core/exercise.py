@@ -41,6 +41,8 @@ CONTACT, END = "contact with", "end of"
 """The kinds of the goals that a node which waits for messages is used, and that a program ends."""
 OUTCOME = "outcome of"
 """The kind of the goal that an obligation is met once, or is followed for as long as its limit."""
+FIRST_ROUND, LATER_ROUND = "first round", "later round"
+"""The kinds under which the enumerated faults of scripts are reached, each named by its position."""
 ANY_SWITCH, ANY_DELIVERY = ("connection of a switch", ""), ("delivery of a packet", "")
 """The goals of an OpenFlow network."""
 PING = "answer to the ping"
@@ -175,6 +177,8 @@ class Exercise:
     """In an OpenFlow network: how many packets of hosts were `sent`, and how many `delivered`."""
     injected: dict[str, int] = field(default_factory=dict)
     """How often each fault and each repair happened."""
+    fault_rounds: tuple[int, int] = (0, 0)
+    """How many combinations of faults the scripts have in the first round, and in the later ones."""
     seconds: float = 0
     """The latest virtual time that a run has reached."""
     tactics: dict[str, int] = field(default_factory=dict)
@@ -252,6 +256,7 @@ class Exercise:
         yield from self._race_gaps()
         if has_enough_runs and not self.is_systematic:
             yield from self._sameness_gaps()
+            yield from self._fault_gaps()
         if self.lacks_invariant:
             yield Inconclusive(
                 "the target has no invariant, so only a crash could have been detected",
@@ -399,6 +404,16 @@ class Exercise:
             why = why or "the target has faults, but none was injected"
             yield Inconclusive(why, remedy, Gap.NO_FAULT, hopeless_after=None)
 
+    def _fault_gaps(self) -> Iterator[Inconclusive]:
+        """Yield the kinds of faults that no run has completed, although others were."""
+        if missed := self.missed_faults:
+            why = f"no run with the fault {' or '.join(missed)} was completed"
+            remedy = (
+                "allow more runs or steps, or leave out a fault that finds nothing to hit, such as a"
+                " message of its kind or a written file"
+            )
+            yield Inconclusive(why, remedy, Gap.NO_FAULT, hopeless_after=None)
+
     def _silence(self, servers: str) -> Inconclusive:
         """Return the gap of runs in which no node talked to another."""
         why = f"no message was sent, although {servers} waited for one"
@@ -455,6 +470,23 @@ class Exercise:
     def ended_programs(self) -> list[str]:
         """The nodes whose program has run to its end in any run."""
         return sorted(name for kind, name in self.reached if kind == END)
+
+    @property
+    def missed_faults(self) -> list[str]:
+        """The kinds of faults that the search had to complete, and has not."""
+        return sorted(name for kind, name in self.open_goals if kind == FAULT and name)
+
+    @property
+    def combinations(self) -> dict[str, int]:
+        """How many enumerated faults there are and were tried, as `demi test` counts them, if any."""
+        kinds = [kind for kind, _ in self.reached]
+        counts = {
+            "tried": kinds.count(FIRST_ROUND) + kinds.count(LATER_ROUND),
+            "known": sum(self.fault_rounds),
+            "tried_of_first_round": kinds.count(FIRST_ROUND),
+            "first_round": self.fault_rounds[0],
+        }
+        return counts if counts["known"] else {}
 
     @property
     def has_interrupted(self) -> bool:
@@ -651,6 +683,7 @@ class Exercise:
             "messages": dict(sorted(self.delivered.items())),
             **({"packets": dict(sorted(self.packets.items()))} if self.packets else {}),
             "faults": dict(sorted(self.injected.items())),
+            **({"combinations": self.combinations} if self.combinations else {}),
             "virtual_seconds": round(self.seconds, 3),
             "ended": self.ended_programs,
             "final_reads": FINAL_READS in self.reached if FINAL_READS in self.goals else None,
@@ -672,6 +705,7 @@ _MAXIMA = (
         "step_limit",
         "steps_to_end",
         "usual_steps",
+        "fault_rounds",
         "no_fault",
         "no_pair",
     ),

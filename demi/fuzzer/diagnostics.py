@@ -64,11 +64,20 @@ from demi.core.world import (
     node_time_of,
 )
 from demi.fuzzer.coverage import AbstractStates
-from demi.fuzzer.goals import NO_CONTACT, awaits_response, final_reads_of, goal_of, goals_of
+from demi.fuzzer.goals import (
+    NO_CONTACT,
+    awaits_response,
+    fault_goal_of,
+    fault_goals_of,
+    final_reads_of,
+    goal_of,
+    goals_of,
+)
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS
 from demi.history.invariants import history_of
 from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
 from demi.interpose.network.model import is_continuation
+from demi.machine.damage import NO_FILE, NO_SECOND_DISK
 from demi.scheduler.execute import Subject
 from demi.scheduler.run_log import is_repair
 
@@ -103,10 +112,12 @@ class ActivityWatch:
             add_counts(self.activity.possible, {_describe_external(external): 1})
         self._final_reads: set[str] = set()  # their ids
         self._readers: set[int] = set()  # the nodes at which one was made
+        self._fault: What | None = None  # the goal that the current step is about to reach
         if profile is None:
             self.activity.goals = set(filter(None, map(goal_of, program.externals())))
         else:
             self.activity.goals = goals_of(profile, self._world.names)
+            self.activity.goals |= fault_goals_of(profile, self._world.names)
             self._final_reads = final_reads_of(profile, program)
         self._sent_on, self._arrived_on = Counter[tuple[int, int]](), Counter[tuple[int, int]]()
         self._has_sockets = calls_of(self._world) is not None
@@ -169,6 +180,8 @@ class ActivityWatch:
             add_counts(seen.injected, {STALL if external.label == INTERRUPT else what[1]: 1})
         if goal is not None:
             seen.reached.add(goal)
+        if goal == ANY_FAULT and fault_goal_of(external) in seen.goals:
+            self._fault = fault_goal_of(external)
         if goal == ANY_INPUT and external.nodes and not self._has_sockets:
             seen.reached.add((CONTACT, external.nodes[0]))  # An actor gets its inputs as messages.
         if external.id in self._final_reads:
@@ -180,6 +193,9 @@ class ActivityWatch:
 
     def after(self, step: Step) -> None:
         """Count a step's messages, timers and log lines, and update the abstract state and obligations."""
+        if self._fault is not None and {NO_FILE, NO_SECOND_DISK}.isdisjoint(step.log):
+            self.activity.reached.add(self._fault)
+        self._fault = None
         for event in step.sent:
             label = self._pending[event] = self._label(event)
             self._sent[label] = self._sent.get(label, 0) + 1

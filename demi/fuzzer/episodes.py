@@ -42,6 +42,7 @@ from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_open_obligation, is_hang
 from demi.fuzzer.plain_scripts import Blow, choose_plain_script, find_plain_faults, is_kept_busy
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
+from demi.machine.synced import WRITE_BACK_SECONDS
 from demi.scheduler.run_log import is_repair
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
@@ -63,6 +64,8 @@ OUTAGE_RUN_WEIGHTS = {False: 3, True: 1}
 """The shares of a steady cluster's runs without and with faults that last for minutes."""
 SETTLING_SECONDS = 2.0
 """So long after a long fault, the clients have seen what it has done."""
+AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
+"""The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
 CALM_SECONDS = 1.0, 5.0
 """The least time between two episodes, and the most that is spent waiting for enough traffic."""
 STEP_SECONDS = 0.001
@@ -195,6 +198,9 @@ class Episodes:
         limit = inf if profile.has_default_steps else profile.steps
         while self._blows and session.steps < LAST_EPISODE_AT * limit:
             fault = self._aim(self._blows[0])
+            if fault.begin[0].label == "power_loss" and profile.has_default_steps:
+                # A young cluster loses its set-up, and that outage hides lost writes. Episodes cover it.
+                yield from self._age()
             least, most = LONG_SECONDS
             end = self._now() + least + self._draws.unit() * (most - least)
             repairs = yield from self._begin_action([*fault.begin, *fault.repair])
@@ -252,6 +258,13 @@ class Episodes:
         """Yield the default schedule's events for so many virtual seconds."""
         end = self._now() + seconds
         while self._now() < end and (event := self._next_in_order()) is not None:
+            yield event
+
+    def _age(self) -> Iterator[Event]:
+        """Yield the default schedule's events until `AGED_SECONDS`, but no more than a run's usual steps."""
+        for _ in range(self._profile.steps):
+            if now_of(self._world) >= AGED_SECONDS or (event := self._next_in_order()) is None:
+                return
             yield event
 
     def _recover(self) -> Iterator[Event]:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.core.events import INTERRUPT, External, Item, Kind, Program, Wait, number
-from demi.core.exercise import ANY_FAULT, ANY_INPUT, FINAL_READS, What
+from demi.core.connection_effects import CONNECTION_FAULT, Effect
+from demi.core.events import ASSUMED, INTERRUPT, External, Item, Kind, Program, Wait, number
+from demi.core.exercise import ANY_FAULT, ANY_INPUT, FAULT, FINAL_READS, What
 from demi.core.target import Profile, offer
-from demi.core.world import World, calls_of, is_stall
+from demi.core.world import STALL, World, calls_of, is_stall
 from demi.history.invariants import history_of
 from demi.history.operations import INVOKE, ClientEvent
 from demi.machine import tcp
@@ -37,6 +38,28 @@ def goal_of(external: External) -> What | None:
     if external.label == INTERRUPT:  # A search interrupts by itself, but only a target has stalls.
         return ANY_FAULT if is_stall(external) else None
     return ANY_FAULT if is_fault(external) and not is_repair(external) else None
+
+
+def fault_goals_of(profile: Profile, names: Sequence[str]) -> set[What]:
+    """Return each kind of fault that a target with scripts or a ready-made workload asks for."""
+    if not (profile.scripts or profile.steady_clients) or not profile.items[1]:
+        return set()
+    return {
+        fault_goal_of(external)
+        for choice in profile.choices
+        if choice.weight > 0
+        for external in offer(choice, lambda bound: 0, names, 0)
+        if goal_of(external) == ANY_FAULT and external.args != {ASSUMED: True}
+    }
+
+
+def fault_goal_of(fault: External) -> What:
+    """Return the goal that a fault reaches, which is named as a target declares it."""
+    if fault.label == CONNECTION_FAULT and isinstance(fault.args, dict):
+        return FAULT, "crash" if Effect(fault.args["effect"]).stops_server else "cut"
+    if fault.kind != Kind.INJECT:
+        return FAULT, fault.kind.name.lower()
+    return FAULT, STALL if fault.label == INTERRUPT else fault.label
 
 
 def final_reads_of(profile: Profile, program: Program) -> set[str]:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from demi.core.errors import UsageError, nearest
 from demi.core.events import External, Item, Program, Wait
 from demi.core.target import Profile
-from demi.fuzzer.deck import deal
+from demi.fuzzer.deck import deal, pick_in_turn
 from demi.fuzzer.plan import (
     EXTRA_STREAM,
     FAULT_STREAM,
@@ -212,6 +212,23 @@ def choose_extras(terrain: Terrain, seed: int, program: Program) -> tuple[Pick, 
     return tuple(picks)
 
 
+def _enumerated_choices(terrain: Terrain) -> frozenset[str]:
+    """Return the faults that are not drawn, because the search goes through their combinations."""
+    names = terrain.shape.enumerated_choices
+    is_used = names and terrain.can_interrupt and is_allowed(terrain.plan, CONNECTION)
+    return names if is_used else frozenset()
+
+
+def _choose_client_faults(terrain: Terrain, seed: int, disturbance: Pick) -> Any:
+    """Return the enumerated faults of a run, if any. Some races need one beside another disturbance."""
+    if disturbance.tactic in (CONNECTION, RECOVERY):
+        return disturbance.targets[disturbance.turn % len(disturbance.targets)]
+    if not _enumerated_choices(terrain):
+        return ()
+    has_fault, turn = deal("client fault", {True: 1, False: 1}, seed, opens=True)
+    return pick_in_turn(CONNECTION.targets(terrain), turn) if has_fault else ()
+
+
 def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program]) -> RunRecipe:
     """Return the recipe of a seed. `draw` returns that seed's inputs and faults under a profile."""
     profile, disturbance = terrain.plan.profile, choose_disturbance(terrain, seed)
@@ -219,9 +236,12 @@ def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program
     if disturbance.tactic is MEETING:  # Most meetings matter only if requests have piled up.
         is_full, _ = deal("pile", {True: 3, False: 1}, disturbance.turn)
         profile = without_spacing(replace(profile, items=(high if is_full else low, high)))
+    enumerated = _enumerated_choices(terrain)
+    if enumerated:
+        drawn = tuple(one for one in profile.choices if one.name not in enumerated and one.weight)
+        profile = replace(profile, choices=drawn)
     program = draw(profile)
-    if disturbance.tactic in (CONNECTION, RECOVERY):
-        faults = disturbance.targets[disturbance.turn % len(disturbance.targets)]
+    if faults := _choose_client_faults(terrain, seed, disturbance):
         variant = terrain.plan.variant or PLAIN.name
         return RunRecipe(seed, without_faults(program), variant, disturbance, client_faults=faults)
     extras = choose_extras(terrain, seed, program)

@@ -19,6 +19,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
+from demi.core.connection_effects import CONNECTION_FAULT
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event
 from demi.core.exercise import END, Exercise
@@ -45,11 +46,11 @@ from demi.fuzzer.results import (
     HuntResult,
     runs_needed,
 )
-from demi.fuzzer.script_faults import follow_faults
+from demi.fuzzer.script_faults import count_combination, follow_faults
 from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
 from demi.fuzzer.slow_recovery import follow_recovery
 from demi.fuzzer.survey import INPUT_SPREAD_STEPS, prepare_run
-from demi.fuzzer.tactics import Terrain
+from demi.fuzzer.tactics import CONNECTION, RECOVERY, Terrain
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject
@@ -411,7 +412,9 @@ def _add_run_to_block(
         subject, plan, number, deadline
     )  # The deadline applies to a survey.
     program = recipe.program
-    is_observed = in_sample(number) or number == block.first or goals.open_goals
+    is_observed = (
+        in_sample(number) or number == block.first or goals.open_goals or recipe.client_faults
+    )
     watch = ActivityWatch(subject, program, number, plan.profile) if is_observed else None
     if coverage is not None:
         coverage.world = subject.world
@@ -428,6 +431,13 @@ def _add_run_to_block(
         _add_record(subject, block, number, watch, goals)
     if watch is not None and outcome.violation is not None:
         watch.activity.open_obligations.clear()
+    if watch is not None and recipe.client_faults:
+        injected = watch.activity.injected.get(CONNECTION_FAULT, 0)
+        has_ended = outcome.reason is not ExitReason.STEPS
+        tried = count_combination(
+            recipe.client_faults, terrain.shape.client_faults, injected, has_ended
+        )
+        block.activity.append((number, tried))
     if coverage is not None:
         coverage.finish_run()
     for name, reason in outcome.stopped_checks:
@@ -498,20 +508,22 @@ def execute_recipe(
     plan, seed, program = terrain.plan, recipe.seed, recipe.program
     session, start = session_with_hang_limit(subject, seed), start_of(subject)
     episodes = None
+    whole_profile = plan.profile
     if recipe.is_episode:
         from demi.fuzzer.episodes import Episodes  # Only clusters need it.
 
         profile = replace(plan.profile, steps=plan.steps + start.found_steps)
         episodes = Episodes(session, subject.target, profile, start.prefix_items)
         strategy: Strategy = episodes
-    elif recipe.client_faults:
-        order = Deviate(0, INPUT_SPREAD_STEPS)
-        strategy = follow_faults(order, subject.target, plan.profile, session, recipe.client_faults)
+    elif recipe.disturbance.tactic in (CONNECTION, RECOVERY):
+        strategy = Deviate(0, INPUT_SPREAD_STEPS)
     else:
         if start.prefix_items:
             plan = replace(plan, profile=start.after_warm_up(plan.profile))
             terrain = replace(terrain, plan=plan)
         strategy = strategy_of(recipe, terrain)
+    if faults := recipe.client_faults:
+        strategy = follow_faults(strategy, subject.target, whole_profile, session, faults)
     if ends_repetitive_runs(subject.world, plan):
         strategy = RepetitionLimiter(
             strategy, draw_patience(seed), lambda: has_open_obligation(session)

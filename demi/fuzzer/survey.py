@@ -28,7 +28,12 @@ from demi.fuzzer.plan import (
     without_spacing,
 )
 from demi.fuzzer.recipe import RunRecipe, choose_recipe, strategy_of, wants_aimed_fault
-from demi.fuzzer.script_faults import declared_places, enumerate_faults, follow_faults
+from demi.fuzzer.script_faults import (
+    declared_places,
+    enumerate_faults,
+    find_enumerated_choices,
+    follow_faults,
+)
 from demi.fuzzer.scripts import ScriptAwaiter, check_undisturbed_run, ends_with_scripts, is_built_in
 from demi.fuzzer.tactics import Terrain
 from demi.fuzzer.traffic import Contacts
@@ -167,6 +172,7 @@ def _list_client_faults(
         overtime=overtime.grant if overtime else int,
     )
     shape.client_faults = enumerate_faults(follower.moments, now_of(world), places)
+    shape.enumerated_choices = find_enumerated_choices(profile, world.names, shape.client_faults[0])
 
 
 def _disturbed_strategy(

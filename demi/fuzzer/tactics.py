@@ -527,7 +527,7 @@ CONNECTION = Tactic(
 RECOVERY = Tactic(
     "recovery",
     _DISTURBANCE,
-    4,
+    8,
     "The same while the script recovers from a first fault, at later requests, and for other durations",
     lambda terrain: terrain.shape.client_faults[1],
 )

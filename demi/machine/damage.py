@@ -9,6 +9,8 @@ from demi.machine.synced import read
 
 DAMAGE_FILE = "damage_file"
 TRUNCATE, FLIP, REMOVE = KINDS = "truncate", "flip", "remove"
+NO_FILE = "it has written no file that could be damaged"
+NO_SECOND_DISK = "no file is damaged, since one of another node has been"
 
 
 def list_files(folder: str) -> list[str]:
@@ -28,7 +30,7 @@ def damage_file(folder: str, spared: Collection[str], how: str, choice: int) -> 
     lengths = {name: _used_length(path) for name, path in paths.items()}
     candidates = [name for name in names if lengths[name]]
     if not candidates:
-        return "it has written no file that could be damaged"
+        return NO_FILE
     rest, index = divmod(choice, len(candidates))
     name = candidates[index]
     offset, shown = rest % lengths[name], os.fsencode(name).decode(errors="replace")

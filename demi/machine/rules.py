@@ -28,6 +28,8 @@ class Rules:
 
     replicas_write_outside: bool = False
     """The servers of `demi.replicated` change the real files outside their folders."""
+    volatile_servers: bool = False
+    """A restart empties the Redis or Valkey of a script."""
     crude_disk: bool = False
     """Nothing is written back by itself. A power loss turns a symbolic link into an empty file, separates
     hard links, and may confuse a file whose name alone was synced with a later one."""
@@ -178,6 +180,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_4 = Rules(
     machine=4,
+    volatile_servers=True,
     crude_disk=True,
     lacks_tcp_timers=True,
     buffers_output=True,

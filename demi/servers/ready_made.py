@@ -66,6 +66,8 @@ def server(
         for variable, value in recipe.client_environment.items()
     }
     own = {entry.name: getattr(plain, entry.name) for entry in fields(plain)}
+    is_chosen = not set(arguments).isdisjoint(recipe.durable_arguments[:1])
+    own["durable_arguments"] = () if is_chosen else recipe.durable_arguments
     return ReadyMadeServer(**{**own, "shows": {READY: recipe.ready}}, client_environment=variables)
 
 
@@ -77,6 +79,8 @@ class Recipe(NamedTuple):
     """A pattern for the line that it prints once it accepts clients."""
     client_environment: Mapping[str, str]
     default_data: Data = Data()
+    durable_arguments: Sequence[str] = ()
+    """The option and its value without which a restart would empty it."""
 
 
 _QUIET_POSTGRES = (
@@ -209,6 +213,7 @@ _ETCD_OPTIONS = (
 )
 _MYSQL_VARIABLES = {"DATABASE_URL": "mysql://root@{host}:3306/{database}", "MYSQL_HOST": "{host}"}
 _REDIS_VARIABLES = {"REDIS_URL": "redis://{host}:6379"}
+_APPEND_ONLY = "--appendonly", "yes"
 RECIPES = {
     "postgres": Recipe(
         _postgres,
@@ -225,8 +230,18 @@ RECIPES = {
     "mariadb": Recipe(
         MARIADB.server, "ready for connections", _MYSQL_VARIABLES, Data(database="demi")
     ),
-    "redis": Recipe(DATABASES["redis"].server, "eady to accept connections", _REDIS_VARIABLES),
-    "valkey": Recipe(DATABASES["valkey"].server, "eady to accept connections", _REDIS_VARIABLES),
+    "redis": Recipe(
+        DATABASES["redis"].server,
+        "eady to accept connections",
+        _REDIS_VARIABLES,
+        durable_arguments=_APPEND_ONLY,
+    ),
+    "valkey": Recipe(
+        DATABASES["valkey"].server,
+        "eady to accept connections",
+        _REDIS_VARIABLES,
+        durable_arguments=_APPEND_ONLY,
+    ),
     "rabbitmq": Recipe(
         lambda data, settings: rabbitmq_server(settings),
         _RABBITMQ_READY,

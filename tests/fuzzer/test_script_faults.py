@@ -59,3 +59,53 @@ def test_a_client_without_a_timeout_is_overtaken_by_a_later_one(tmp_path, monkey
         nodes[name] = demi.Server(f"python -S {tmp_path}/buy.py {{redis}} {delay}", ends=True)
     result = demi.fuzz(demi.processes("seat", nodes), seed=1, runs=40, strict=True, minimize=False)
     assert "AssertionError" in result.violations[0].violation.detail.text
+
+
+QUITTER = """
+import socket
+connection = socket.create_connection(("localhost", 6379), timeout=1)
+print("connected", flush=True)
+connection.sendall(b"PING\\r\\n")
+if not connection.recv(99):
+    raise ConnectionError
+"""
+
+
+def test_giving_up_is_never_a_violation_and_the_combinations_are_counted(tmp_path):
+    (tmp_path / "quit.py").write_text(QUITTER)
+    script = demi.script(f"python -S {tmp_path}/quit.py", ready="connected")
+    nodes = {"redis": demi.server("redis"), "app": script}
+    target = demi.processes("quitter", nodes, faults=["cut", "crash"])
+    hunt = demi.fuzz(target, seed=1, runs=40, minimize=False)
+    counts = hunt.activity.combinations
+    assert hunt.exit_code == 0
+    assert counts["tried_of_first_round"] == counts["first_round"] > 0
+    assert not {"aimed_fault", "single_fault", "second_fault", "outage"} & {*hunt.activity.tactics}
+
+
+KEEPER = """
+import socket, time
+def call(command):
+    while True:
+        try:
+            connection = socket.create_connection(("localhost", 6379), timeout=1)
+            connection.sendall(command + b"\\r\\n")
+            if (reply := connection.recv(99)).startswith(b":"):
+                return reply
+        except OSError:
+            pass
+        time.sleep(5)
+call(b"INCR n")
+print("written", flush=True)
+assert call(b"EXISTS n").startswith(b":1")
+"""
+
+
+@pytest.mark.parametrize(("arguments", "code"), [((), 0), (("--appendonly", "no"), 1)])
+def test_redis_keeps_its_data_unless_told_otherwise(arguments, code, tmp_path, monkeypatch):
+    monkeypatch.setenv(TACTICS_VARIABLE, "connection")
+    (tmp_path / "keep.py").write_text(KEEPER)
+    script = demi.script(f"python -S {tmp_path}/keep.py", ready="written")
+    nodes = {"redis": demi.server("redis", *arguments), "app": script}
+    target = demi.processes("keeper", nodes, faults=["crash"])
+    assert demi.fuzz(target, seed=1, runs=2, minimize=False).exit_code == code

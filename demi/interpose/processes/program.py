@@ -170,6 +170,15 @@ def split_command(command: str | Sequence[str]) -> list[str]:
 _split_cached = lru_cache(256)(shlex.split)
 
 
+@dataclass(frozen=True, slots=True)
+class DataServer(Server):
+    """A server that can be asked to keep its data when it restarts."""
+
+    durable_arguments: Sequence[str] = ()
+    """The arguments without which a restart would empty it."""
+    keeps_data: bool = False
+
+
 def with_addresses(text: str, addresses: Mapping[str, str]) -> str:
     """Replace each `{NODE}` in a text with the address of that node, and leave other braces alone."""
     return re.sub(r"\{([\w.\-]+)\}", lambda found: addresses.get(found[1], found[0]), text)

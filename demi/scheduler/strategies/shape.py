@@ -139,6 +139,8 @@ class RunShape:
     """The bytes of lazily imported source of each package from which several threads import."""
     client_faults: tuple[Sequence[Any], Sequence[Any]] = (), ()
     """The first round of the faults of its scripts, and the later ones."""
+    enumerated_choices: frozenset[str] = frozenset()
+    """The target's faults for which those stand wherever they can hit, so that no run has to draw them."""
     crashed_runs: int = 0
     steps_to_end: int = 0
     """If a threaded program ends only after the step limit: the steps that it needs. Otherwise 0."""

@@ -1,11 +1,14 @@
 """The verdicts on the stores in `cases/`, each of which was once judged wrongly."""
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import demi
+from demi.authoring.workloads.client import FIRST_VALUE
+from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
 
 TARGETS = Path(__file__).parent / "cases" / "targets.py"
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -50,3 +53,16 @@ def test_a_defect_shows_in_the_first_run(name, fingerprint):
 def test_a_slow_recovery_passes_if_no_limit_is_stated():
     hunt = fuzz("slow_retry", 1)
     assert not hunt.violations and hunt.activity.injected
+
+
+def test_a_fault_that_finds_nothing_to_hit_is_not_completed():
+    record = fuzz("no_files", 1).activity
+    assert record.missed_faults == ["damage_file"] and record.left_out
+    assert replace(record, runs=MIN_RUNS_FOR_VERDICT).inconclusive.gap is Gap.NO_FAULT
+
+
+def test_a_plain_script_lets_the_set_up_reach_the_disk_before_a_power_loss():
+    hunt = demi.fuzz(f"{TARGETS}:never_syncs", seed=4, runs=1, minimize=False)
+    (found,) = hunt.violations
+    assert found.violation.invariant == "nothing_lost"
+    assert str(FIRST_VALUE) not in found.violation.detail.text
