@@ -14,6 +14,7 @@ import pytest
 from starter import run_demi
 
 from demi.core.errors import UsageError
+from demi.export.native import run
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.namespaces import find_obstacle
@@ -151,3 +152,8 @@ def test_a_narrow_lead_is_recorded_as_a_role(more, busiest):
     messages = [Entry(f"{link}:ping#{nth}") for nth, link in enumerate(links, 1)]
     trace = replace(recorded, entries=(*messages, Entry("ext:crash(n2)#1")))
     assert timetable(trace, [0.0] * len(trace))[0].busiest == busiest
+
+
+def test_an_unusable_folder_is_no_reproduction(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["run.py"])
+    assert run.main(tmp_path) == run.UNUSABLE

@@ -31,10 +31,10 @@ def main(folder: Path) -> int:
     parser.add_argument("-n", "--attempts", type=int, default=5, help="by default 5")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    plan = json.loads((folder / PLAN_FILE).read_text(encoding="utf-8"))
     if options.attempts < 1:
         parser.error("--attempts must be at least 1")
     try:
+        plan = json.loads((folder / PLAN_FILE).read_text(encoding="utf-8"))
         if options.inside:
             print(json.dumps(Attempt(plan, folder, **json.loads(options.inside)).run()), flush=True)
             return 0
@@ -44,6 +44,9 @@ def main(folder: Path) -> int:
         return _repeat(plan, folder, options.attempts)
     except NamespaceError as error:
         print(f"error: {error}", file=sys.stderr)
+        return UNUSABLE
+    except OSError as error:  # Python's own exit code would say that the finding was reproduced.
+        print(f"error: {error}; an attempt needs to read and write in {folder}", file=sys.stderr)
         return UNUSABLE
     except KeyboardInterrupt:
         return INTERRUPTED
