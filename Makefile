@@ -7,7 +7,8 @@ BIN := .venv/bin
 # each worker would else spend ten seconds on the assertions of all.
 export PYTHONDONTWRITEBYTECODE := 1
 COMPILED = @$(BIN)/python -m compileall -q demi targets
-TESTS := $(shell find tests -name 'test_*.py')
+# The tests of sample projects are left out, since importing one can write into the checkout.
+TESTS := $(shell find tests -name 'test_*.py' -not -path 'tests/kept/*/*' -not -path '*/projects/*' -not -path '*/cases/*')
 # uv installs in seconds what takes pip minutes. Builds from source are pinned too: raftos needs a setuptools
 # that still has pkg_resources.
 UV := .venvs/uv/bin/uv
@@ -112,7 +113,7 @@ check: .venv/.stamp
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict demi
-	$(BIN)/python -m pytest -m '' tests/test_layers.py
+	$(BIN)/python -m pytest -m '' tests/test_layers.py tests/test_pictures.py
 
 bench: .venv/.stamp
 	$(BIN)/python benchmarks/find.py
