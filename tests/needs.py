@@ -90,10 +90,15 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     number = config.getoption("--slice")
     kept, left_out = [], []
+    quick_cases = Counter[str]()
     slow_cases = Counter[str]()
     for item in items:
+        function = item.nodeid.partition("[")[0]
+        if (mark := item.get_closest_marker("slow_after")) and not item.get_closest_marker("slow"):
+            quick_cases[function] += 1
+            if quick_cases[function] > mark.args[0]:
+                item.add_marker("slow")
         if (mark := item.get_closest_marker("sweep_after")) and item.get_closest_marker("slow"):
-            function = item.nodeid.partition("[")[0]
             slow_cases[function] += 1
             if slow_cases[function] > mark.args[0]:
                 item.add_marker("sweep")

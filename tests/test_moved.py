@@ -63,6 +63,7 @@ def test_targets_were_a_package_of_their_own() -> None:
     assert module.TARGET is RAFT
 
 
+@pytest.mark.slow
 def test_an_emitted_test_of_an_earlier_release_still_asks() -> None:
     from demi.minimizer.regression import violates
 

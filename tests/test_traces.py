@@ -40,6 +40,7 @@ for path in sorted(Path(sys.argv[1]).glob("*.min.jsonl")):
 """
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("bug", sorted(PUBLISHED))
 def test_original_and_minimal_run_replay(bug: str) -> None:
     original = load(TRACES / "raft" / f"{bug}.jsonl.gz")

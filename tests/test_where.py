@@ -104,6 +104,7 @@ def say(word: str) -> str:
     return word
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("strategy", ["mixed", "pct", "pos", "deviate", "fifo", "srcdstfifo"])
 def test_what_a_run_begins_with_comes_first(strategy: str) -> None:
     first = [demi.input("a", "say", {"word": "first"}), demi.input("b", "say", {"word": "first"})]

@@ -48,6 +48,7 @@ def log_of(folder: Path, *lines: str) -> AssertionLog:
     return log
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize(
     ("line", "fails", "goals"),
     [

@@ -45,6 +45,7 @@ def broken(subject: Subject, one: FaultTrial) -> Trace:
     return record(subject, one.choices, 0, strategy="faults")
 
 
+@pytest.mark.slow
 def test_the_tree_of_a_run_can_be_asked(twice: Subject, runs: dict[str, FaultTrial]) -> None:
     record(twice, runs[""].choices, 0, strategy="faults")
     calls = twice.world.observe().calls
@@ -148,6 +149,7 @@ def test_what_is_conserved_is_the_same_at_rest() -> None:
     assert tried[0].violation.detail.text == "left: 1 at the start, now 0"
 
 
+@pytest.mark.slow
 def test_wrong_questions_are_answered_in_words() -> None:
     with pytest.raises(TargetError, match="write server, method and path"):
         tree()("shop stock")

@@ -87,6 +87,7 @@ def test_a_difference_is_one_swap_of_two_senders(senders: str, seed: int) -> Non
             assert of_sender == sorted(of_sender)
 
 
+@pytest.mark.slow
 @given(st.text("abc", max_size=8))
 def test_what_each_sender_said_last_does_not_depend_on_the_order(senders: str) -> None:
     def latest(order: Order) -> dict[str, int]:

@@ -28,6 +28,7 @@ def test_what_holds_ends_with_0(demi: Demi) -> None:
     )
 
 
+@pytest.mark.slow
 def test_what_does_not_ends_with_1_and_the_smallest_failing_prefix(demi: Demi) -> None:
     done = demi("check-history", demi.write("h.txt", STALE + "1 :invoke :read nil\n"))
     assert done.code == 1
@@ -66,6 +67,7 @@ def test_what_nobody_could_tell_ends_with_5(demi: Demi) -> None:
     assert done.next == ["demi check-history h.txt --max-time 0.01s"]
 
 
+@pytest.mark.slow
 def test_a_cycle_of_transactions_is_named(demi: Demi) -> None:
     lines = [
         '{"process": 1, "type": "invoke", "f": "txn", "value": [["r", "x", null], ["append", "y", 1]]}',
@@ -180,6 +182,7 @@ def test_no_well_formed_history_is_an_internal_error(demi: Demi) -> None:
     assert codes == {0, 1, 2, 5}
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("text", "words", "said"),
     [
@@ -250,6 +253,7 @@ def test_reads_of_accounts_are_those_of_a_bank(demi: Demi) -> None:
     assert (done.code, "model bank" in done.out) == (0, True)
 
 
+@pytest.mark.slow
 def test_a_broken_bank_shows_some_of_its_reads(demi: Demi) -> None:
     reads = "".join(
         "{:process 0, :type :invoke, :f :read}\n"

@@ -36,6 +36,7 @@ def test_precedence(demi: Demi) -> None:
     assert runs_of(demi, "mine", "-n", 14, DEMI_RUNS="13") == 14
 
 
+@pytest.mark.slow
 def test_the_file_of_a_folder_above_counts(demi: Demi) -> None:
     demi.write("pyproject.toml", FILE + "set = {forgetful = true}\nseed = 1\n")
     (demi.folder / "below").mkdir()

@@ -39,6 +39,7 @@ def answers(out):
     return found
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("trace", "words", "said"),
     one_in(
@@ -263,6 +264,7 @@ def test_data_and_the_prompt_are_kept_apart(demi):
     assert demi("--json", "debug", *BANK, *typed("p BALANCE")).json[0]["left"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trace", "target"),
     [

@@ -206,6 +206,7 @@ def test_a_bound_that_leaves_nothing(tmp_path: Path) -> None:
     assert "limited by: steps" in " ".join(done.stdout.split())
 
 
+@pytest.mark.slow
 def test_the_rest_of_another_target_is_refused(tmp_path: Path) -> None:
     words = ("--resume", "rest.json", "--max-executions", "5", "--algorithm", "source")
     demi(tmp_path, "explore", LOCK, "--items", "2", "--set", "timers=ordered", *words)
@@ -215,6 +216,7 @@ def test_the_rest_of_another_target_is_refused(tmp_path: Path) -> None:
     assert (tmp_path / "rest.json").exists()
 
 
+@pytest.mark.slow
 def test_the_rest_of_another_version_is_refused(tmp_path: Path) -> None:
     source = Path(WAYWARD[:-1]).read_text()
     assert "commutes=commutes" in source
@@ -336,6 +338,7 @@ def test_without_a_budget_it_stops_and_says_how_to_go_on(
     assert done.next[1].endswith("--max-time 30m")
 
 
+@pytest.mark.slow
 def test_without_items_two_inputs_are_drawn_and_named(tmp_path: Path) -> None:
     done = demi(tmp_path, "explore", LOCK, "--set", "timers=ordered")
     assert done.returncode == 0

@@ -15,6 +15,7 @@ from .conftest import ROOT, Demi
 RAFT = ROOT / "traces" / "raft"
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("form", FORMATS)
 def test_each_format_to_a_file_and_to_stdout(demi: Demi, recorded: Path, form: str) -> None:
     printed = demi.here("export", recorded.name, "--to", form)

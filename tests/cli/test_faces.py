@@ -57,6 +57,7 @@ def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name:
         assert used <= known | WEB_OPTIONS | {"--json", "--profile"}, example
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -126,6 +127,7 @@ def test_a_command_without_a_target_imports_nothing_heavy(words: tuple[object, .
 # ---- JSON
 
 
+@pytest.mark.slow_after(4)
 @pytest.mark.parametrize(
     ("words", "kinds"),
     [

@@ -93,6 +93,7 @@ def test_what_is_forgotten_is_new_again(demi: Demi) -> None:
     assert "\nnew       finding 3\n" in found.out, "a number is never given twice"
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("words", "said"),
     [

@@ -86,6 +86,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_is_named_with_its_place(demi: Demi, name: str) -> None:
     text, what, where = MISTAKES[name]
@@ -104,6 +105,7 @@ KEYWORDS = {
 }
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("call", KEYWORDS)
 def test_a_keyword_that_is_nearly_right_gets_its_name(demi: Demi, call: str) -> None:
     own = "class Server:\n    def __init__(self, envelope): pass\n" * call.startswith("Server")
@@ -130,6 +132,7 @@ def test_an_assert_is_a_violation(demi: Demi, line: str, says: str) -> None:
     assert (f"({found['text']})", found["nodes"]) == (says, ["a"])
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "event",
     [

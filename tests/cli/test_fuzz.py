@@ -305,6 +305,7 @@ def test_a_full_disk_is_said_and_nothing_is_half_written(demi: Demi) -> None:
     assert demi(*again.split()[1:]).code == 1  # the same run, somewhere else
 
 
+@pytest.mark.slow
 def test_another_output_folder_is_made(demi: Demi) -> None:
     assert demi(*HUNT, "--out", "deep/er", "--no-minimize").code == 1
     assert [path.suffix for path in Path(demi.folder / "deep" / "er").iterdir()] == [".jsonl"]

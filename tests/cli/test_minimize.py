@@ -178,6 +178,7 @@ def test_a_trace_of_a_release_in_which_it_fails_no_more(demi: Demi, recorded: Pa
     assert "in only 0 of 3" in " ".join(by_majority.err.split())
 
 
+@pytest.mark.slow
 def test_a_trace_of_a_release_in_which_it_still_fails(demi: Demi, recorded: Path) -> None:
     """It is shrunk as it fails now; the result says which release it is of."""
     other_release(demi, '"at most one client holds the lock"', '"not two clients hold the lock"')

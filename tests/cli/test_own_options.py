@@ -9,12 +9,14 @@ import pytest
 from .conftest import Demi
 
 
+@pytest.mark.slow
 def test_a_setting_is_an_option(demi: Demi) -> None:
     said = demi("fuzz", "toy.py", "--clients", 3, "--bug", "forgetful", "--seed", 1, "-n", 1)
     assert said.code == 0, said.text
     assert "--set clients=3" in " ".join(said.next[0].split())
 
 
+@pytest.mark.slow_after(4)
 @pytest.mark.parametrize("command", ["fuzz", "explore", "check"])
 @pytest.mark.parametrize(
     ("words", "what"),

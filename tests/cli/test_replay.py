@@ -24,6 +24,7 @@ def test_replay_reproduces(demi: Demi, recorded: Path) -> None:
     assert done.out.index("replayed") < done.out.index("VIOLATED")
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("expect", "code"), [("MutualExclusion", 0), ("crash", 1), ("crash/KeyError@on_message", 1)]
 )
@@ -110,6 +111,7 @@ def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
     assert demi("minimize", bad, *TOY).code == 4
 
 
+@pytest.mark.slow
 def test_lenient_on_the_corrected_system(demi: Demi, recorded: Path) -> None:
     done = demi("replay", recorded, *TOY, "--lenient", "--set", "forgetful=false", "--json")
     assert done.code == 0
@@ -316,6 +318,7 @@ def test_an_emitted_test_is_a_python_file(demi: Demi, recorded: Path) -> None:
     assert demi("minimize", recorded, *TOY, "--emit-test", "toy.py/x.py").code == 2
 
 
+@pytest.mark.slow
 def test_another_pipeline(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY, "--pipeline", "inputs", "--json")
     assert done.code == 0, done.text

@@ -122,6 +122,7 @@ def write_target(demi: Demi, kind: str, connects: bool, options: str) -> str:
     return demi.write("t.py", head + KINDS[kind] + HOLDS)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("sabotage", SABOTAGES)
 @pytest.mark.parametrize(
     "kind",

@@ -93,6 +93,7 @@ def test_a_raising_invariant_is_the_targets_fault(demi: Demi, workers: int) -> N
     assert "broken.py:7" in done.err
 
 
+@pytest.mark.slow_after(4)
 @pytest.mark.parametrize(
     ("words", "said"),
     [
@@ -229,6 +230,7 @@ def go(): return "go"
 """
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [

@@ -33,6 +33,7 @@ def test_until_ends_the_watch_as_well(demi: Demi, recorded: Path) -> None:
     assert short.count("server.holder") < whole.count("server.holder")
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
@@ -92,6 +93,7 @@ def test_a_line_is_told_whenever_it_is_reached(demi: Demi, words, rows) -> None:
         assert (one["step"], values in (None, [*one["values"].values()])) == (step, True)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("words", "said"),
     [

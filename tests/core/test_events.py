@@ -55,6 +55,7 @@ def test_an_external_survives_its_id(external: External) -> None:
     assert (name.kind, name.nodes, name.nth) == (external.kind, external.nodes, external.nth)
 
 
+@pytest.mark.slow
 @given(nodes, nodes, labels, nths)
 def test_a_delivery_survives_its_id(src: str, dst: str, label: str, nth: int) -> None:
     name = parse_id(delivery_id(src, dst, label, nth))
@@ -68,6 +69,7 @@ def test_a_timer_survives_its_id(node: str, label: str, nth: int) -> None:
     assert (name.kind, name.node, name.label, name.nth) == (Kind.TIMER, node, label, nth)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=30) | st.text(alphabet="ext:n1>!(),#\x1b\u202e0é", max_size=20))
 def test_what_is_read_is_what_would_be_written(text: str) -> None:
     try:

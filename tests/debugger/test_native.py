@@ -264,6 +264,7 @@ class Passing:
         self.program.on_process_exit(process)
 
 
+@pytest.mark.slow
 def test_a_run_with_breakpoints_is_the_recorded_one_byte_for_byte(
     subject: Subject, folder: Path
 ) -> None:
@@ -298,6 +299,7 @@ def test_a_program_that_ends_itself_stops_there(subject: Subject) -> None:
 GIVE = ("give (accounts.c:14)", "main (accounts.c:24)")
 
 
+@pytest.mark.slow_after(1)
 @needs_gdb
 @pytest.mark.parametrize(
     ("variable", "expected"),

@@ -129,6 +129,7 @@ def installed(version):
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "version",
     ["", *(pytest.param(f"3.{minor}", marks=pytest.mark.slow) for minor in range(8, 15))],

@@ -231,11 +231,13 @@ REGISTERS: list[tuple[str, Made, int]] = [
 ]
 
 
+@pytest.mark.slow_after(9)
 @pytest.mark.parametrize(("made", "classes"), [one[1:] for one in FIFO], ids=[n[0] for n in FIFO])
 def test_fifo(made: Made, classes: int) -> None:
     assert [count(made, algorithm) for algorithm in REDUCED] == [classes] * 3
 
 
+@pytest.mark.slow_after(5)
 @pytest.mark.parametrize(
     ("network", "made", "classes"),
     [(net, made, n) for net, _, made, n in OTHERS],
@@ -245,6 +247,7 @@ def test_other_networks(network: str, made: Made, classes: int) -> None:
     assert [count(made, one, network=network) for one in REDUCED] == [classes] * 3
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize(("made", "classes"), [one[1:] for one in INBOX], ids=[n[0] for n in INBOX])
 def test_inbox_with_sends_as_events(made: Made, classes: int) -> None:
     for algorithm in REDUCED:
@@ -279,6 +282,7 @@ def test_large(made: Made, classes: int) -> None:
     assert count(made, "optimal") == classes
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("made", "interleavings"),
     [

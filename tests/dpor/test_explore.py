@@ -209,6 +209,7 @@ def test_faults_and_timers_equal_brute_force(name: str) -> None:
     assert agree(FAULTY[name]) > 1
 
 
+@pytest.mark.slow_after(9)
 @pytest.mark.parametrize("network", ["bag", "causal", "mailbox"])
 @pytest.mark.parametrize("name", [name for name in FAULTY if name != "forward"])
 def test_faults_over_other_networks(name: str, network: str) -> None:

@@ -60,6 +60,7 @@ def test_a_livelock_is_shown_as_a_stem_and_a_loop() -> None:
     assert again.violation == found.violation
 
 
+@pytest.mark.slow
 def test_a_lost_wake_up_is_found_and_minimized() -> None:
     wake_up = example("wake_up", "wake_up")
     found = demi.fuzz(wake_up, runs=50, seed=1).violations[0]
@@ -73,6 +74,7 @@ def test_a_lost_wake_up_is_found_and_minimized() -> None:
     assert not demi.fuzz(wake_up, runs=200, seed=1, settings={"look_again": True})
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("durable", [False, True])
 def test_a_commit_blocks_only_if_the_coordinator_forgets(durable: bool) -> None:
     """The restart that belongs to the crash is waited for."""
@@ -186,6 +188,7 @@ class Stubborn(Server):
             super().on_message(ctx, sender, msg)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("seed", range(0, 8000, 1000))
 def test_a_livelock_is_found_at_the_same_step_while_inputs_wait(seed: int) -> None:
     """A hunt offers inputs early, a replay when they come; `fuzz` raises where the two differ."""

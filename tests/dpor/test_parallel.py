@@ -37,6 +37,7 @@ def same(made: Made, workers: int = 2, network: str = "fifo", bounds: Bounds | N
     assert set(whole.ids) == set(one.ids)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "made",
     [readers(5), lastzero(4), nsend_any(5), nsend_two(3), raft(3, 2), paxos(2, 2)],
@@ -63,6 +64,7 @@ def test_the_answer_is_the_same_for_any_number_of_processes() -> None:
     assert answers[0] == answers[1] == answers[2]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("seed", range(6))
 def test_random_programs_with_faults_and_bounds(seed: int) -> None:
     made = random_program(seed, timers=True, faults=True, forwards=seed % 2 == 0, externals=3)
@@ -70,6 +72,7 @@ def test_random_programs_with_faults_and_bounds(seed: int) -> None:
     same(random_program(seed), network="mailbox")
 
 
+@pytest.mark.slow
 def test_what_a_time_limit_left_over_is_done_later() -> None:
     target, program = subject(nsend_any(6))
 

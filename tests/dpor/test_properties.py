@@ -62,6 +62,7 @@ def test_many_random_programs(shape: str) -> None:
     assert done > 200
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "made",
     [

@@ -18,6 +18,7 @@ from .helpers import REDUCED, agree, count, run
 from .programs import Made, Table, inject, lastzero, paxos, raft, readers, source
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("made", "classes"),
     [(lastzero(3), 12), (lastzero(5), 64), (raft(3, 2), 258), (paxos(2, 2), 208)],

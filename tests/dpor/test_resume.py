@@ -47,6 +47,7 @@ def in_pieces(
     return result, seen
 
 
+@pytest.mark.slow_after(4)
 @pytest.mark.parametrize("algorithm", ["source", "optimal"])
 @pytest.mark.parametrize("step", [1, 50])
 @pytest.mark.parametrize(
@@ -134,6 +135,7 @@ def test_classes_and_bounds_survive() -> None:
     assert (result.limit, result.cut) == (whole.limit, whole.cut)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("seed", [37, 39, 52, 56])
 def test_what_the_last_step_of_a_run_took_away_is_not_forgotten(seed: int) -> None:
     """A search that stops after each run goes on with what a crash or a drop at its end disabled."""
@@ -205,6 +207,7 @@ class _Interrupt:
         return self.line
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("algorithm", ["source", "optimal", "delays"])
 @pytest.mark.parametrize("seed", [4, 8])
 def test_an_interrupt_may_come_anywhere(seed: int, algorithm: str) -> None:

@@ -123,6 +123,7 @@ def two_phase(n: int) -> Subject:
     return model((("working",) * n, "init", frozenset(), frozenset()), moves)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("n", "states", "generated", "depth"),
     [

@@ -48,6 +48,7 @@ def test_every_command_takes_a_number_or_defaults_to_the_latest_finding() -> Non
     assert len(list(Path(".demi/traces").iterdir())) == 1
 
 
+@pytest.mark.slow
 def test_printed_commands_work_from_another_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     commands = run_json(*FUZZ).summary["next"]
     monkeypatch.chdir("locks")
@@ -57,11 +58,13 @@ def test_printed_commands_work_from_another_directory(monkeypatch: pytest.Monkey
             assert run_json(*shlex.split(command)[1:]).code in (0, 1), command
 
 
+@pytest.mark.slow
 def test_a_trace_file_is_replayed_with_the_stored_target() -> None:
     (violation,) = run_json(*FUZZ).all("violation")
     assert run_json("replay", violation["saved"]).code == 1
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("arguments", [("view",), ("view", 7), ("view", "9" * 40)])
 def test_a_missing_finding_is_a_usage_error(arguments: tuple[object, ...]) -> None:
     assert run_json(*arguments).code == 2
@@ -69,6 +72,7 @@ def test_a_missing_finding_is_a_usage_error(arguments: tuple[object, ...]) -> No
     assert run_json(*arguments).code == (2 if arguments[1:] else 0)
 
 
+@pytest.mark.slow
 def test_a_trace_is_listed_while_its_minimization_has_not_finished(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -97,6 +97,7 @@ class Forgotten:
         """Is not asked for."""
 
 
+@pytest.mark.slow
 def test_what_failed_before_comes_first() -> None:
     (found,) = happened(job())[1].result.found
     kept: list[Trace] = []
@@ -152,6 +153,7 @@ def odd_shop() -> Any:
     return target
 
 
+@pytest.mark.slow
 def test_a_violation_that_does_not_repeat_costs_no_other() -> None:
     found = demi.fuzz(odd_shop(), runs=200, seed=1, each=True)
     assert [one.violation.fingerprint for one in found.violations] == ["few"]

@@ -50,6 +50,7 @@ def test_an_accepted_anomaly_is_only_counted_even_in_strict_mode(project_folder:
     assert not (project_folder / "traces").exists()
 
 
+@pytest.mark.slow
 def test_a_possible_violation_does_not_hide_a_failure_with_its_fingerprint() -> None:
     done = fuzz("conditional," * 12 + "failure")
     (advisory,), (violation,) = done.all("advisory"), done.all("violation")
@@ -57,6 +58,7 @@ def test_a_possible_violation_does_not_hide_a_failure_with_its_fingerprint() -> 
     assert (advisory["only_if"], violation["only_if"]) == ("the network is slow", "")
 
 
+@pytest.mark.slow
 def test_the_worst_finding_comes_first_and_is_the_latest() -> None:
     done = fuzz("note,note,note,failure,failure,worse", "--each")
     assert [found["fingerprint"] for found in done.all("violation")] == [

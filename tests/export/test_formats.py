@@ -122,6 +122,7 @@ def test_shiviz_reads_each_event_with_its_clock(make: Any) -> None:
     check_clocks(events)
 
 
+@pytest.mark.slow
 def test_shiviz_gets_original_and_minimized_in_one_log() -> None:
     small, big = raft(), load(ROOT / "traces/raft/raft-45.jsonl.gz")
     found = shiviz_executions(FORMATS["shiviz"].write(Source(small, original=big)))
@@ -144,6 +145,7 @@ def test_mermaid_draws_messages_losses_and_the_violation() -> None:
     assert "p0--xp1: 9. Append" in FORMATS["mermaid"].write(Source(tour()))
 
 
+@pytest.mark.slow
 def test_mermaid_stops_at_what_renderers_bear_and_says_so() -> None:
     trace = load(ROOT / "traces/raft/raft-45.jsonl.gz")
     rows = FORMATS["mermaid"].write(Source(trace)).splitlines()

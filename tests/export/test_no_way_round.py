@@ -100,6 +100,7 @@ def pair() -> tuple[Trace, Trace]:
     return filled("plain text"), filled(ENEMY)
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("name", FORMATS)
 def test_a_format_keeps_its_structure(name: str, pair: tuple[Trace, Trace]) -> None:
     plain, bad = (FORMATS[name].write(Source(trace, "a.jsonl")) for trace in pair)

@@ -34,6 +34,7 @@ def written(path: Path) -> None:
     assert len(render_trace_messages(trace, 100)) > len(trace)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda path: path.name)
 def test_a_recorded_trace_goes_through_everything(path: Path) -> None:
     written(path)

@@ -21,6 +21,7 @@ TRACES = ROOT / "traces" / "raft"
 BUGS = sorted(RAFT.bugs)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_bare_events_still_fail_and_the_fixed_node_passes(bug: str) -> None:
     trace = load(TRACES / f"{bug}.min.jsonl")

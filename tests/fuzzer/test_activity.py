@@ -90,6 +90,7 @@ def test_what_never_happened_is_named() -> None:
     assert result.ends == {"quiescence": RUNS}
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("workers", [2, 3])
 def test_it_is_the_same_for_any_number_of_workers(
     workers: int, monkeypatch: pytest.MonkeyPatch

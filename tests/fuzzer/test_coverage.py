@@ -58,6 +58,7 @@ def test_counts_do_not_depend_on_the_number_of_workers() -> None:
     assert seen[0] == seen[1] and min(seen[0]) > 0
 
 
+@pytest.mark.slow
 def test_nothing_is_counted_unless_asked() -> None:
     told: list[tuple[int, int]] = []
     hunt_parallel(

@@ -107,6 +107,7 @@ class Waiter(Poller):
         self.done = True
 
 
+@pytest.mark.slow
 def test_a_schedule_that_starves_a_message_is_no_hang():
     nodes, starving = {"a": Waiter, "b": Waiter}, {"!tick": 1000.0}
     target = demi.actors("starve", nodes, settings={"done_after": 0}, weights=starving, steps=150)

@@ -85,6 +85,7 @@ def blocks(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> I
     yield
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("keep", [1, 2, 1000])
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.slow), 3])
 def test_the_answer_does_not_depend_on_workers_or_timing(
@@ -154,6 +155,7 @@ def test_ctrl_c_keeps_what_was_found(workers: int, monkeypatch: pytest.MonkeyPat
         assert got.found, "blocks that came back count"
 
 
+@pytest.mark.slow
 def test_ctrl_c_inside_a_block_loses_nothing() -> None:
     """The run after the second wanted violation is interrupted, in the middle of a block."""
     subject = both()
@@ -182,6 +184,7 @@ def test_ctrl_c_inside_a_block_loses_nothing() -> None:
     assert got.runs == stop_at
 
 
+@pytest.mark.slow
 def test_progress_counts_runs_and_steps(reference: list[tuple[int, Any]]) -> None:
     seen: list[tuple[int, int]] = []
     hunt_parallel(
@@ -316,6 +319,7 @@ def test_a_hunt_is_given_up_after_many_errors_in_a_row(workers: int) -> None:
     assert (result.lost, result.refused[0].number) == (20, 1)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("workers", [1, 2])
 def test_an_error_loses_nothing_that_was_found_before_it(workers: int) -> None:
     plan = FuzzPlan(Profile(), "random", seed=0)

@@ -98,6 +98,7 @@ def test_a_divided_augmented_assignment_is_possible_and_says_so(tmp_path):
     assert "without the GIL" in possible(program(tmp_path, AUGMENTED)).violation.detail.text
 
 
+@pytest.mark.slow
 def test_the_modules_that_run_are_instrumented_whoever_imports_them(tmp_path):
     (tmp_path / "inner").mkdir()
     (tmp_path / "inner/__init__.py").write_text(

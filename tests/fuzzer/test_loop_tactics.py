@@ -60,6 +60,7 @@ def test_timers_with_one_deadline_expire_in_one_turn():
     assert severities(target, runs=29) == [Severity.FAILURE]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("seconds", "options", "expected"),
     [
@@ -131,6 +132,7 @@ def test_an_input_follows_a_timer_in_one_turn_and_overtakes_a_woken_waiter():
     assert severities(watching_log(target, "2 inside"), runs=200) == [Severity.POSSIBLE]
 
 
+@pytest.mark.slow
 def test_the_input_that_is_kept_for_the_end_does_not_wait_for_all_heartbeats():
     async def app(host):
         host.state = SimpleNamespace(last=0.0)
@@ -195,6 +197,7 @@ def test_a_second_fault_hits_the_handshake_of_a_new_connection(tactics, is_found
     assert bool(severities(watching_log(target, "handshake was lost"), runs=60)) == is_found
 
 
+@pytest.mark.slow
 def test_a_short_timeout_expires_while_a_service_starts():
     async def app():
         async with asyncio.timeout(0.001):
@@ -204,6 +207,7 @@ def test_a_short_timeout_expires_while_a_service_starts():
     assert severities(demi.services("start", {"app": app})) == [Severity.POSSIBLE]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [
@@ -232,6 +236,7 @@ def test_other_tasks_run_to_their_end_while_one_waits_for(waits_for, settings, e
     assert severities(target, runs=40, settings=settings) == expected
 
 
+@pytest.mark.slow
 def test_an_invariant_that_relies_on_an_instant_start_is_not_broken_by_latency():
     async def app(host):
         await asyncio.open_connection("echo", 700)
@@ -264,6 +269,7 @@ def failing(what, is_kept):
     return demi.services("lost", {"app": app})
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("what", ["Task", "Future"])
 @pytest.mark.parametrize("is_kept", [False, True])
 def test_an_error_that_nobody_can_await_is_logged(what, is_kept):
@@ -271,6 +277,7 @@ def test_an_error_that_nobody_can_await_is_logged(what, is_kept):
     assert severities(target, runs=2) == ([] if is_kept else [Severity.FAILURE])
 
 
+@pytest.mark.slow
 def test_without_invariants_a_lost_error_is_a_possible_crash():
     (found,) = demi.fuzz(failing("Task", False), runs=2, strict=True).violations
     assert found.best.violation.fingerprint.startswith("crash/KeyError@fail")
@@ -390,6 +397,7 @@ def test_a_timeout_expires_between_two_turns_of_a_threaded_program(
     assert severities(target, runs=128, minimize=False) == expected
 
 
+@pytest.mark.slow
 def test_the_error_of_a_timeout_that_the_search_has_forced_is_only_a_note():
     async def app():
         reader, writer = await asyncio.open_connection("echo", 700)
@@ -400,6 +408,7 @@ def test_the_error_of_a_timeout_that_the_search_has_forced_is_only_a_note():
     assert severities(target, runs=29) == [Severity.NOTE]
 
 
+@pytest.mark.slow
 def test_a_survey_sees_cancellations_after_a_run_was_recorded():
     async def app():
         with suppress(TimeoutError):

@@ -86,6 +86,7 @@ def test_a_system_without_timers_comes_to_its_own_end():
     assert {(outcome.reason, outcome.steps) for outcome in ended} == {(ExitReason.QUIESCENCE, 102)}
 
 
+@pytest.mark.slow
 def test_the_patience_has_the_tail_that_the_manual_states():
     drawn = [draw_patience(seed) for seed in range(20_000)]
     assert min(drawn) == MIN_PATIENCE_STEPS == 40

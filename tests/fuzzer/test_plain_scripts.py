@@ -25,6 +25,7 @@ def list_scripts(faults, runs):
     ]
 
 
+@pytest.mark.slow
 def test_half_of_the_runs_have_a_script_but_not_the_first():
     scripts = list_scripts(["crash", "pause"], 64)
     assert sum(map(bool, scripts)) == 32 and not any(scripts[:RUNS_IN_A_ROW])

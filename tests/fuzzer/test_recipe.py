@@ -60,6 +60,7 @@ def test_every_tactic_of_threads_meets_every_strategy_and_both_kinds_of_seed(
     assert len(seen) == len(names) * len({*ROTATION}) * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, pytest.param(1001, marks=pytest.mark.sweep)])
 def test_a_short_search_preempts_between_statements_and_counts_that(
     tmp_path: Path, seed: int
@@ -89,6 +90,7 @@ def test_tactics_can_be_selected_and_left_out(
         search("-widow")
 
 
+@pytest.mark.slow
 def test_places_of_the_users_program_get_most_runs(tmp_path: Path) -> None:
     (tmp_path / "idle.py").write_text("def main(): pass")
     target = demi.programs("two", dict.fromkeys(("db", "app"), f"{tmp_path}/idle.py:main")).target

@@ -63,6 +63,7 @@ def test_any_settled_state_leads_to_the_same_answer(
         assert told(went_on) == told(undisturbed)
 
 
+@pytest.mark.slow
 def test_errors_of_the_program_are_counted_over_both_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(making, "BLOCK_RUNS", 31)
     monkeypatch.setattr(making, "SETTLED_SECONDS", 0.0)

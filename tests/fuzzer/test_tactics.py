@@ -454,6 +454,7 @@ def test_processes_with_ordered_timers_are_advised_a_policy_before_any_run_in_th
     assert settings == {"timers": "bounded(60)"}
 
 
+@pytest.mark.slow
 def test_a_service_with_threads_and_ordered_timers_is_advised_free_ones():
     target = slow_job(0.5, timers="ordered").target
     with Subject(target, {}) as subject:

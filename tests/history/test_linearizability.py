@@ -118,6 +118,7 @@ def live(model: Model, events: list[ClientEvent]) -> bool:
     return True
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("name", sorted(MODELS))
 def test_all_checkers_agree_with_brute_force(name: str) -> None:
     model, draw = MODELS[name], random.Random(name)

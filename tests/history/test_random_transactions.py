@@ -148,6 +148,7 @@ def test_anomalies_are_real_and_the_search_finds_what_they_miss(verb: str) -> No
     assert seen["search alone"] < seen["both"] / 10, seen
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("verb", [APPEND, WRITE])
 @pytest.mark.parametrize("level", [COMMITTED, SNAPSHOT, "serializable"])
 def test_each_level_forbids_only_what_no_order_of_commits_gives(verb: str, level: str) -> None:

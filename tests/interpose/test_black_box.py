@@ -78,6 +78,7 @@ def name(world: BlackBoxWorld, event: Event) -> str:
     return f"{world.names[event[2]]}:{world.label(event)}" if event[0] == Kind.DELIVER else ""
 
 
+@pytest.mark.slow
 def test_messages_of_real_programs_wait_for_their_order(world: BlackBoxWorld) -> None:
     can = world.capabilities
     assert (can.tier, can.how, can.exact) == ("T2", "black box", False)

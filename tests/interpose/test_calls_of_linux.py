@@ -131,6 +131,7 @@ def by_processes(file: Path, name: str) -> Any:
         world.close()
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize("run", [by_threads, by_processes])
 @pytest.mark.parametrize(
     ("name", "wanted"),

@@ -162,6 +162,7 @@ HEARD = {
 }
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("how", HEARD)
 def test_a_peer_that_is_gone_is_heard_of_as_on_linux(
     how: str, peers: Path, make: Callable[..., Any]

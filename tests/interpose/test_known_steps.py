@@ -79,6 +79,7 @@ def did(world: ActorWorld, step: Step) -> tuple[object, ...]:
     )
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("name", WORLDS)
 def test_a_walk_with_returns_is_the_same(name: str) -> None:
     plain, quick = WORLDS[name](), WORLDS[name]()

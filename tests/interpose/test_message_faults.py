@@ -160,6 +160,7 @@ def read(
     return said
 
 
+@pytest.mark.slow_after(1)
 def test_a_stream_has_no_boundaries(make: Any) -> None:
     world = make("reads", "writes")
     assert read(world, [], min) == ["0123456789"]
@@ -167,12 +168,14 @@ def test_a_stream_has_no_boundaries(make: Any) -> None:
     assert read(world, [demi.pieces("n1", "n0")] * 2, min) == ["01234", "56", "789"]
 
 
+@pytest.mark.slow_after(1)
 def test_in_every_second_run_the_first_packet_of_a_long_message_is_read_alone(make: Any) -> None:
     world = make("measures", "writes_much")
     assert read(world, [], min) == ["1000", "1448", "3552"]
     assert read(world, [], min, seed=1) == ["1000", "5000"]
 
 
+@pytest.mark.slow_after(1)
 def test_datagrams_are_lost_doubled_and_overtaken(make: Any) -> None:
     def last(events: Any) -> Event:
         return max(event for event in events if event[0] == Kind.DELIVER)

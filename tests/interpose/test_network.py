@@ -146,6 +146,7 @@ def few(first: Any, then: Any) -> None:
     assume(len(sent) + sum(answers) <= 6)
 
 
+@pytest.mark.slow_after(1)
 @settings(max_examples=35)
 @given(st.tuples(sends, sends, sends).filter(lambda s: sum(map(len, s)) <= 4), reactions)
 @pytest.mark.parametrize("model", MODELS)
@@ -157,6 +158,7 @@ def test_runs_are_those_of_the_definition(model: str, first: Any, then: Any) -> 
     assert {tuple(names(world, run)) for run in complete_runs(world)} == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(st.tuples(sends, sends, sends).filter(lambda s: sum(map(len, s)) <= 4), reactions)
 def test_models_are_ordered_by_what_they_allow(first: Any, then: Any) -> None:

@@ -158,6 +158,7 @@ def test_json_can_always_be_written(value: Any) -> None:
     assert again == got
 
 
+@pytest.mark.slow
 @given(values)
 def test_canonical_text_is_the_same_for_an_equal_copy(value: Any) -> None:
     assert canonical(serialize(value, "").open()) == canonical(value)

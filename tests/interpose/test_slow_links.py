@@ -67,6 +67,7 @@ def asked_at(world: Any, *faults: demi.External) -> float:
     return float(world.observe().state(0))
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("timers", ["ordered", "bounded(0.25)"])
 @pytest.mark.parametrize("kind", MAKERS)
 def test_a_slow_link(kind: str, timers: str, tmp_path: Path) -> None:

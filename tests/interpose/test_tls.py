@@ -75,6 +75,7 @@ async def with_blocking_urllib(context):
 CASES = [("api", "api", "https"), ("api", "other", SELF_SIGNED), ("other", "other", WRONG_NAME)]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("fetch", [with_streams, with_httpx, with_blocking_urllib])
 @pytest.mark.parametrize(("served", "trusted", "expected"), CASES)
 def test_asyncio_clients_verify_the_server(certificates, fetch, served, trusted, expected):
@@ -167,6 +168,7 @@ def client():
 """
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(("served", "trusted", "expected"), CASES)
 def test_threaded_programs_verify_the_server(tmp_path, certificates, served, trusted, expected):
     path = tmp_path / "secure.py"

@@ -150,6 +150,7 @@ class OurSockets:
         return [one.bits & BITS for one in self.all]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("kind", [STREAM, DATAGRAM, PACKETS])
 def test_unix_sockets(kind: int, tmp_path: Path) -> None:
     for seed in range(SEEDS):

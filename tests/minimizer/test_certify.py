@@ -209,6 +209,7 @@ class Holder(Node):
         self.count += 1
 
 
+@pytest.mark.slow
 def test_states_without_a_json_form_do_no_harm() -> None:
     def seen(node: Holder) -> dict[str, object]:
         return {"count": node.count, "what": Opaque()}

@@ -98,6 +98,7 @@ class Ball(Node):
         ctx.send(self.other, "ball")
 
 
+@pytest.mark.slow
 def test_a_long_run_is_one_input_and_a_picture_of_one_screen(tmp_path: Path) -> None:
     """Two nodes play, and an input at any time breaks the run at the 100th message."""
     nodes = {"a": lambda: Ball("b", first=True), "b": lambda: Ball("a", first=False)}

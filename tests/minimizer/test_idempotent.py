@@ -54,6 +54,7 @@ def same_twice(name: str, bug: str, seeds: int) -> None:
     subject.world.close()
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(("name", "bug"), QUICK)
 def test_minimizing_twice_gives_the_same(name: str, bug: str) -> None:
     same_twice(name, bug, 1)

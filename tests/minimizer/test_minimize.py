@@ -179,6 +179,7 @@ class Sum(Node):
         self.total += msg[1]
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @given(st.lists(st.integers(1, 9), min_size=4, max_size=10), st.integers(0, 1000))
 def test_inputs_that_add_up_are_minimal_by_brute_force(numbers: list[int], seed: int) -> None:
@@ -265,6 +266,7 @@ def test_a_certain_failure_is_not_reduced_to_a_possible_one() -> None:
     assert minimize(subject, trace).trace.violation.severity is Severity.FAILURE
 
 
+@pytest.mark.slow
 def test_a_group_stays_or_leaves_as_one() -> None:
     """Only one of a pair is needed; the other comes along."""
     subject = subject_of(lambda: ActorWorld({"a": Sum}), never(field_is(0, "total", 21)))
@@ -379,6 +381,7 @@ def order(view: View) -> Detail | None:
     return None
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "fingerprint", ["Order/easy", "Order/hard", "crash/ValueError@on_message:"]
 )
@@ -400,6 +403,7 @@ def test_the_fingerprint_never_slips(fingerprint: str) -> None:
 # ---- stopping at any time
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("replays", [1, 2, 3, 5, 8, 13, 21, 1000])
 def test_a_spent_budget_gives_the_best_so_far_verified(replays: int) -> None:
     subject = LOCKS[False]
@@ -430,6 +434,7 @@ def test_a_spent_time_budget_gives_a_result_too() -> None:
     assert len(check(subject, original, report)) == len(original)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("after", [1, 2, 4, 9, 20])
 def test_ctrl_c_gives_the_best_so_far_verified(after: int) -> None:
     subject = LOCKS[False]

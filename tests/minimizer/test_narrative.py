@@ -22,6 +22,7 @@ from demi.trace.model import Entry
 TRACES = Path(__file__).parent.parent.parent / "traces" / "raft"
 
 
+@pytest.mark.slow
 def test_a_raft_run_is_told_from_its_first_cause_to_the_leader_that_should_not_be() -> None:
     trace = load(TRACES / "raft-66.min.jsonl")
     small = minimize(Subject(RAFT, dict(trace.header.config)), trace).trace

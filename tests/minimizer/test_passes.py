@@ -130,6 +130,7 @@ def test_a_world_that_cannot_go_back_is_searched_by_running_it_again() -> None:
     assert second.steps > first.steps
 
 
+@pytest.mark.slow
 def test_what_one_search_knows_does_not_change_what_the_next_one_says() -> None:
     """The numbers are those of a search that takes every step: 678 states by 1,484, then 767 by 2,003."""
     _, problem = raft("raft-66")
@@ -167,6 +168,7 @@ def steps_run(needed: tuple[str, ...], *inputs: tuple[str, str]) -> Problem:
     return Problem(subject, original, first_run(subject, original), Budget())
 
 
+@pytest.mark.slow
 def test_inputs_go_where_they_matter_and_keep_their_order_at_a_node() -> None:
     problem = steps_run(("x", "z"), ("a", "x"), ("b", "y"), ("b", "y"), ("a", "z"))
     moved = Engine(problem).run(postpone, problem.best)

@@ -47,6 +47,7 @@ def test_every_result_fails_and_replays(name: str, lossy: bool) -> None:
         assert (ours.externals, len(ours)) <= (small.externals, len(small))
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize("name", BASELINES)
 @pytest.mark.parametrize("replays", [1, 3, 10])
 def test_a_baseline_keeps_to_its_budget(name: str, replays: int) -> None:

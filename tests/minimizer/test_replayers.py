@@ -58,6 +58,7 @@ def test_the_number_of_processes_changes_nothing(pipeline: str, elsewhere: list[
     assert sum(elsewhere) * 2 > len(elsewhere)
 
 
+@pytest.mark.slow
 def test_what_cannot_be_sent_is_replayed_here(
     elsewhere: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:

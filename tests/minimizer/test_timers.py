@@ -59,6 +59,7 @@ def subject() -> Any:
     made.world.close()
 
 
+@pytest.mark.slow
 def test_a_minute_of_ticks_is_one_event(subject: Subject) -> None:
     writes = [item for _ in range(3) for item in (inject("server", "write"), Wait(steps=20))]
     original = recorded(subject, 0, program(*writes, inject("server", "write")))

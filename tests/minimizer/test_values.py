@@ -100,6 +100,7 @@ def test_a_list_keeps_the_elements_that_matter() -> None:
     assert [e.msg for e in minimize(subject, found(subject)).trace] == [[10, 10]]
 
 
+@pytest.mark.slow
 def test_what_depends_on_the_place_in_the_program_gets_the_place_among_what_is_left() -> None:
     subject = till(
         lambda draw, i: f"c{i + 1}", lambda got: len(got) > 9 and len(set(got)) > 1, (12, 12)

@@ -120,6 +120,7 @@ CASES = {
 """For each excuse, a service to which it applies, and a similar one that is wrong."""
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("excuse", EXCUSES, ids=lambda excuse: excuse.name)
 def test_an_excuse_makes_a_note_of_what_would_fail_and_of_nothing_else(excuse):
     harmless, wrong = CASES[excuse.name]

@@ -194,6 +194,7 @@ def bid(c):
     return 200, None
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize(
     ("handler", "grade", "places"),
     [

@@ -35,6 +35,7 @@ def trace_of(entries, rows=(), key="", guilty=("db",)):
     return Trace(RunHeader("t", {}, ("A", "B", "db")), tuple(entries), footer)
 
 
+@pytest.mark.slow
 def test_a_race_with_a_worker_shows_both_sides():
     trace = load(Path(__file__).with_name("cases") / "worker-race.jsonl.gz")
     shown = {trace.entries[step - 1].id for step in outline(trace).steps}

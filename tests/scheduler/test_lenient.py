@@ -291,6 +291,7 @@ def test_a_message_that_holds_no_number_matches_itself() -> None:
     assert first.content != second.content
 
 
+@pytest.mark.slow
 def test_two_waits_at_one_place_are_told_apart_by_their_ids() -> None:
     async def app(host):
         host.state = SimpleNamespace(woken=())

@@ -371,6 +371,7 @@ def test_swarm_finds_what_needs_slow_classes_without_tuned_weights() -> None:
     assert hunt_parallel(lambda: Subject(RAFT, config), plan, runs=50, seconds=0).found
 
 
+@pytest.mark.slow
 def test_pos_samples_all_orders_of_racing_events() -> None:
     """Three senders, one receiver: all 3! orders, about equally often."""
     subject = subject_of(
@@ -384,6 +385,7 @@ def test_pos_samples_all_orders_of_racing_events() -> None:
     assert chi_square(counts, expected) < 20.5, "five degrees"
 
 
+@pytest.mark.slow
 def test_pos_draws_again_for_what_races() -> None:
     """x sends two, y one.  Kept priorities would give x1 y x2 in a sixth of the runs, not a quarter."""
     subject = subject_of(lambda: relays({"x": [("r", 1), ("r", 2)], "y": [("r", 1)], "r": []}))

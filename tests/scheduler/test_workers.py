@@ -80,6 +80,7 @@ def test_a_hunt_gives_the_same_answer_when_a_worker_is_killed(
     assert (quiet.runs, bool(quiet.found)) == (300, True)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("at", MOMENTS)
 def test_an_exploration_gives_the_same_answer_when_a_worker_is_killed(
     at: int, tmp_path: Path

@@ -130,6 +130,7 @@ def test_a_lost_answer_is_charged_twice_and_once_with_a_key(subjects: list[Subje
         assert seen(subject, "stock") == (0, 1, 1)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("fault", "charges", "answer"),
     [
@@ -175,6 +176,7 @@ def test_the_fixed_form_is_clean_and_the_racy_one_is_not(subjects: list[Subject]
     assert broken("double-charge") > 0
 
 
+@pytest.mark.slow
 def test_a_trace_is_a_call_tree(subjects: list[Subject]) -> None:
     subject = subject_of(subjects, "oversell")
     plan = FuzzPlan(TARGET.profile(subject.config), "fifo", seed=2)

@@ -197,6 +197,7 @@ def test_the_profile_can_draw_the_inputs_and_faults_of_the_schedule(bug: str) ->
             ), wanted
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_bug_does_not_show_in_an_undisturbed_run(bug: str) -> None:
     """There is no fault, timers fire on time, and each input arrives when no message is in flight."""

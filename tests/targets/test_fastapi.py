@@ -72,6 +72,7 @@ def test_runs_repeat_in_another_process_with_another_hash_seed() -> None:
     assert other.stdout.strip() == found(False, 8)[-1]
 
 
+@pytest.mark.slow
 def test_an_endpoint_written_def_runs_in_its_host() -> None:
     shop = fastapi.FastAPI()
 

@@ -125,6 +125,7 @@ def test_two_packets_and_a_takeover_in_every_order(bug: str, snapshots: int, sta
         assert found.complete and found.states == states
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("name", "settings", "states"),
     [

@@ -67,6 +67,7 @@ def test_unmodified_nodes_elect_a_leader_and_commit(world: Any) -> None:
         assert state.applied == state.commit == len(state.log)
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_with_faults(world: Any) -> None:
     externals = (
         External(Kind.CRASH, ("n2",)),

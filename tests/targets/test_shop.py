@@ -49,6 +49,7 @@ def repaired() -> Iterator[Subject]:
     made.world.close()
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "bug", mostly_slow(TARGET.bugs, "retry-storm", "poison-message", "stale-read")
 )

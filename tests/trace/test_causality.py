@@ -162,6 +162,7 @@ def test_an_event_of_no_node_and_an_empty_trace() -> None:
     assert len(Causality(trace_of())) == 0
 
 
+@pytest.mark.slow
 def test_ten_times_the_events_are_ten_times_the_work() -> None:
     def chain(count: int) -> Trace:
         entries, ready = [], ["n1!start#1"]

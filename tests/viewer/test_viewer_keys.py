@@ -141,6 +141,7 @@ def test_the_tree_of_requests_keeps_the_selected_step() -> None:
     drive(ROOT / "traces/services/checkout.min.jsonl", play)
 
 
+@pytest.mark.slow
 def test_help_and_palette_name_every_key() -> None:
     async def play(session: Session) -> None:
         names = {command.title for command in session.app.get_system_commands(session.app.screen)}
@@ -192,6 +193,7 @@ def test_typing_a_goal_a_filter_and_a_search() -> None:
     drive(MCS, play)
 
 
+@pytest.mark.slow
 def test_the_mouse_selects_scrolls_and_presses_the_bottom_line() -> None:
     async def play(session: Session) -> None:
         await session.pilot.click("#lanes", offset=(5, 3))
@@ -278,6 +280,7 @@ def test_what_breaks_inside_comes_out(tmp_path: Path) -> None:
         drive(MCS, play)
 
 
+@pytest.mark.slow
 def test_a_trace_that_grows_while_it_is_open_is_shown_to_its_verdict(tmp_path: Path) -> None:
     lines = MCS.read_bytes().splitlines(keepends=True)
     path = tmp_path / "growing.jsonl"

@@ -215,6 +215,7 @@ def test_the_run_that_passes_is_shown_beside_the_one_that_fails() -> None:
         drive(MCS, play, (100, 34), live=live)
 
 
+@pytest.mark.slow
 def test_the_panel_names_what_is_enabled() -> None:
     async def play(session: Session) -> None:
         await until(session, lambda: session.model.known_before_step() is not None)

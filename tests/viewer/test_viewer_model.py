@@ -230,6 +230,7 @@ def test_a_line_that_cannot_be_read_says_so_and_hurts_no_other(tmp_path: Path) -
     assert all("Token" in text for at, text in enumerate(texts) if at != 7)
 
 
+@pytest.mark.slow
 def test_work_goes_on_in_slices(tmp_path: Path) -> None:
     from viewing import save
 

@@ -80,6 +80,7 @@ def test_every_step_of_both_has_its_row(tmp_path: Path, left: str, right: str) -
         assert not rows.has_step(steps + 1, side)
 
 
+@pytest.mark.slow
 def test_runs_of_one_trace_are_folded_and_a_jump_unfolds() -> None:
     model = make_comparison_model(open_trace(ORIGINAL), open_trace(MCS), False)
     assert isinstance(model.rows, FoldedRows)

@@ -40,6 +40,7 @@ OTHERS: dict[str, tuple[Path, tuple[str, ...], ViewRequest]] = {
 }
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("name", "size", "keys", "wish"),
     [
@@ -56,6 +57,7 @@ def test_screens_are_as_agreed(
     kept(name, text)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("name", OTHERS)
 def test_requests_and_logs_are_shown_on_80_columns(name: str) -> None:
     path, keys, wish = OTHERS[name]

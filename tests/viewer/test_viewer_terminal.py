@@ -80,6 +80,7 @@ def test_a_terminal_that_goes_away_ends_it() -> None:
     assert terminal.code() == 128 + signal.SIGHUP
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("term", "size"), [("dumb", (100, 30)), ("xterm", (20, 24)), ("xterm", (80, 6))]
 )
@@ -92,6 +93,7 @@ def test_where_no_screen_fits_the_rows_are_printed(term: str, size: tuple[int, i
     assert all(len(line) <= size[0] for line in plain.splitlines())
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("words", [("--plain",), ("--width", 60), ("--json",), ("--from", 3)])
 def test_who_asks_for_rows_gets_rows(words: tuple[object, ...]) -> None:
     terminal = Terminal("view", MCS, *words)
@@ -107,6 +109,7 @@ def test_a_pipe_gets_rows() -> None:
     assert b"VIOLATED ElectionSafety" in done.stdout and b"\x1b" not in done.stdout
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("words", "said"),
     [

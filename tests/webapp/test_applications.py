@@ -365,6 +365,7 @@ def test_a_client_that_waits_for_an_answer_asks_on_another_connection(tmp_path, 
             world.close()
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("source", "place", "said"),
     [

@@ -158,6 +158,7 @@ class requires:
         return checked
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("naming", ["object", "method", "table"])
 def test_the_map_of_a_plain_werkzeug_application_is_read_behind_middleware(naming):
     from werkzeug.middleware.proxy_fix import ProxyFix

@@ -231,6 +231,7 @@ async def connected_datagrams() -> Any:
     return heard.data, hears.data, client.get_extra_info("peername") == peer
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize(
     ("case", "wanted"),
     [

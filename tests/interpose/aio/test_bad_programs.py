@@ -216,6 +216,7 @@ def sets_an_alarm() -> None:
     signal.setitimer(signal.ITIMER_REAL, 1.5)
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize(
     ("does", "said"),
     [
@@ -415,6 +416,7 @@ def everything_is_put_back() -> Iterator[None]:
     assert asyncio._get_running_loop() is None
 
 
+@pytest.mark.slow
 def test_never_resting_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("demi.interpose.asyncio.loop.CALLBACKS_MAX", 1000)
     world = AsyncioWorld({"a": Service(never_rests)})

@@ -43,6 +43,7 @@ def applied(old: bytes, op: str, at: int, data: bytes) -> bytes:
     return old[:at] + data + old[at + len(data) :]
 
 
+@pytest.mark.slow
 @given(OPS, st.sampled_from(["process", "power", "torn"]), st.randoms(use_true_random=False))
 def test_a_crash_keeps_what_its_mode_says(ops: list[Any], mode: str, rng: Any) -> None:
     disk = Disk()

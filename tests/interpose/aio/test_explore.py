@@ -159,6 +159,7 @@ for fault in ("refuse", "delay", "fail_before", "fail_after"):
 CASES["duplicate"] = ([hears, answers], [ASK, ext(Kind.DUPLICATE, "n1", "n2")])
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "case", mostly_slow(CASES, "late", "crash", "power", "fail_after", "duplicate")
 )

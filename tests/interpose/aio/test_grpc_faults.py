@@ -100,6 +100,7 @@ def run(fault: External | None) -> tuple[Any, int, list[Any]]:
 PAID = "\n\4paid"
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("fault", "outcome"),
     [

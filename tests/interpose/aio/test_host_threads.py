@@ -89,6 +89,7 @@ async def until_shutdown(job):
     await asyncio.to_thread(submit_all)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "submit",
     [in_executor, in_default_executor, under_limiter, under_default_limiter, until_shutdown],
@@ -138,6 +139,7 @@ def through_portal(number):
         return portal.call(slow_double, number)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "call",
     [

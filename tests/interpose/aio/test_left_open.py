@@ -119,6 +119,7 @@ def in_a_run(calls):
     return kept[-1]
 
 
+@pytest.mark.slow_after(6)
 @pytest.mark.parametrize(
     ("calls", "right"),
     [

@@ -94,6 +94,7 @@ def test_an_answer_that_would_have_come_is_none_that_never_does(
     assert (owed > 0) == ticks, "time passes, so some runs end while somebody waits"
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("keeps_alive", "seen"), [(own, False), (sleeps, True), (nothing, True), (None, True)]
 )

@@ -75,6 +75,7 @@ async def inspects_handles():
     return fired.cancelled(), cancelled.cancelled(), kinds
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "program",
     [
@@ -122,6 +123,7 @@ def test_a_generator_from_before_the_run_repeats_and_a_seeded_one_keeps_its_numb
     assert draws[-1][2] == random.Random(7).random()
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("kind", ["X25519", "Ed25519", "X448", "Ed448", "SECP256R1", "SECP521R1"])
 def test_generated_keys_repeat_in_hosts_and_nowhere_else(kind):
     name = "ec" if kind.startswith("SECP") else kind.lower()

@@ -121,6 +121,7 @@ async def fails(host):
 """
 
 
+@pytest.mark.slow
 def test_a_package_that_is_also_imported_at_the_top_is_a_mistake_of_the_target(
     package: Path,
 ) -> None:

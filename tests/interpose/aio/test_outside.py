@@ -63,6 +63,7 @@ def blocking(library):
     return lambda: module.get(URL, timeout=5).text
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("library", ["urllib", "requests", "httpx"])
 @pytest.mark.parametrize("in_thread", [True, False])
 def test_blocking_clients(library, in_thread):

@@ -23,6 +23,7 @@ async def asgi(scope: dict[str, Any], receive: Any, send: Any) -> None:
         await send({"type": "http.response.body", "body": scope["path"].encode()})
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("app", [wsgi, asgi])
 @pytest.mark.parametrize("path", ["/b%C3%BCcher/%E6%9C%AC", "/bücher/本"])
 def test_a_path_that_is_not_ascii_arrives_intact(app: Any, path: str) -> None:

@@ -77,6 +77,7 @@ def tables(world):
     return world.loop.threads.databases.tables(0)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("sql", "values"),
     [
@@ -100,6 +101,7 @@ def test_attach_changes_a_copy(project, sql, values):
     assert files() == before
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "execute",
     [
@@ -155,6 +157,7 @@ def test_the_write_ahead_log_is_included_and_left_as_it_is():
         assert files() == before
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "definition",
     ["(id INTEGER PRIMARY KEY, n COLLATE NOCASE)", "(id, n)", "(id PRIMARY KEY, n) WITHOUT ROWID"],
@@ -211,6 +214,7 @@ def test_busy_timeout_waits_in_virtual_time():
         assert world.node_time(0) == pytest.approx(40)
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("begin", "machine", "events"),
     [

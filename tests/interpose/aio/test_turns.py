@@ -166,6 +166,7 @@ def explored(
     return seen, result
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize("name", one_in(2, PROGRAMS))
 def test_every_outcome_of_every_turn(name: str) -> None:
     program = PROGRAMS[name]
@@ -220,6 +221,7 @@ def taken_first(log: list[Any]) -> Any:
     return main, [events[0].set, events[1].set]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("seed", range(8))
 def test_two_tasks_leave_a_set_in_both_orders(seed: int) -> None:
     seen, result = explored(taken_first, 2, 1, seed)

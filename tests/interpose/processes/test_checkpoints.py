@@ -153,6 +153,7 @@ def test_what_prevents_a_checkpoint_is_named_once(
         assert (world.cold_starts, world.restores) == (4, 0)
 
 
+@pytest.mark.slow
 def test_the_oldest_checkpoint_gives_way_at_the_memory_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -73,6 +73,7 @@ def test_old_traces_keep_their_naps() -> None:
     assert run(python(SHORT_SLEEPS), machine=3).failure is not None
 
 
+@pytest.mark.slow
 def test_short_sleeps_are_the_same_without_machine_code(monkeypatch: pytest.MonkeyPatch) -> None:
     done = run(python(SHORT_SLEEPS))
     without_machine_code(monkeypatch)
@@ -154,6 +155,7 @@ def test_time_passes_while_a_thread_polls(condition: str) -> None:
     assert run(python(POLLING.format(condition=condition))).log[0] == "seen"
 
 
+@pytest.mark.slow
 def test_each_node_has_its_own_temporary_folder() -> None:
     script = 'ls -A "$TMPDIR" | wc -l; touch "$TMPDIR/lock" && echo "$TMPDIR"; ls -A | wc -l'
     server = Server(["sh", "-c", script], ends=True)

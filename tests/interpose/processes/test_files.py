@@ -150,6 +150,7 @@ def test_a_full_disk_takes_what_a_file_has_room_for(node: Node) -> None:
     assert node.files()["log"] == "b" * 4096 + "a" * 4096
 
 
+@pytest.mark.slow
 def test_a_sync_that_failed_saves_nothing_when_it_is_tried_again(node: Node) -> None:
     """The kernel takes what it could not write for clean; only what is written again is written."""
     node.do("write('log', 'one ')")

@@ -28,6 +28,7 @@ def test_a_fatal_line_counts_although_the_program_exits_normally(commands, fatal
     assert fingerprints(target) == ["crash/a fatal line@sh"]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(("naps", "is_cut_off"), [(2, False), (5, True)])
 def test_a_note_names_the_program_that_sleeps_beyond_the_end_of_a_run(naps, is_cut_off):
     target = demi.processes("check", {"app": script("sleep 100; " * naps + "echo done")})

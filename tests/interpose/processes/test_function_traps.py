@@ -83,6 +83,7 @@ def test_a_program_without_symbols_is_refused(programs, tmp_path):
         lines_after(tmp_path / "stripped", demi.stall("n1", seconds=1))
 
 
+@pytest.mark.slow
 def test_a_search_lists_the_functions_that_never_ran(programs):
     hunt = demi.fuzz(target_of(programs / "two_steps", "^(main|commit|never_called)$"), runs=3)
     assert hunt.activity.never_reached(FUNCTION) == ["never_called"]

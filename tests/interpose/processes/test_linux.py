@@ -84,6 +84,7 @@ def test_a_program_prints_what_it_prints_on_linux(
     assert held(words, tmp_path) == by_hand(words, tmp_path)
 
 
+@pytest.mark.slow
 def test_random_socket_options_are_as_on_linux(tmp_path: Path) -> None:
     try:
         socket.socket(socket.AF_INET6).close()

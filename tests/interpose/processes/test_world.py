@@ -252,6 +252,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.slow
 def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", KILLED, str(programs)], stdin=subprocess.PIPE, stdout=subprocess.PIPE

@@ -69,6 +69,7 @@ def do(world: ThreadsWorld, kind: Kind, label: str = "", args: Any = None) -> No
     assert step.failure is None, step.failure
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("crash", "left"),
     [("", [["a", "1"], ["b", "2"]]), ("power_loss", [["a", "1"]]), ("torn_write", None)],
@@ -100,6 +101,7 @@ def test_the_standard_library_works_on_it(world: ThreadsWorld) -> None:
     assert world.observe().state(0) == [False, b"three"]
 
 
+@pytest.mark.slow
 def test_a_crash_of_an_unknown_kind_is_refused(world: ThreadsWorld) -> None:
     with pytest.raises(TargetError, match="no input 'flood'") as caught:
         do(world, Kind.INJECT, "flood")

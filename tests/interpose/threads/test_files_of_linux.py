@@ -213,6 +213,7 @@ def test_the_usual_tools_work_and_change_nothing_here(
     shutil.rmtree(tmp_path / "node")
 
 
+@pytest.mark.slow
 def test_random_waits_for_pipes_are_as_on_linux() -> None:
     """Without EPOLLET, which tells a thread of a change that it has not asked for, too."""
     path = Path(__file__).parent.parent / "waits.py"

@@ -92,6 +92,7 @@ threading.Thread(target=work).start()
 """
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "source",
     [
@@ -183,6 +184,7 @@ def main():
     assert outputs(target_of(tmp_path, source), 1) == [["freed", "joined"]]
 
 
+@pytest.mark.slow
 def test_threads_can_share_the_buffered_file_of_a_socket(tmp_path):
     source = """
 def main():

@@ -73,6 +73,7 @@ COMPILED = {
 }
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("name", COMPILED)
 def test_compiled_extensions_work_in_each_node_run_and_world(name: str, tmp_path: Path) -> None:
     text, expected = COMPILED[name]
@@ -166,6 +167,7 @@ def go():
 """
 
 
+@pytest.mark.slow
 def test_rpyc_calls_and_is_called_back(tmp_path: Path) -> None:
     world = world_of(tmp_path, RPYC, "rpyc", {"server": "serve", "client": "idle"})
     assert play(world, 1) == play(world, 2) == [8]

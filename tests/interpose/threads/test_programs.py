@@ -71,6 +71,7 @@ def test_what_is_printed_is_in_the_run_and_nowhere_else(capfd: pytest.CaptureFix
     assert capfd.readouterr() == ("", "")
 
 
+@pytest.mark.slow
 def test_http_is_recognized(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(Path(__file__).parents[3] / "examples")
     import http_counter  # type: ignore[import-not-found, unused-ignore]

@@ -265,6 +265,7 @@ def main():
 }
 
 
+@pytest.mark.slow_after(3)
 @pytest.mark.parametrize("case", sorted(CASES))
 def test_programs_run_as_written_under_virtual_time(case: str, tmp_path: Path) -> None:
     text, expected = CASES[case]
@@ -315,6 +316,7 @@ def test_state_is_put_back_that_changes_in_some_runs_only_or_only_in_its_order(
     assert [run(kernel, image, seed) for seed in range(8)] == [first] * 8
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("body", "error"),
     [
@@ -459,6 +461,7 @@ def loop():
     assert run(kernel, image, wall=0.5) == [1]  # and the next run is none the worse
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "body",
     [
@@ -554,6 +557,7 @@ LACKING = {
 }
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("text", LACKING)
 def test_what_a_substitute_lacks_is_refused_and_no_failure_of_the_program(
     text: str, tmp_path: Path

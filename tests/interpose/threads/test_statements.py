@@ -108,6 +108,7 @@ def test_an_update_is_lost_between_its_two_statements(tmp_path: Path) -> None:
         held.close()
 
 
+@pytest.mark.slow
 def test_all_statements_mean_what_they_did(tmp_path: Path) -> None:
     logs = []
     for switches in ((), ("adding", "counter")):
@@ -190,6 +191,7 @@ def test_a_check_in_front_of_a_lock_is_found_though_no_module_is_named(tmp_path:
         subject.world.close()
 
 
+@pytest.mark.slow
 def test_a_hunt_finds_it_and_the_result_has_one_interruption(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)
     (tmp_path / "adding.py").write_text(ADDING)

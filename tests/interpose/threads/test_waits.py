@@ -48,6 +48,7 @@ def twice():
 """
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("name", "stuck"), [("start", 0), ("worker", 0), ("patient", 0), ("crossed", 2), ("twice", 1)]
 )

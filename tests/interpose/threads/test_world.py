@@ -149,6 +149,7 @@ def test_a_message_that_its_sender_does_not_finish_arrives_in_parts(
     assert world.observe().state(0) == (("login: ", "hello\n"), ())
 
 
+@pytest.mark.slow
 def test_events_are_messages_by_the_decoder_and_threads_that_others_woke(
     world: ThreadsWorld,
 ) -> None:
@@ -183,6 +184,7 @@ class Asked:
         return memory + 1, None if view.touched else Detail((), "nobody")
 
 
+@pytest.mark.slow
 def test_nodes_are_read_when_somebody_looks_and_invariants_asked_of_what_a_step_touched(
     tmp_path: Path,
 ) -> None:
@@ -299,6 +301,7 @@ def test_the_hash_seed_does_not_matter(tmp_path: Path) -> None:
     assert len(said) == 1
 
 
+@pytest.mark.slow
 def test_a_crash_ends_connections_and_a_restart_begins_anew(world: ThreadsWorld) -> None:
     world.reset(1)
     world.offer(
@@ -352,6 +355,7 @@ def slow(tmp_path: Path, code: str = SLOW) -> ThreadsWorld:
     return world
 
 
+@pytest.mark.slow
 def test_what_has_arrived_is_read_before_the_end_of_its_connection(tmp_path: Path) -> None:
     world = slow(tmp_path)
     world.offer([ask("n1", "n2", "pay"), External(Kind.CRASH, ("n1",))])
@@ -587,6 +591,7 @@ def test_an_interrupt_waits_for_the_garbage_collector(world: ThreadsWorld) -> No
     assert struck == ["start"]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize("place", ["enter", "leave", "_take_away"])
 def test_an_interrupt_where_a_step_begins_or_ends_leaves_nothing_in_force(
     place: str, world: ThreadsWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -617,6 +622,7 @@ def test_an_interrupt_where_a_step_begins_or_ends_leaves_nothing_in_force(
     assert sys.path == path
 
 
+@pytest.mark.slow
 def test_an_interrupt_waits_while_demi_itself_uses_the_machine(world: ThreadsWorld) -> None:
     world.reset(1)
     passed = False
@@ -687,6 +693,7 @@ def test_the_example_is_found_shrunk_and_replayed(locks: str, finds: str, tmp_pa
     assert "add#1" in said
 
 
+@pytest.mark.slow
 def test_an_import_that_never_ends_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

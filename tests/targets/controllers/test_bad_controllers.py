@@ -212,6 +212,7 @@ class Garbler(Toy):
         return done
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sampled_from(VALID) | st.binary(max_size=80), max_size=3),
     st.lists(st.tuples(st.integers(0, 999), st.integers(0, 255)), max_size=4),

@@ -312,6 +312,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
+@pytest.mark.slow
 def test_nothing_is_left_when_this_process_is_killed() -> None:
     code = LISTEN + "p = subprocess.Popen(['sleep', '60'], start_new_session=True);"
     code += "import os; print(os.getpid(), p.pid, flush=True); s.accept(); s.accept()"

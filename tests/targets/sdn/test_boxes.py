@@ -186,6 +186,7 @@ def test_a_question_may_come_before_the_cache_knows_the_answer(tmp_path: Path) -
     assert [external.id for external in proposal.inputs] == ["ext:send(far)#1"]
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     "given", [("office", "deleted-rule"), ("library", "open-cache"), ("shop", "full-table")]
 )

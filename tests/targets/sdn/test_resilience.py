@@ -45,6 +45,7 @@ def decided(graph: Graph, rules: type[Groups] | type[Tables], most: int) -> Answ
     return Synthesis(graph, rules(graph)).decide(list(graph.failures(most)))
 
 
+@pytest.mark.slow_after(2)
 @pytest.mark.parametrize(
     ("given", "to", "most", "possible"),
     [

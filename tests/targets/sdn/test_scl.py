@@ -95,6 +95,7 @@ def test_a_crashed_controller_learns_the_links_again() -> None:
         assert broken(way, "", [[crash], [cut("s1", "s2")], [restart]]) == []
 
 
+@pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
