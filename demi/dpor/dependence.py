@@ -11,6 +11,8 @@ Under ordered timers all nodes share a clock, which each delivery advances by th
 increments commute, so a step that only advances the clock counts as reading one global resource. A step
 that looks at the clock or sets a timer writes it, and so does a timer, whose turn depends on all others.
 Only the runtime can tell these apart, and whether its nodes share anything else: see `SupportsContainment`.
+
+Two steps of one node commute if its world divides the node's state into parts: see `SupportsNodeParts`.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from demi.interpose.network.model import is_continuation
 DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
 CRASH, DROP, DUPLICATE = int(Kind.CRASH), int(Kind.DROP), int(Kind.DUPLICATE)
 GOES_ON = -1
+NODE_PARTS = 8
 LINKS = (int(Kind.CUT), int(Kind.HEAL))
 
 Process = tuple[int, ...]
@@ -116,6 +119,18 @@ class SupportsContainment(Protocol):
         """
 
 
+@runtime_checkable
+class SupportsNodeParts(Protocol):
+    """A world with FIFO channels that divides the state of a node into up to `NODE_PARTS` parts."""
+
+    def parts_touched(self, step: Step) -> tuple[int, int] | None:
+        """Return the bit sets of the parts that the delivery which has just happened has read and written,
+        or None for all of its node. The answer may depend only on the step's causal past.
+
+        Two such deliveries commute unless they conflict on a part, or take from or send on one channel.
+        """
+
+
 class Relation:
     """The dependence relation of one world under one program.
 
@@ -140,11 +155,13 @@ class Relation:
         watched: bool = False,
         tails: bool = False,
         between_timers: bool = True,
+        node_parts: bool = True,
         final_inputs: bool = False,
     ) -> None:
         """Assign a bit to each resource on which steps can conflict, such as nodes, links and channels.
-        `hook` is the target's `commutes` function, and `final_inputs` says whether some inputs wait for
-        all other events. The class docstring describes the other arguments.
+        `hook` is the target's `commutes` function, `node_parts` allows the use of `SupportsNodeParts`, and
+        `final_inputs` says whether some inputs wait for all other events. The class docstring describes the
+        other arguments.
         """
         can = world.capabilities
         self._world = world
@@ -159,6 +176,7 @@ class Relation:
         self.between_timers = (
             between_timers and can.timers == "ordered" and supports(world, SupportsContainment)
         )
+        self._divided = world if node_parts and supports(world, SupportsNodeParts) else None
         self._faults = not self.precise or any(is_delay(external) for external in externals)
         self._links = self.precise and bool(kinds & {Kind.CUT, Kind.HEAL})
         self._disturbed = self.precise and bool(kinds & {Kind.DROP, Kind.DUPLICATE})
@@ -173,6 +191,7 @@ class Relation:
         self._inbox0, self._budget0 = inbox0, inbox0 + count
         self._view = 1 << (self._budget0 + 16)
         self._global = 1 << (self._budget0 + 17)
+        self._part0 = self._budget0 + 18
         self.plain = not (
             self.tails
             or self.hook
@@ -250,6 +269,14 @@ class Relation:
                 (reads | self._global, writes) if alone else (reads, writes | self._global)
             )
         tails, pushed = self._send_footprint(step)
+        if self._divided is not None and (parts := self._divided.parts_touched(step)):
+            # It reads the node as a whole, so that it still conflicts with the node's other steps.
+            _, node, peer, _ = event
+            first = self._part0 + node * NODE_PARTS
+            head = self._head0 + node * self._nodes + peer
+            reads |= 1 << node | parts[0] << first
+            writes = writes & ~(1 << node) | parts[1] << first | 1 << head
+            tails |= pushed << self._tail0
         content = self._hook_content(event, content, step, pushed)
         return Footprint(writes | tails, reads, self.process(event), content, pushed)
 

@@ -23,6 +23,7 @@ from demi.targets.sdn.clock import EXPIRE, STREAM, Clock
 from demi.targets.sdn.controllers.call_sites import Stack, is_simulator_file
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks
 from demi.targets.sdn.flight import DELIVER, Frame, Item
+from demi.targets.sdn.network.parts import parts_of_frame, parts_of_message
 from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch, ToWire
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.network.wiring import Host, MakeSwitch, Wiring, address_of
@@ -285,6 +286,18 @@ class NetworkWorld(Channels):
         every order. A controller that reads the clock advances only its own, unless it runs in real time.
         """
         return step.event[0] == DELIVER and self.capabilities.exact and not self.in_band
+
+    def parts_touched(self, step: Step) -> tuple[int, int] | None:
+        """Return the parts of a switch that a delivery has read and written, or None for all of its node."""
+        if self._last is None or self._last[0] != step.event or step.armed or step.cancelled:
+            return None
+        switch = self.wiring.switches.get(self.names[step.event[1]])
+        if type(switch) is not Switch:  # A subclass, such as SCL's agent, has more state.
+            return None
+        item = self._last[1]
+        if isinstance(item, Frame):
+            return parts_of_frame(switch, item.packet)
+        return parts_of_message(switch, item) if isinstance(item, bytes) else None
 
     def observe(self) -> NetworkView:
         """Return the read-only view of the network for invariants."""
