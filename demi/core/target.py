@@ -89,11 +89,14 @@ class Choice:
             `draw(n)` returns a random number below n, and `names` are the nodes. Several events
             form an atomic group, such as a crash and its restart, which the minimizer removes
             together.
+        may_last: Given the first event of a group, whether the system may become quiescent before
+            the others are offered. Every second such group then waits for that.
     """
 
     name: str
     weight: float
     make: Callable[[Callable[[int], int], Sequence[str], int], Sequence[External]]
+    may_last: Callable[[External], bool] | None = None
 
 
 def offer(

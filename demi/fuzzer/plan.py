@@ -72,7 +72,10 @@ def generate(
         if len(made) > 1:
             group = f"{choice.name}#{i + 1}"
             made = [replace(external, group=external.group or group) for external in made]
-        items.extend(made)
+        items.extend(made[:1])
+        if made[1:] and choice.may_last and choice.may_last(made[0]) and draws.below(2):
+            items.append(Wait())
+        items.extend(made[1:])
         least, most = profile.spacing
         pause = least + draws.below(most - least + 1)
         if pause:  # Wait(steps=0) would mean: until quiescence

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import combinations
 
 from demi.core.errors import TargetError, nearest
@@ -21,6 +22,7 @@ USUAL = "usual"
 _OURS = "send:6 migrate:1"
 _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive its next connection
 _REAL = "send:2 ping:2 stream:2 connect:2 flow:2 migrate:1 cut:1"
+_LASTING = ("cut", "twice")
 STEPS = 6000
 STEPS_PER_PING, STEPS_PER_LINK = 300, 600
 """What the final pings and the discovery of links add to the step limit."""
@@ -59,12 +61,38 @@ def profile(
 
 
 def with_real_hosts(plain: Profile, topology: Topology, has_final_pings: bool) -> Profile:
-    """Return a profile whose runs mostly wait for discovery first, and end with pings between the hosts."""
+    """Return a profile whose runs mostly wait for discovery first, have faults that last until the
+    controller has dealt with them, and end with pings between the hosts.
+    """
+    may_last = partial(_leaves_a_way, topology)
+    choices = tuple(
+        replace(choice, may_last=may_last) if choice.name in _LASTING else choice
+        for choice in plain.choices
+    )
+    share = sum(c.weight for c in choices if c.may_last) / (sum(c.weight for c in choices) or 1)
+    waits = 1 + round(share * plain.items[1])
     postfix: list[Item] = []
     for src, dst in _pinged_pairs(topology.hosts) if has_final_pings else ():
         postfix += [Wait(), External(Kind.INJECT, (src,), "verify", {"to": dst})]
-    steps = STEPS + STEPS_PER_PING * len(postfix) // 2 + STEPS_PER_LINK * len(topology.links)
-    return replace(plain, beginning=_beginning, postfix=tuple(postfix), steps=steps)
+    discovery = STEPS_PER_LINK * len(topology.links) * waits
+    steps = STEPS + STEPS_PER_PING * len(postfix) // 2 + discovery
+    return replace(
+        plain, choices=choices, beginning=_beginning, postfix=tuple(postfix), steps=steps
+    )
+
+
+def _leaves_a_way(topology: Topology, fault: External) -> bool:
+    """Return whether all switches that were connected still are during a fault.
+
+    Otherwise no controller can deliver the packets, and an entry that awaits the repair does no harm.
+    """
+    if fault.kind is not Kind.CUT:
+        return True
+    import networkx as nx
+
+    graph = nx.Graph((a, b) for a, _, b, _ in topology.links)
+    graph.remove_edge(*fault.nodes)
+    return bool(nx.has_path(graph, *fault.nodes))
 
 
 def _beginning(seed: int) -> Sequence[Item]:

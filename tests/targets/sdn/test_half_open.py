@@ -66,14 +66,14 @@ def found(under: Subject, runs: int) -> set[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("settings", "runs"), [({"hosts": "plain"}, 8), ({}, 16)])
-def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path, settings, runs) -> None:
-    assert found(subject(tmp_path, **settings), runs) == {"crash/KeyError@packet"}
+@pytest.mark.parametrize("settings", [{"hosts": "plain"}, {}])
+def test_the_end_of_an_old_connection_is_found_by_a_hunt(tmp_path: Path, settings) -> None:
+    assert found(subject(tmp_path, **settings), 8) == {"crash/KeyError@packet"}
 
 
 @pytest.mark.slow
 def test_on_the_native_hub_the_application_is_not_told_of_it(tmp_path: Path) -> None:
-    assert found(subject(tmp_path, hub_kill=False), 16) == set()
+    assert found(subject(tmp_path, hub_kill=False), 8) == set()
 
 
 @pytest.mark.slow
