@@ -153,6 +153,7 @@ class ModuleSwitch:
         self._placing: Any = None  # the thread that is in `placed`, or this object for who is none
         self._known = 0
         self.is_loading = False
+        self._loader: Task | None = None  # the thread that has last set `is_loading`
         self.loaded: Callable[[Modules], object] = len
         self.will_load: Callable[[], object] = tuple
         self._attempted: set[str] = set()
@@ -218,9 +219,9 @@ class ModuleSwitch:
             self._placing = None
 
     def left_by(self, task: Task) -> None:
-        """Remove the node's modules from `sys.modules` if `task`, a thread that will never resume, had
-        put them there temporarily with `placed`.
-        """
+        """Undo `loading` and `placed` for a thread that is inside them and will never resume."""
+        if self.is_loading and self._loader is task:
+            self.is_loading = False
         if self._placing is task:
             self._take_away()
             self._placing = None
@@ -267,7 +268,7 @@ class ModuleSwitch:
         current, host, step = CURRENT, self.host, len(self.host.past)
         before = current.locks, current.stopping, host.statements, host.stop
         current.stopping, host.stop, self.is_loading = None, 0, True
-        watching, current.watching = current.watching, None
+        watching, current.watching, self._loader = current.watching, None, current.task
         known = set(sys.modules)  # with those that are being loaded
         try:
             yield

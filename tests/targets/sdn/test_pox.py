@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 
 import pytest
+
+from demi.core.target import configure
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
+from demi.scheduler.execute import Subject
+from demi.targets.sdn import TARGET
 
 pytestmark = pytest.mark.slow
 
@@ -116,3 +123,19 @@ def test_an_exception_that_pox_logs_is_reported_and_does_not_hide_the_black_hole
     )
     assert code == 1 and output.index("crash/KeyError") < output.index("BlackHole/dead port")
     assert json.loads(output.splitlines()[-1])["violations"] == 2
+
+
+def test_a_run_works_after_ctrl_c_has_ended_one_during_an_import(fuzz, tmp_path, monkeypatch):
+    # The minimizer verifies its result in the same world after Ctrl-C, and at the end of its time.
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "at_import", lambda: None, raising=False)
+    source = "import sys\nsys.at_import()\n" + LEARNING.replace("HABIT", "pass")
+    (tmp_path / "mine.py").write_text(source)
+    settings = {"app": "checkout/pox.py", "options": "mine", "inputs": "ping", "count": 2}
+    with Subject(TARGET, configure(TARGET, "", settings)) as subject:
+        plan = FuzzPlan(TARGET.profile(subject.config), "random", seed=1)
+        steps = one_run(subject, plan, 0).steps
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(sys, "at_import", lambda: signal.raise_signal(signal.SIGINT))
+            one_run(subject, plan, 0)
+        assert one_run(subject, plan, 0).steps == steps
