@@ -101,7 +101,7 @@ def test_a_controller_that_forwards_nothing_does_not_pass(fuzz):
 
 @pytest.mark.slow
 def test_a_firewall_is_a_violation_only_of_a_policy(fuzz):
-    code, output = fuzz(FIREWALL)
+    code, output = fuzz(FIREWALL, "-n", "4")  # A pass needs a run in which a link fails.
     assert code == 0 and "answer to the ping h1 > h3" in activity(output)["never"]
     code, output = fuzz(FIREWALL, "--policy", "{}")
     assert code == 1 and "Ping/never" in output
