@@ -519,7 +519,12 @@ class SuiteWorld(ProcessWorld):
         ]
 
     def locate_unfinished(self) -> Sequence[Suspension]:
+        """Return where the test's threads wait, or in place of an event loop its tasks."""
         stacks = self.outcome.stacks if self.outcome else ()
+        if self.outcome and self.outcome.ending is Ending.HANG:
+            waits = [wait for wait in super().locate_unfinished() if wait.node == 0]
+            if any(wait.task == "a task" for wait in waits):
+                return waits
         return [Suspension(WAITING, 0, name, stack) for name, stack in stacks]
 
     def _drop_checkpoint(self) -> None:

@@ -34,6 +34,7 @@ from demi.render.sites import (
     is_of_program,
     location_of,
     other_line_of,
+    short_place,
     statement_steps,
     violating_step,
 )
@@ -73,6 +74,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: _interruption(trace, sites),
         lambda: find_last_progress(trace),
         lambda: _tested_step(trace),
+        lambda: find_failing_wait(trace),
         lambda: _failed_test(trace),
         lambda: find_endless_wait(trace, sites),
         lambda: find_forgotten_state(trace),
@@ -132,7 +134,8 @@ def _racing_write(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     who = last.what.removeprefix(f"step {step}, ")
     what = f"{who} sends {shorten_sql(last.statement)}"
     node = entry.name.peer or entry.name.node
-    found = DecidingStep(step, entry.id, "race", what, node, tuple(last.frames))
+    prelude = _reads_elsewhere(trace, listed, last)
+    found = DecidingStep(step, entry.id, "race", what, node, tuple(last.frames), prelude=prelude)
     earlier = [site for site in statements if 0 < site.step < last.step]
     own = [site for site in earlier if trace.entries[site.step - 1].name.peer == node]
     for depth, frame in enumerate(takewhile(lambda frame: frame.external, last.frames)):
@@ -140,6 +143,23 @@ def _racing_write(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
         if any(other_line_of(frame, site.frames) for site in own):
             return replace(found, helpers=depth, is_exact=True)
     return found
+
+
+def _reads_elsewhere(trace: Trace, listed: Sequence[Site], write: Site) -> tuple[str, ...]:
+    """Return a sentence on the last read of a write's request, if another function has sent that.
+
+    The function that writes may then be only a helper.
+    """
+    earlier = takewhile(lambda site: site is not write, listed)
+    reads = [site for site in earlier if site.what == write.what and not site.is_write]
+    if not (reads and reads[-1].frames and write.frames):
+        return ()
+    read, frame = reads[-1], reads[-1].frames[0]
+    if frame.function == write.frames[0].function:
+        return ()
+    steps = (step for step, site in statement_steps(trace, listed).items() if site is read)
+    when = "".join(f"step {step}: " for step in steps)
+    return (f"{when}{read.what} reads in {short_place(frame)}: {shorten_sql(read.statement)}",)
 
 
 def _exception(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:

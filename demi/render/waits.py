@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from demi.core.identity import TESTS_PREFIX
 from demi.core.locations import CANCELLED, DEADLOCKED, TIMED_OUT, WAITING
 from demi.render.sites import (
     Site,
@@ -68,15 +69,22 @@ def find_endless_wait(trace: Trace, sites: Sequence[Site]) -> DecidingStep | Non
 
 
 def find_failing_wait(trace: Trace) -> DecidingStep | None:
-    """The violation itself names the line of a wait, as that of a test that hangs does."""
+    """The violation itself names the line of a wait, as that of a test that hangs or leaks does.
+
+    If a test's line only runs an event loop, the task with the deepest stack stands for it.
+    """
     assert trace.violation is not None and trace.footer is not None
     waits = [one for one in locations_in(trace.footer.extra) if one.kind == WAITING and one.frames]
     for file, line, *_ in trace.violation.detail.sites[:1]:
-        for wait in waits:
-            if wait.frames[0].line == line and file.endswith(wait.frames[0].file):
-                step = _last_step_of(trace, wait.node)
-                found = deciding_at(trace, step, "waits", _describe_wait(wait), wait)
-                return replace(found, is_exact=True)
+        named = [
+            one for one in waits if one.frames[0].line == line and file.endswith(one.frames[0].file)
+        ]
+        if not named and trace.header.target.startswith(TESTS_PREFIX):
+            named = sorted(waits, key=lambda wait: -len(wait.frames))
+        for wait in named:
+            step = _last_step_of(trace, wait.node)
+            found = deciding_at(trace, step, "waits", _describe_wait(wait), wait)
+            return replace(found, is_exact=True)
     return None
 
 

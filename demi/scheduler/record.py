@@ -331,10 +331,10 @@ class Recorder:
 
 
 def footer_locations(world: World, violation: Violation) -> list[object]:
-    """Return where threads and tasks wait at a deadlock or hang, and the lines that a violation cites."""
-    names = world.names
+    """Return where threads wait at a deadlock, hang or leak, and the lines that a violation cites."""
+    names, key = world.names, violation.detail.key
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
-    if violation.detail.key.rpartition("/")[2] not in ("deadlock", "livelock", HANG):
+    if key.rpartition("/")[2] not in ("deadlock", "livelock", HANG) and "/leak@" not in key:
         unfinished = [suspension for suspension in unfinished if suspension.kind == DEADLOCKED]
     guilty_first = sorted(
         unfinished,

@@ -144,3 +144,27 @@ def test_the_wait_at_which_a_test_hangs_says_more_than_a_listener() -> None:
 
     assert deciding(9) == ("waits", library("end", 9))
     assert deciding(20) == ("stopped", library("parse", 3))
+
+
+def test_a_hanging_test_opens_at_its_deepest_wait_and_not_at_an_idle_server() -> None:
+    idle = Location("waiting", "a", "thread 1", (library("work", 2),))
+    waits = Location("waiting", "a", "a task", (library("release", 9), HANDLER))
+    detail = Detail(("a",), "", "t/hang", sites=(("app.py", 21, "<module>", "the test fails"),))
+    trace = run(detail, Entry("b>a:fin#1"), Entry("b!clock#1"), end=at(idle, waits))
+    found = find_cause(replace(trace, header=replace(trace.header, target="tests: x"))).deciding
+    assert (found.label, found.step, found.line) == ("lead", 1, library("release", 9))
+
+
+def test_a_write_in_a_helper_is_shown_with_the_function_that_has_read() -> None:
+    def before(reader: str) -> tuple[str, ...]:
+        read, write = "SELECT n FROM t", "UPDATE t SET n = ?"
+        order = [("A", read), ("B", read), ("B", write), ("A", write)]
+        places = {read: f"app.py:9 {reader}", write: "app.py:4 save"}
+        rows = tuple(("race", f"{who}: {places[sql]}", sql) for who, sql in order)
+        entries = (Entry(f"{who}>db:{sql[:6]}#1", msg={"sql": sql}) for who, sql in order)
+        trace = run(Detail(("A", "B"), "", rows=rows), *entries)
+        trace = replace(trace, header=replace(trace.header, nodes=("A", "B", "db")))
+        return find_cause(trace).deciding.prelude
+
+    assert before("add") == ("step 1: A reads in add:9: SELECT n FROM t",)
+    assert before("save") == ()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from demi.render.cause import find_cause
 from demi.render.outline import outline
 from demi.trace.codec import load
 
@@ -129,10 +130,15 @@ def test_as_processes_a_crash_loses_a_job(project):
     assert story in trace.violation.detail.text
     shown = [trace.entries[step - 1].id for step in sorted(outline(trace).steps)]
     assert shown[0].startswith("ext:ask") and "ext:crash(api)#1" in shown and len(shown) < 12
-    # The view opens on the last statement that took effect before the crash.
+    # The view opens on the write that outlives the crash, and that makes the retry give up.
     opening = outline(trace).opening
     crash = [entry.id for entry in trace.entries].index("ext:crash(api)#1") + 1
-    assert trace.entries[opening - 1].name.label == "SET" and opening < crash
+    sets = [step for step, entry in enumerate(trace, 1) if entry.name.label == "SET"]
+    first, retry = sets
+    assert opening == first < crash < retry
+    assert trace.entries[opening - 1].msg == ["SET", "order", "paid", "NX"]
+    line = find_cause(trace).deciding.line
+    assert (line.file, line.line, line.function) == ("app.py", 9, "order")
 
 
 @pytest.mark.sweep
