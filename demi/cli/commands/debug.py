@@ -285,8 +285,8 @@ def _debug_python_process(
 
 
 def _print_now(text: str) -> None:
-    """Print text with its control characters escaped, and flush standard output."""
-    print(visible_lines(text), end="", flush=True)
+    """Print text with its control characters escaped, but for the tabs of listings, and flush it."""
+    print("\t".join(map(visible_lines, text.split("\t"))), end="", flush=True)
 
 
 def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
