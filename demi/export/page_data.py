@@ -74,7 +74,11 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
             label = f"{step.label} → {between}" if between else step.label
             row |= {"kind": _FAULT, "label": label, "words": f"fault {label}"}
         if caption_of(entry.extra):
-            row["kind"] = _KINDS[Kind.DELIVER] if entry.name.label == "line" else _FAULT
+            is_hold = entry.name.label in ("pause", "resume")
+            row["kind"] = _FAULT if is_hold else _KINDS[Kind.DELIVER]
+            row["said"] = " · ".join(
+                filter(None, step.locations)
+            )  # A semicolon would read as code.
         rows.append(row)
     bad = [step.number - 1 for step in shown if step.violates]
     telling = outline(trace)
@@ -112,7 +116,7 @@ def _row(
         "causes": sorted({*step.causes, *([] if step.sent is None else [step.sent])}),
         "label": step.label or step.words,
         "words": step.words,
-        "said": _join_clauses((step.trouble, *step.locations, *step.changes)),
+        "said": _join_clauses((step.trouble, *step.locations, *step.changes, *step.sent_at)),
         "lost": step.trouble.startswith("lost:"),
         "wide": wide,
         "state": msgspec.Raw(msgspec.json.encode(state)) if state else None,

@@ -6,11 +6,11 @@ from collections import defaultdict
 from typing import Any
 
 from demi.core.secrets import Masker
-from demi.render.cells import Row, safe
+from demi.render.cells import Row, join_rows, safe
 from demi.render.explanation import Explanation
 from demi.render.network_picture import draw_network, flow_table
 from demi.render.sites import describe_frame
-from demi.render.source import SourceReader
+from demi.render.source import SourceReader, shared_indentation
 from demi.render.timeline import story_of
 from demi.trace.locations import SourceLine
 from demi.trace.model import Entry
@@ -38,11 +38,12 @@ def _excerpt(reader: SourceReader, frame: SourceLine) -> dict[str, Any]:
     rows = reader.highlight(
         listing, max(1, listing.line - LINES_BEFORE), listing.line + LINES_AFTER
     )
+    indent = shared_indentation(rows)
     return {
         "place": safe(describe_frame(frame)),
         "status": listing.status,
         "line": listing.line,
-        "rows": [[row.step, _pieces(row)] for row in rows],
+        "rows": [[row.step, _pieces(join_rows(Row(""), row, skip=indent))] for row in rows],
     }
 
 

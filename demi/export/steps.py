@@ -123,6 +123,8 @@ class ExportedStep:
     violates: bool
     locations: tuple[str, ...] = ()
     """Where the step resumes, preempts or cancels a thread or task."""
+    sent_at: tuple[str, ...] = ()
+    """The line that has sent its message, if that is known."""
     note: str = ""
     """What the causal sequence says about the step, beginning with its mark, if it is one of the rows."""
     decides: bool = False
@@ -138,6 +140,7 @@ class ExportedStep:
             *self.changes,
             self.payload,
             *self.locations,
+            *self.sent_at,
             self.trouble,
         )
         return "  ".join(part for part in parts if part)
@@ -193,16 +196,10 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 causes=order.edges[index],
                 violates=index == last,
                 locations=tuple(
-                    map(
-                        safe,
-                        [
-                            *describe_locations(entry),
-                            *describe_sender(entry),
-                            *describe_failed_connections(entry),
-                        ],
-                    )
+                    map(safe, [*describe_locations(entry), *describe_failed_connections(entry)])
                 )
                 + tuple(caption[1:]),
+                sent_at=tuple(map(safe, describe_sender(entry))),
                 note=safe("; ".join(line.strip() for line in notes.get(index + 1, ()))),
                 decides=decides,
                 line=deciding.line if deciding and decides else next(lines, None),

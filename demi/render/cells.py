@@ -93,6 +93,7 @@ ASCII = Glyphs(
 
 TEXT_MIN = 26  # the least width of the text beside wide lanes
 TEXT_MIN_NARROW = 34  # beside narrow lanes, the text must also name the event
+TEXT_NOTES = 80  # for the sentences of a causal sequence
 TEXT_FULL = 60
 """The width that suffices for most texts. Lanes may use the rest, to show the names of their nodes."""
 GAP_MIN = 14  # below it most labels would be cut: `├─Append#1───▶`
@@ -130,11 +131,13 @@ def plan_layout(
     last_step: int,
     clock: int = 0,
     text: int = TEXT_FULL,
+    has_notes: bool = False,
 ) -> Layout:
     """Return the layout of one lane for each name within a width of `cells`.
 
     `labels` has the width of each event's label, and the one or two nodes on which it is drawn. `clock`
     is the width of a column of times after the step numbers, and `text` what narrow lanes leave free.
+    With `has_notes`, sentences stand beside the lanes and say more than the labels, so they get more room.
     """
     wanted, mark = _wanted_widths(names, labels)
     gutter = 1 + max(4, len(str(last_step)))  # the mark of the violation, then the number
@@ -146,6 +149,8 @@ def plan_layout(
     tail = min(GAP_MAX, max(mark, width(names[-1]) + 2))
     gap = min(wanted, (room - TEXT_MIN - tail) // max(1, between))
     if gap >= GAP_MIN:
+        if has_notes:
+            gap = max(GAP_MIN, min(gap, (room - TEXT_NOTES - tail) // max(1, between)))
         return _layout(cells, gutter, gap, tail, between)
     named = min(max(map(width, names)) + 2, (room - text) // len(names))
     for gap in (max(named, GAPS_NARROW[0]), *GAPS_NARROW):

@@ -41,7 +41,16 @@ from demi.render.summary import (
     mentioned_values,
 )
 from demi.render.threads import thread_trace
-from demi.render.timeline import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
+from demi.render.timeline import (
+    UNREAD,
+    Change,
+    Fold,
+    StepDiff,
+    is_crash,
+    losses,
+    story_of,
+    why_lost,
+)
 from demi.trace.locations import failed_connections
 from demi.trace.model import Entry, RunHeader, Trace
 from demi.trace.threads import caption_of
@@ -200,10 +209,11 @@ class Painter:
         *,
         deciding: int = 0,
         has_times: bool = False,
+        has_notes: bool = False,
     ) -> None:
         """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
         The `idle` nodes are left out if the node names would not fit otherwise. The step `deciding` gets
-        a mark, and with `has_times` each step gets its virtual time.
+        a mark, and with `has_times` each step gets its virtual time. For `has_notes`, see `plan_layout`.
         """
         self.found = violation
         self._deciding = deciding
@@ -218,11 +228,11 @@ class Painter:
         self._has_code = bool(window and caption_of(window[0].extra))  # which is read in one column
         text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
-        self.layout: Layout = plan_layout(cells, names, labels, steps, self._clock, text)
+        self.layout: Layout = plan_layout(cells, names, labels, steps, self._clock, text, has_notes)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
             self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
             names = tuple(name for name in names if name not in idle)
-            self.layout = plan_layout(cells, names, labels, steps, self._clock, text)
+            self.layout = plan_layout(cells, names, labels, steps, self._clock, text, has_notes)
         self.lanes = dict(zip(names, self.layout.lanes, strict=False))
         self.bad_step = violation.step + 1 if violation and steps else 0
         self._loop = range(self.bad_step - violation.detail.loop + 1, steps) if violation else ()
@@ -277,7 +287,7 @@ class Painter:
         if step == self._deciding:
             strip.put(0, self.glyphs.deciding, "bad")
         strip.put(1, f"{step:>{layout.gutter - self._clock - 1}}", "dim")
-        if self._clock:
+        if self._clock and diff is not UNREAD:
             strip.put(
                 layout.gutter - self._clock, _format_time(diff.seconds).rjust(self._clock), "dim"
             )
@@ -459,7 +469,7 @@ class Painter:
     def _style(self, entry: Entry, name: EventName) -> str:
         """Return the name of the style in which an event is drawn."""
         if caption_of(entry.extra):
-            return "deliver" if name.label == "line" else "bad"
+            return "deliver" if name.label in ("line", "resume") else "bad"
         return "lost" if entry.fell else _STYLE.get(name.kind, "fault")
 
     def parts(self, entry: Entry, name: EventName, diff: StepDiff) -> Parts:

@@ -12,7 +12,7 @@ import re
 import site
 import sys
 import sysconfig
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
@@ -72,14 +72,19 @@ def _roots(frame: SourceLine) -> list[tuple[Path, str]]:
         return [(Path.cwd(), frame.file)]
     if frame.file.startswith("demi/targets/"):
         return [(_DEMI / "targets", frame.file.removeprefix("demi/targets/"))]
-    version = f"python{sys.version_info.major}.*"
-    folders = [
-        *map(Path, [sysconfig.get_path("purelib"), *site.getsitepackages()]),
-        Path.cwd() / "node_modules",
-    ]
-    folders += Path.cwd().glob(f".venv/lib/{version}/site-packages")
-    folders += (folder for folder in map(Path, sys.path) if folder.name == "site-packages")
-    return [(folder, frame.file) for folder in folders]
+    return [(folder, frame.file) for folder in _package_folders()]
+
+
+def _package_folders() -> Iterator[Path]:
+    """Yield the folders of installed packages. The project's come first, since demi may have its own."""
+    for folder in map(Path, filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))):
+        if any(folder.glob("*.dist-info")):  # as after `pip install --target`
+            yield folder
+    for environment in filter(None, (".venv", os.environ.get("VIRTUAL_ENV"))):
+        yield from sorted(Path(environment).glob("lib/python3.*/site-packages"))
+    yield Path.cwd() / "node_modules"
+    yield from map(Path, [sysconfig.get_path("purelib"), *site.getsitepackages()])
+    yield from (folder for folder in map(Path, sys.path) if folder.name == "site-packages")
 
 
 def find_file(frame: SourceLine) -> Path | None:
@@ -107,6 +112,11 @@ def _lexer_for(language: str) -> Any:
 @cache
 def _style_of(token: object) -> str:
     return next((style for kind, style in _TOKEN_STYLES if str(token).startswith(kind)), "")
+
+
+def shared_indentation(rows: Sequence[Row]) -> int:
+    """Return the indentation that all rows have, on which a narrow pane would waste its width."""
+    return min((len(row.text) - len(row.text.lstrip(" ")) for row in rows if row.text), default=0)
 
 
 class SourceReader:
@@ -143,7 +153,9 @@ class SourceReader:
             return Listing(
                 frame, frame.line, lines if is_there else (), "" if is_there else CHANGED, path
             )
-        for line in sorted(range(1, len(lines) + 1), key=lambda line: abs(line - frame.line)):
+        numbers = sorted(range(1, len(lines) + 1), key=lambda line: abs(line - frame.line))
+        # In another version of a package, the same text may stand in any other function.
+        for line in [one for one in numbers if one == frame.line or not frame.external]:
             text = join_continued(lines[line - 1 : line + CONTINUATIONS_MAX])
             if frame.text in (text, lines[line - 1].strip()) or (
                 line == frame.line and self._masker.text(text) == frame.text

@@ -29,7 +29,7 @@ MEANWHILE_MAX = 3
 OWN_USES_MAX = 2
 SECONDS_MIN = 0.001  # Each system call takes a moment, which says nothing.
 TEST = "the test"
-_EVENTS = {"held": "pause", "resumes": "resume"}
+_EVENTS = {"held": "pause", "resumes": "resume", "fails": "fail", "waits": "wait"}
 _SAID = {"held": "HELD", "resumes": "resumes", "fails": "FAILS", "waits": "waits"}
 
 

@@ -78,6 +78,10 @@ class StepDiff:
     """The virtual time after the step, if the trace records it."""
 
 
+UNREAD = StepDiff()
+"""Stands for the changes of a step that the reading has not reached yet."""
+
+
 @dataclass(slots=True)
 class ObservedState:
     """The observed state of one node.
@@ -475,7 +479,7 @@ class Story(Generic[Source]):
         if found is not None:
             return found
         if step > self.known:
-            return StepDiff()
+            return UNREAD
         fold = self.state_after(step - 1)
         entry = self.entry(step)
         diff = fold.take(entry, entry.name)

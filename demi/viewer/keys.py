@@ -168,15 +168,18 @@ def hints(model: ViewerModel) -> list[tuple[str, str, str]]:
     ]
     explanation = model.explanation
     is_test = explanation.trace.header.target.startswith(TESTS_PREFIX)
+    has_threads = (
+        is_test and explanation.deciding is not None and explanation.deciding.basis == "held"
+    )
     offered = {
-        "calls": has_calls(model) or (is_test and bool(model.deciding_step)),
+        "calls": has_calls(model) or has_threads,
         "deciding": explanation.deciding is not None,
         "edit": model.has_source,
         "installer": explanation.topology is not None,
         "debug": explanation.trace.header.target != COMMAND_RACES,
         **dict.fromkeys(("what_if", "cause", "effect", "follow"), not is_test),
     }
-    words = {"calls": "steps" if model.recorded else "threads"} if is_test else {}
+    words = {"calls": "steps" if model.recorded else "threads"} if has_threads else {}
     known = [
         (key.shown.split()[0], words.get(key.action, key.word), key.action)
         for key in KEYS

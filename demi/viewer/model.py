@@ -150,6 +150,11 @@ class ViewerModel:
         """What the marks of the causal sequence mean, if that is shown."""
         return self._shown.legend if self.filter == OUTLINE else ()
 
+    @property
+    def has_notes(self) -> bool:
+        """Whether the steps that are shown have sentences beside them, as those of a causal sequence do."""
+        return self.filter == OUTLINE and bool(self._shown.notes)
+
     def cause_lines(self, with_deciding: bool = True) -> list[tuple[str, str]]:
         """Return the lines about the cause of the selected trace's violation."""
         trace, key = self.explanation.trace, (self.side, with_deciding)

@@ -10,6 +10,7 @@ from demi.render.explanation import BASIS_RANK, Fact, Stack
 from demi.render.network import GONE
 from demi.render.network_picture import draw_network, flow_table, to_plain
 from demi.render.sites import describe_frame
+from demi.render.source import shared_indentation
 from demi.trace.locations import SourceLine
 from demi.viewer.model import ViewerModel
 from demi.viewer.panels import TEXT_MAX, sections, title_rule, violation_details, wrap_text
@@ -124,18 +125,18 @@ def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -
     chosen = chosen_frame(model, frames)
     frame = frames[chosen][1]
     listing, here = model.sources.listing(frame), ">" if plain else "▶"
-    stack_rows = _stack_rows(
-        model, frames, chosen, cells, min(STACK_ROWS_MAX, height - SOURCE_ROWS_MIN - 1)
-    )
     caveat = model.explanation.caveat(model.step)
     rows = [styled_row(caveat, "dim")] if caveat else []
     if listing.status:
         rows.append(styled_row(safe(f"{listing.status}: {frame.file}", plain), "fault"))
+    for_stack = min(STACK_ROWS_MAX, height - SOURCE_ROWS_MIN - 1)
+    if not listing.lines:  # At most the recorded line is known, so the stack gets the other rows.
+        for_stack = height - len(rows) - bool(frame.text) - 1
+    stack_rows = _stack_rows(model, frames, chosen, cells, for_stack)
     room = max(1, height - len(rows) - len(stack_rows))
     first = max(1, min(listing.line - room * 3 // 5 + scrolled, len(listing.lines) - room + 1))
     code = model.sources.highlight(listing, first, first + room - 1)
-    # Deep code would waste the width on its indentation.
-    indent = min((len(row.text) - len(row.text.lstrip(" ")) for row in code if row.text), default=0)
+    indent = shared_indentation(code)
     digits = len(str(first + room))
     for row in code:
         is_line = row.step == listing.line

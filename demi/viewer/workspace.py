@@ -144,11 +144,8 @@ class Workspace:
             corner = f" {edge} ".join([f"{below} more"] * (below > 0) + tabs)
         name = f" {PANES.index(box.pane) + 1} {'' if box.pane == CAUSE else box.pane + ' '}"
         corner = f" {corner} " if corner and width(corner) + len(name) + 12 < cells else ""
-        heading = clip(
-            f"{content.title} " if content.title else "",
-            cells - len(name) - width(corner) - 2,
-            more,
-        )
+        heading = clip(content.title, cells - len(name) - width(corner) - 3, more)
+        heading += " " if heading else ""
         top = join_rows(
             styled_row(left + edge, style),
             styled_row(name, "focus" if style == "focus" else "head"),

@@ -119,6 +119,10 @@ def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
 
         page.open(exported(load(findings / "sdn.jsonl.gz"), tmp_path / "sdn.html").as_uri())
         assert "self.install(datapath, 1, match, out)" in page.ask(here)
+        said = page.ask("document.querySelector('.event.selected .said').textContent")
+        assert said.startswith("2: h1>h2 output 1"), "the entry comes before the line that sent it"
+        for pane in ("chart", "source"):
+            assert page.ask(f"find('{pane}').scrollWidth <= find('{pane}').clientWidth"), pane
         page.click(".stack button")
         assert "send_msg" in page.ask(here)
         assert "port 1 is down" in text(page, "network")

@@ -20,10 +20,14 @@ from demi.export import html
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.render.cause import find_cause, with_deciding_step
+from demi.render.cells import UNICODE
+from demi.render.lanes import Painter
 from demi.render.source import SourceReader
+from demi.render.timeline import Story
 from demi.trace.codec import digest, load
 from demi.trace.locations import CHANGED, MISSING, SourceLine
 from demi.trace.model import Entry, Footer, RunHeader, Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.editor import editor_command
 from demi.viewer.layout import PANES, STEPS, plan_panes
 
@@ -130,6 +134,16 @@ def test_every_pane_has_an_ascii_form_also_in_a_tiny_terminal(size: tuple[int, i
             assert " ? help " in session.text()
 
     drive(SDN, play, size, ViewRequest(plain=True))
+
+
+def test_a_step_that_has_not_been_read_has_no_time() -> None:
+    story = Story(TraceFile(CLUSTER))
+    last = len(story.source)
+    painter = Painter(story.source.header, last, None, 160, UNICODE, False, (), has_times=True)
+    assert not re.search(r"\d\.\d+s", painter.step(last, *story.read_step(last)).text)
+    story.advance(last)
+    assert re.search(r"[1-9]\d*\.\d+s", painter.step(last, *story.read_step(last)).text)
+    story.source.close()
 
 
 def test_panes_fill_every_terminal_without_overlap() -> None:

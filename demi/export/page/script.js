@@ -23,6 +23,7 @@ const ROW = 28, GUTTER = 56, HEADS = 30, LANE_MIN = 74, LANE_MAX = 210, SAID_MIN
 const LED_MAX = 500; // causes that are listed
 const PRINT_MAX = 2000; // events on paper; of a longer run, those in view
 const PICTURE_MAX = 250; // events of a saved picture: browsers make none that is much higher
+const SAID_LEAST = 180; // with less room for what rows say, the diagram scrolls sideways
 const LANE_READABLE = 130, MEASURED = 500; // wider lanes yield to what the first rows say
 const SPARE = 16; // rows drawn above and below what is in view, so that most scrolling draws nothing
 const NODES_ALL = 8; // of more nodes, those without any part in the run begin hidden
@@ -112,7 +113,12 @@ function arrange() {
   lanes = new Map(open.map((node, at) => [node, GUTTER + FIRST + lane * at + (node < split ? 0 : gap)]));
   const first = open.filter(node => node < split).length;
   ends = [GUTTER + FIRST + lane * first, GUTTER + gap + FIRST + LAST + lane * open.length];
-  width = Math.max(chart.clientWidth / scale, ends[1] + SAID_MIN);
+  if (!gap && open.length && shown.length <= MEASURED) { // what rows say begins where the labels end
+    const labelled = shown.filter(at => !folds.has(at)).map(at => steps[at]);
+    const reach = labelled.map(step => labelStart(step) + safe(step.label).length * LETTER + 16);
+    ends[1] = Math.min(ends[1], Math.max(lanes.get(open.at(-1)) + LAST, ...reach));
+  }
+  width = Math.max(chart.clientWidth / scale, ends[1] + SAID_LEAST);
   space.style.height = `${shown.length * ROW * scale + 20}px`;
   space.style.width = `${width * scale}px`;
   heads.style.width = `${width * scale}px`;
@@ -222,6 +228,13 @@ function lower(at) {
   return low;
 }
 
+/** Where the label of an event begins: on an arrow that has room for it, else right of what is drawn. */
+function labelStart(step) {
+  const x = lanes.get(step.node), from = lanes.get(step.from) ?? x;
+  const room = Math.abs(x - from) - 24 - safe(step.label).length * LETTER;
+  return room > 12 ? Math.min(x, from) + (from > x ? 18 : 6) + room / 2 : Math.max(x, from) + 12;
+}
+
 function event(parent, at, y) {
   const step = steps[at], side = sideOf(at), x = lanes.get(step.node), from = lanes.get(step.from);
   if (x === undefined) return;
@@ -235,19 +248,16 @@ function event(parent, at, y) {
   const group = draw(parent, "g", {class: kind, id: `step-${at + 1}`, role: "option", "aria-selected": at === chosen, "data-step": at + 1});
   const said = saidOf(at), whole = [`${numberOf(at)}. ${step.words}`, said, data.marks?.[step.differs]].filter(Boolean).join("; ");
   draw(group, "title", {}, safe(whole)); // texts may be cut
-  const left = side ? ends[0] + GUTTER : GUTTER, text = safe(step.label), long = text.length * LETTER;
+  const left = side ? ends[0] + GUTTER : GUTTER, start = labelStart(step);
   const right = !side && split < nodes.length ? ends[0] : said ? ends[1] : width; // as far as nothing else stands
   draw(group, "text", {class: "number", x: left - 14, y: y + 4, "text-anchor": "end"}, String(numberOf(at)));
   if (at === deciding) draw(group, "text", {class: "star", x: left - 8, y: y + 5}, "★");
-  let start = x + 12; // of the label: right of what is drawn, or on an arrow that has room for it
   if (from !== undefined && from !== x) {
     const side = from < x ? -1 : 1, tip = x + side * 9;
     draw(group, "path", {class: "arrow", d: `M${from} ${y}H${tip + side * 6}`});
     draw(group, "path", {class: "head", d: `M${tip} ${y}l${side * 9} -5v10z`});
-    const room = Math.abs(x - from) - 24 - long;
-    start = room > 12 ? Math.min(x, from) + (side > 0 ? 18 : 6) + room / 2 : Math.max(x, from) + 12;
   }
-  const label = clip(text, right - start - 6);
+  const label = clip(safe(step.label), right - start - 6);
   draw(group, "rect", {class: "back", x: start - 3, y: y - 9, width: label.length * LETTER + 4, height: 18});
   draw(group, "text", {class: "label", x: start, y: y + 4}, label);
   shape(group, KINDS[step.kind], x, y);
@@ -381,6 +391,8 @@ function source() {
       const line = put(code, "div", "", number === excerpt.line ? "here" : "");
       put(line, "span", `${number === excerpt.line ? "▶" : " "}${String(number).padStart(4)} `, "is-dim");
       styled(line, pieces);
+      const hanging = 8 + Math.max(0, line.textContent.slice(6).search(/\S/)); // a long line continues below its code
+      Object.assign(line.style, {paddingLeft: `${hanging}ch`, textIndent: `-${hanging}ch`});
     }
     [...list.children].forEach((button, one) => button.setAttribute("aria-pressed", one === index));
   };
