@@ -22,7 +22,6 @@ from demi.trace.model import Entry, Trace
 
 VALUE_MAX = 60  # characters of a value
 FIELD_MAX = 40
-_VARIABLES = "; a variable needs --line FILE:LINE in Python, and --node in another language"
 Field = tuple[str, str]
 """The name of a node and one of its observed fields."""
 
@@ -107,7 +106,8 @@ class WatchSet:
         return UsageError(
             f"the trace records no node or field called {word!r}{why}",
             where=self._where,
-            remedy=nearest(word, self._shown) + ("" if error else _VARIABLES),
+            remedy=nearest(word, self._shown)
+            + ("" if error else "; a variable of a program that is not Python needs --node"),
         )
 
     def run(self, subject: Subject, nodes: Inside, until: int | None = None) -> Replayed:
