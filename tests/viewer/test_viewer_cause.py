@@ -20,7 +20,7 @@ from demi.export import html
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.render.cause import find_cause, with_deciding_step
-from demi.render.cells import UNICODE
+from demi.render.cells import UNICODE, plan_layout
 from demi.render.lanes import Painter
 from demi.render.source import SourceReader
 from demi.render.timeline import Story
@@ -144,6 +144,24 @@ def test_a_step_that_has_not_been_read_has_no_time() -> None:
     story.advance(last)
     assert re.search(r"[1-9]\d*\.\d+s", painter.step(last, *story.read_step(last)).text)
     story.source.close()
+
+
+def test_long_labels_yield_to_the_sentences_of_a_causal_sequence() -> None:
+    def cells_for_text(has_notes: bool) -> int:
+        labels = [(40, ("n1", "n2"))]
+        layout = plan_layout(160, ("n1", "n2", "n3", "n4"), labels, 999, has_notes=has_notes)
+        assert layout.wide
+        return layout.cells - layout.side
+
+    assert cells_for_text(False) < 80 <= cells_for_text(True)
+
+
+@pytest.mark.slow
+def test_the_stack_takes_the_place_of_a_missing_file(project: Path) -> None:
+    (project / "my_openflow_program.py").unlink()
+    text = screen(SDN)
+    assert "self.install(datapath, 1, match, out)" in text.partition(MISSING)[2]
+    assert "my_openflow_program.py:40 in Learning.install" in text
 
 
 def test_panes_fill_every_terminal_without_overlap() -> None:
