@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.core.events import Kind
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.engine.originals import keep_original, recheck_with_original
@@ -17,14 +18,18 @@ from demi.fuzzer import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
+from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import join_repeats
 from demi.minimizer.episodes.roles import find_renamings
+from demi.minimizer.episodes.script import Taken
+from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.minimizer.model import Budget
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.deviate import Chosen
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load, save
+from demi.trace.model import Entry, RunHeader, Trace
 from demi.trace.sequence import SEQUENCE, sequence_of
 
 TARGETS = Path(__file__).parent / "clusters" / "targets.py"
@@ -206,6 +211,27 @@ def test_a_trace_of_a_release_gets_a_sequence(release, name, program):
     best = demi.minimize(file, target).best
     assert best.trace.externals <= load(file).externals and sequence_of(best.trace).tested
     assert demi.replay(best, target).violation == best.violation
+
+
+@pytest.mark.parametrize(("tested", "shown"), [(1, 4), (MAX_ROWS, 2)])
+def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
+    turn = ["b rejects"], ["a goes back"], ["b rejects"], ["a goes back"], ["a sends a copy"]
+    turn += (["b installs it", "b keeps its tail"],)
+    logs = [[]] * tested + [*turn] * 20 + [["a tidies up"]] * 6 + [[]]
+    entries = tuple(Entry(f"a!clock#{at}", log=tuple(log)) for at, log in enumerate(logs, 1))
+    taken = [Taken((at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)]
+    findings = steps.Findings(
+        taken, Facts("a", taken, ""), dict.fromkeys(range(tested), "deciding")
+    )
+    findings.idle.update(range(tested, len(logs)))
+    rows = select_sequence(Trace(RunHeader("loop", {}, ("a",)), entries), findings).rows
+    loop = [([logs[row.step - 1][at] for at in row.lines], row.repeats) for row in rows]
+    assert [row for row in loop if row[1]] == [
+        (["b rejects"], 40),
+        (["a goes back"], 40),
+        (["a sends a copy"], 20),
+        (["b installs it", "b keeps its tail"], 20),
+    ][:shown]
 
 
 def test_roles_follow_the_traffic():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from itertools import islice
 
 from demi.core.events import REST, Kind
 from demi.core.locations import WORKLOAD_CLIENT
@@ -18,8 +18,11 @@ MAX_ROWS = 25
 """Rows that nothing has tested are added up to this number."""
 LINES_PER_ROW = 2
 RARE_IN_PASSING_RUNS = 0.25
-MIN_LOOP_LINES, MAX_LOOPS = 6, 2
+MIN_LOOP_LINES = 6
 """A line that is repeated so often after the last row shows what the cluster is stuck in."""
+LOOP_SHARE = 0.25
+"""A line belongs to that loop if it comes at least this often, compared with the most frequent one."""
+ROWS_KEPT_FOR_LOOP, MAX_LOOP_ROWS = 2, 6
 _STALL_NOTE = re.compile(r"a \w+ waits \S+ s before ")
 _PLUMBING = CONNECT, ACCEPTED, RESET, "refused", "fin"
 
@@ -39,13 +42,14 @@ def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
         selector = _Selector(trace, findings, findings.facts)
         ranked = selector.rank_facts()
         for at, sightings in ranked.items():
-            if at in evidence or len(evidence) < MAX_ROWS - MAX_LOOPS:
+            if at in evidence or len(evidence) < MAX_ROWS - ROWS_KEPT_FOR_LOOP:
                 evidence.setdefault(at, "common")
                 lines[at] = tuple(sorted(sighting.line for sighting in sightings))
         last = max((at for at in evidence if at < len(trace) - 1), default=0)
-        for sighting, count in selector.find_loops(last):
-            evidence.setdefault(sighting.position, "common")
-            lines[sighting.position], repeats[sighting.position] = (sighting.line,), count
+        room = min(max(MAX_ROWS - len(evidence), ROWS_KEPT_FOR_LOOP), MAX_LOOP_ROWS)
+        for at, (count, repeated) in islice(selector.find_loop(last).items(), room):
+            evidence.setdefault(at, "common")
+            lines[at], repeats[at] = tuple(repeated[:LINES_PER_ROW]), count
     # A step's time is that at which the next one begins.
     times = [step.moment[0] for step in (*findings.log[1:], *findings.log[-1:])]
     first = min(evidence)
@@ -125,14 +129,23 @@ class _Selector:
         is_telling = at not in self._findings.idle and share < RARE_IN_PASSING_RUNS
         return share if is_telling else None
 
-    def find_loops(self, after: int) -> Iterator[tuple[Sighting, int]]:
-        """Yield the first and the number of each unrefuted line that a server repeats after a step."""
-        kinds = {sighting.fact.kind: sighting.fact for sighting in self._facts.find_unrefuted()}
-        loops: defaultdict[tuple[str, str], list[Sighting]] = defaultdict(list)
+    def find_loop(self, after: int) -> dict[int, tuple[int, list[int]]]:
+        """Return where servers first log the unrefuted lines that they repeat after a step.
+
+        Each step has a number of repeats and the lines with that number. The most frequent come first.
+        """
+        kinds = {sighting.fact.kind for sighting in self._facts.find_unrefuted()}
+        places: defaultdict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
         for at, entry in enumerate(self._entries[after + 1 :], after + 1):
             for number, line in enumerate(entry.log if entry.name.node != WORKLOAD_CLIENT else ()):
                 if (kind := short_kind(line)) in kinds:
-                    loops[entry.name.node, kind].append(Sighting(kinds[kind], at, number))
-        for loop in sorted(loops.values(), key=len, reverse=True)[:MAX_LOOPS]:
-            if len(loop) >= MIN_LOOP_LINES:
-                yield loop[0], len(loop)
+                    places[entry.name.node, kind].append((at, number))
+        ranked = sorted(places.values(), key=len, reverse=True)
+        loop: dict[int, tuple[int, list[int]]] = {}
+        for found in ranked:
+            if len(found) >= max(MIN_LOOP_LINES, LOOP_SHARE * len(ranked[0])):
+                at, number = found[0]
+                count, lines = loop.setdefault(at, (len(found), []))
+                if count == len(found):
+                    lines.append(number)
+        return loop
