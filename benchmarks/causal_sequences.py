@@ -125,7 +125,7 @@ def measure(search: str, seed: int, options: argparse.Namespace) -> Row:
     name = re.sub(r"\W+", "-", f"{search} {seed} {options.library}")[-120:]
     folder = options.folder / f"{name}{time.time_ns()}"
     folder.mkdir()
-    target = os.path.abspath(target) if os.path.exists(target) else target
+    target = os.path.abspath(target) if os.path.isfile(target) else target
     command = [sys.executable, "-m", "demi", "fuzz", target, "--seed", str(seed), "-j", "1"]
     paths = filter(None, (options.library, os.environ.get("PYTHONPATH")))
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, paths))}
