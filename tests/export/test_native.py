@@ -14,7 +14,7 @@ import pytest
 from starter import run_demi
 
 from demi.core.errors import UsageError
-from demi.export.native import run
+from demi.export.native import namespaces, run
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.namespaces import find_obstacle
@@ -157,3 +157,21 @@ def test_a_narrow_lead_is_recorded_as_a_role(more, busiest):
 def test_an_unusable_folder_is_no_reproduction(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["run.py"])
     assert run.main(tmp_path) == run.UNUSABLE
+
+
+@pytest.mark.parametrize(
+    ("tools", "named"),
+    [
+        (("unshare", "nsenter", "mount"), "ip is not installed; it is in the package iproute2"),
+        (namespaces.PACKAGES, "not permitted; this needs unprivileged user namespaces"),
+    ],
+)
+def test_a_missing_tool_or_permission_is_named(tools, named, tmp_path, monkeypatch, capsys):
+    for name in tools:
+        (tmp_path / name).write_text("#!/bin/sh\necho not permitted >&2; exit 1\n")
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / run.PLAN_FILE).write_text("{}")
+    monkeypatch.setattr(namespaces, "PATH", str(tmp_path))
+    monkeypatch.setattr(sys, "argv", ["run.py"])
+    assert run.main(tmp_path) == run.UNUSABLE
+    assert named in capsys.readouterr().err
