@@ -10,7 +10,8 @@ NUMBERS = re.compile(r"\w*\d\w*")
 """A word with a digit, such as a time, an address, an id or the name of a node."""
 CITED_CHARACTERS_MIN = 6
 """A shorter word with a digit is the name of a node or a count, and would match by chance."""
-_LOG_PREFIX = re.compile(r"^.*?(?:\[[A-Za-z]{3,7}\]:?|\b[A-Z]>) +|^(?:\S*\d\S* +)+")
+_MONTH = r"(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) +(?=\d)"
+_LOG_PREFIX = re.compile(rf"^.*?(?:\[[A-Za-z]{{3,7}}\]:?|\b[A-Z]>) +|^(?:\S*\d\S* +|{_MONTH})+")
 """What comes before the text of a line: all up to its level, or else the times and ids."""
 
 

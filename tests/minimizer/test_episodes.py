@@ -8,6 +8,7 @@ import pytest
 
 import demi
 from demi.core.events import Kind
+from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.engine.originals import keep_original, recheck_with_original
@@ -232,6 +233,19 @@ def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
         (["a sends a copy"], 20),
         (["b installs it", "b keeps its tail"], 20),
     ][:shown]
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("100:X 14 Nov 2023 22:13:33.567 # +sdown master", "# +sdown master"),
+        ("Nov 14 22:13:33 n1 steps down", "steps down"),
+        ("2023-11-14T22:13:26.820Z [WARN]  raft: no leader", "raft: no leader"),
+        ("May be stale", "May be stale"),
+    ],
+)
+def test_a_row_leaves_out_the_date_of_its_line(line, text):
+    assert without_prefix(line) == text
 
 
 def test_roles_follow_the_traffic():
