@@ -1,5 +1,6 @@
 """Runs in episodes are reduced to a few faults, and experiments find the steps that matter."""
 
+import shutil
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -204,10 +205,11 @@ def test_a_run_that_was_born_small_is_not_recorded_again(silent, tmp_path, monke
         ("83d9b730", "forgetful", "forgetful.toml"),
     ],
 )
-def test_a_trace_of_a_release_gets_a_sequence(release, name, program):
+def test_a_trace_of_a_release_gets_a_sequence(release, name, program, tmp_path):
     folder = Path(__file__).parents[1] / "kept" / release
     file = folder / "traces" / f"{name}.jsonl.gz"
-    target = str(folder / "programs" / program)
+    # A program may build its server beside itself.
+    target = str(shutil.copytree(folder / "programs", tmp_path / "programs") / program)
     assert sequence_of(load(file)) is None
     best = demi.minimize(file, target).best
     assert best.trace.externals <= load(file).externals and sequence_of(best.trace).tested
