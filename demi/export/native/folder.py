@@ -43,12 +43,13 @@ A simulation has found this:
 
 `python3 run.py` starts the same servers and clients without any simulation, injects the faults below, and
 checks the clients' history. It makes five attempts (`-n` changes that) and one control without faults. It
-exits with 1 if an attempt has failed in the same way, and keeps the merged output of each in `logs/`.
+exits with 1 if an attempt has violated the same check, and keeps the merged output of each in `logs/`.
 
 {faults}
 
 If a fault has hit the busiest server, which is usually the leader, it hits the one that is the busiest in
-the attempt. `drop` loses packets silently, and `reset` ends connections at once.
+the attempt. To hit the recorded servers instead, set each `busiest` in `plan.json` to `""`.
+`drop` loses packets silently, and `reset` ends connections at once.
 
 A failure here needs no trust in the simulation. **A pass refutes nothing,** because real time may not meet
 the order of events that the failure needs.
