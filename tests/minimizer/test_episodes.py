@@ -1,5 +1,6 @@
 """Runs in episodes are reduced to a few faults, and experiments find the steps that matter."""
 
+import shutil
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -7,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.core.events import Kind
+from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.engine.originals import keep_original, recheck_with_original
@@ -17,14 +20,18 @@ from demi.fuzzer import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
+from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import join_repeats
 from demi.minimizer.episodes.roles import find_renamings
+from demi.minimizer.episodes.script import Taken
+from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.minimizer.model import Budget
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.deviate import Chosen
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load, save
+from demi.trace.model import Entry, RunHeader, Trace
 from demi.trace.sequence import SEQUENCE, sequence_of
 
 TARGETS = Path(__file__).parent / "clusters" / "targets.py"
@@ -198,14 +205,49 @@ def test_a_run_that_was_born_small_is_not_recorded_again(silent, tmp_path, monke
         ("83d9b730", "forgetful", "forgetful.toml"),
     ],
 )
-def test_a_trace_of_a_release_gets_a_sequence(release, name, program):
+def test_a_trace_of_a_release_gets_a_sequence(release, name, program, tmp_path):
     folder = Path(__file__).parents[1] / "kept" / release
     file = folder / "traces" / f"{name}.jsonl.gz"
-    target = str(folder / "programs" / program)
+    # A program may build its server beside itself.
+    target = str(shutil.copytree(folder / "programs", tmp_path / "programs") / program)
     assert sequence_of(load(file)) is None
     best = demi.minimize(file, target).best
     assert best.trace.externals <= load(file).externals and sequence_of(best.trace).tested
     assert demi.replay(best, target).violation == best.violation
+
+
+@pytest.mark.parametrize(("tested", "shown"), [(1, 4), (MAX_ROWS, 2)])
+def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
+    turn = ["b rejects"], ["a goes back"], ["b rejects"], ["a goes back"], ["a sends a copy"]
+    turn += (["b installs it", "b keeps its tail"],)
+    logs = [[]] * tested + [*turn] * 20 + [["a tidies up"]] * 6 + [[]]
+    entries = tuple(Entry(f"a!clock#{at}", log=tuple(log)) for at, log in enumerate(logs, 1))
+    taken = [Taken((at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)]
+    findings = steps.Findings(
+        taken, Facts("a", taken, ""), dict.fromkeys(range(tested), "deciding")
+    )
+    findings.idle.update(range(tested, len(logs)))
+    rows = select_sequence(Trace(RunHeader("loop", {}, ("a",)), entries), findings).rows
+    loop = [([logs[row.step - 1][at] for at in row.lines], row.repeats) for row in rows]
+    assert [row for row in loop if row[1]] == [
+        (["b rejects"], 40),
+        (["a goes back"], 40),
+        (["a sends a copy"], 20),
+        (["b installs it", "b keeps its tail"], 20),
+    ][:shown]
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("100:X 14 Nov 2023 22:13:33.567 # +sdown master", "# +sdown master"),
+        ("Nov 14 22:13:33 n1 steps down", "steps down"),
+        ("2023-11-14T22:13:26.820Z [WARN]  raft: no leader", "raft: no leader"),
+        ("May be stale", "May be stale"),
+    ],
+)
+def test_a_row_leaves_out_the_date_of_its_line(line, text):
+    assert without_prefix(line) == text
 
 
 def test_roles_follow_the_traffic():
