@@ -24,6 +24,7 @@ from demi.core.locations import (
     WORKLOAD_CLIENT,
 )
 from demi.render.cells import brief
+from demi.render.client_story import disturbances, has_connection_fault
 from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
 from demi.render.network import find_deciding_message, topology_of
 from demi.render.payloads import shorten_sql
@@ -75,6 +76,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: find_last_progress(trace),
         lambda: _tested_step(trace),
         lambda: find_failing_wait(trace),
+        lambda: _disturbed_request(trace, sites),
         lambda: _failed_test(trace),
         lambda: find_endless_wait(trace, sites),
         lambda: find_forgotten_state(trace),
@@ -280,6 +282,22 @@ def _tested_step(trace: Trace) -> DecidingStep | None:
     location = _line_of_step(trace, step)
     others = f" (one of {len(steps)} tested steps)" if len(steps) > 1 else ""
     return deciding_at(trace, step, "tested", describe_step(trace, step) + others, location)
+
+
+def _disturbed_request(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
+    """A test's assertion fails after a fault of a connection, and so only shows the result of it."""
+    assert trace.violation is not None
+    detail = trace.violation.detail
+    if "AssertionError" not in detail.key or not has_connection_fault(trace):
+        return None
+    for fault in reversed(disturbances(trace, detail.nodes)):
+        for site in sites:
+            if site.step == fault.request_step and site.statement and site.frames:
+                entry = trace.entries[site.step - 1]
+                client = entry.name.peer
+                what = f"{client} sends {site.statement}"
+                return DecidingStep(site.step, entry.id, "disturbed", what, client, (*site.frames,))
+    return None
 
 
 def _failed_test(trace: Trace) -> DecidingStep | None:

@@ -22,6 +22,7 @@ Basis = Literal[
     "waits",
     "forgotten",
     "stalled",
+    "disturbed",
     "state",
 ]
 BASES: dict[Basis, str] = {
@@ -38,11 +39,13 @@ BASES: dict[Basis, str] = {
     "waits": "nothing ends this wait; the code that should have may be elsewhere",
     "forgotten": "the restart takes back what the invariant reads, which may have to be stored",
     "stalled": "the last progress of the node that hangs; the mistake may be earlier",
+    "disturbed": "the fault hits this request; the mistake may be in the recovery from it",
     "state": "the last change of what the invariant reads; the mistake may be earlier",
 }
 """Why a step counts as the deciding one."""
 LEADS: tuple[Basis, ...] = (
     "unrouted",
+    "disturbed",
     "response",
     "tested",
     "waits",

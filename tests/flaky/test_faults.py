@@ -9,6 +9,7 @@ import pytest
 from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
 
 from .conftest import Answer, Project
+from .test_deciding_wait import deciding_step
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace", "redis")]
 
@@ -33,6 +34,13 @@ def test_the_first_round_finds_it(project: Project, name: str, error: str, fault
     assert error in answer.finding["message"]
     assert fault in answer.finding["fault"]
     project.assert_replays(answer)
+
+
+def test_a_failed_assertion_leads_to_the_request_that_the_fault_has_hit(project: Project) -> None:
+    assert search(project, "setup_hides_bug.py").code == 1
+    found = deciding_step(project)
+    assert (found.basis, found.label) == ("disturbed", "lead")
+    assert found.frames[1].text == 'count = int(call("INCR visits")[1:])'
 
 
 def test_a_second_fault_hits_the_recovery(project: Project) -> None:
