@@ -6,7 +6,7 @@ import os
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -38,6 +38,7 @@ from demi.flaky.search import (
 from demi.flaky.target import (
     FAULTS,
     FOLDER,
+    LISTING_CPU_SECONDS,
     RUNNER,
     TEST,
     WITH,
@@ -59,8 +60,6 @@ COST_PER_TEST, COST_PER_COMMAND = 1.5, 10.0
 _TICK_SECONDS = 0.25
 _CONCURRENT_SHARE = 0.85
 """Of the time after the first runs, the concurrent tests get this share if others read the clock."""
-_LISTING_CPU_SECONDS = 60.0
-"""A wrapper gets this much to reach all its runners, unless --max-time is shorter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +157,7 @@ class SuiteSearch:
             return world.tests
         if shares_start(program):
             return [program.prefix + program.title]
-        with self._lister(program.listing()) as runner:
+        with self.suite.lister(program.listing(), self._config) as runner:
             outcome = runner.run(RunInput(""), HoldSchedule(), FIRST_RUN_CPU_SECONDS).outcome
             if outcome.ending is not Ending.PASSED:
                 raise TargetError(
@@ -168,37 +167,37 @@ class SuiteSearch:
                 )
             return program.parse_listing(runner.world.speech[0].lines)
 
-    def _lister(self, listing: Program) -> Runner:
-        """Return the runner for a program that only lists tests."""
-        target = replace(self.target, make=lambda config: self.suite.make_world(listing, config))
-        runner = Runner(Subject(target, self._config))
-        runner.world.shared.is_wanted = False
-        return runner
-
     def _list_runners(self, wrapper: Program) -> list[str]:
         """Run a command once, and return the tests of the runners that announce themselves below it."""
         is_script = wrapper.harness is Harness.PYTHON
         if is_script and not _may_start_runner(Path(wrapper.folder), wrapper.words):
             return []
-        seconds = min(_LISTING_CPU_SECONDS, self.budget.seconds or _LISTING_CPU_SECONDS)
-        with self._lister(wrapper.with_runner(0)) as runner:
-            outcome = runner.run(RunInput(""), HoldSchedule(), seconds).outcome
-            announced = runner.world.holds.runners
-        if not announced:
+        seconds = min(LISTING_CPU_SECONDS, self.budget.seconds or LISTING_CPU_SECONDS)
+        outcome, announced, tools = self.suite.run_wrapper(self._config, seconds)
+        if not (announced or tools):
             if not is_script:
                 self.notes.append(
-                    f"{wrapper.title} has started neither pytest nor unittest, so it is searched as one test"
+                    f"{wrapper.title} has started none of pytest, unittest, go test and cargo test,"
+                    " so it is searched as one test"
                 )
             return []
         for number, one in enumerate(announced, 1):
             self._runner_of |= {runner_prefix(number) + test: number for test in one.tests}
-        if not self._runner_of:
+        tests = [*self._runner_of]
+        found = [f"{one.runner} with {plural(len(one.tests), 'test')}" for one in announced]
+        for programs in filter(None, tools):
+            own = [test for program in programs for test in self._list(program)]
+            tests += own
+            found.append(
+                f"{' '.join(programs[0].title.split()[:2])} with {plural(len(own), 'test')}"
+            )
+        if not tests:
+            first = announced[0] if announced else Announcement("a build tool", (), ())
             raise TargetError(
-                f"{wrapper.title} starts {announced[0].runner}, which collects no tests",
-                where=", ".join(announced[0].broken) or outcome.summary,
+                f"{wrapper.title} starts {first.runner}, which collects no tests",
+                where=", ".join(first.broken) or outcome.summary,
                 remedy="check that the command runs its tests without demi",
             )
-        found = [f"{one.runner} with {plural(len(one.tests), 'test')}" for one in announced]
         self.notes.append(
             f"{wrapper.title} starts {', and then '.join(found)}; what else it runs is not searched"
         )
@@ -208,7 +207,7 @@ class SuiteSearch:
             self._uncollected.append(
                 Result(f"the rest of {wrapper.title}", Status.UNTESTED, reason)
             )
-        return [*self._runner_of]
+        return tests
 
     def _note_uncollected(self, announced: Sequence[Announcement]) -> None:
         """Count each module that a runner could not load as a test that was not searched."""

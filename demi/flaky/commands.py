@@ -20,9 +20,11 @@ from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import TargetError, UsageError
 from demi.flaky import go_names
 from demi.flaky.captured import read_captured, write_recorder
+from demi.flaky.stand_ins import with_stand_ins
 from demi.interpose.processes.agent import loading
+from demi.interpose.processes.holds.node import ToolStart
 from demi.interpose.processes.holds.program_lines import read_program
-from demi.interpose.processes.program import search_path
+from demi.interpose.processes.program import command_of, search_path
 from demi.interpose.processes.workspace import own_folder
 
 _PYTHON = re.compile(r"python[\d.]*t?")
@@ -70,6 +72,7 @@ class Program:
         remedy: How to lift that limit. If there is a way, no test of it counts as passed.
         wrapper: The command as it was given, if it may start test runners of its own.
         runner: Which of the runners that it starts is meant, counted from 1, or 0 for the command itself.
+        variables: Those that a wrapper has set for its build tool.
     """
 
     harness: Harness
@@ -83,6 +86,7 @@ class Program:
     remedy: str = ""
     wrapper: tuple[str, ...] = ()
     runner: int = 0
+    variables: Mapping[str, str] = field(default_factory=dict)
 
     def with_runner(self, number: int, prefix: str = "") -> Program:
         """Return the program for one of a wrapper's runners. With 0, all only list their tests."""
@@ -91,7 +95,7 @@ class Program:
             self.wrapper or self.words,
             self.folder,
             self.title,
-            loading.with_agent(self.environment, loading.RUNNERS),
+            with_stand_ins(loading.with_agent(self.environment, loading.RUNNERS)),
             prefix=prefix,
             runner=number,
         )
@@ -166,15 +170,39 @@ def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
         environment,
     )
     name = os.path.basename(words[0])
-    if [name, *words[1:2]] == ["go", "test"]:
-        return _build_go(whole)
-    if [name, *words[1:2]] == ["cargo", "test"]:
-        return _build_rust(whole)
+    if name in _BUILDERS and whole.words[1:2] == ("test",):
+        return _BUILDERS[name](whole)
     found = _recognize_python(whole) or _recognize_binary(whole, is_named_by_path="/" in words[0])
     is_script = f"{loading.FOLDER}/demi_script.py" in found.words
     is_tool = bool(found.limit and not found.remedy) and name not in ("java", "node")
     is_foreign = is_tool or (found is whole and _PYTHON.fullmatch(name))
     return [replace(found, wrapper=whole.words) if is_script or is_foreign else found]
+
+
+def prepare_tool(wrapper: Program, start: ToolStart, prefix: str) -> list[Program]:
+    """Build the tests of a tool that a wrapper has started, and begin their names with a prefix.
+
+    Raises UsageError or TargetError if they do not build.
+    """
+    listing = wrapper.with_runner(0)
+    before = command_of(listing.words, Path(listing.folder), {}, listing.environment).environment
+    variables = {
+        name: value
+        for name, value in start.environment.items()
+        if before.get(name) != value
+        and name not in (*_LEFT_OUT_VARIABLES, "PATH", "PWD", "PYTHONPATH")
+        and not name.startswith("DEMI_")
+    }
+    name = os.path.basename(start.words[0])
+    whole = Program(
+        Harness.COMMAND,
+        start.words,
+        start.folder,
+        shlex.join([name, *start.words[1:]]),
+        {**wrapper.environment, **variables},
+        variables=variables,
+    )
+    return [replace(one, prefix=prefix + one.prefix) for one in _BUILDERS[name](whole)]
 
 
 def _find_program(word: str, folder: Path) -> str:
@@ -273,7 +301,7 @@ def _run_tool(whole: Program, arguments: Sequence[str], variables: Mapping[str, 
     done = subprocess.run(
         [whole.words[0], *arguments],
         cwd=whole.folder,
-        env={**os.environ, **variables},
+        env={**os.environ, **whole.variables, **variables},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -393,3 +421,6 @@ def _build_rust(whole: Program) -> list[Program]:
             )
         )
     return programs
+
+
+_BUILDERS = {"go": _build_go, "cargo": _build_rust}

@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import cast
+from typing import NamedTuple, cast
 
 from demi.authoring.scripts import ReadyMadeServer
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
-from demi.flaky.commands import Harness, Program, prepare_programs
+from demi.flaky.commands import Harness, Program, prepare_programs, prepare_tool
 from demi.flaky.fault_world import FaultWorld
 from demi.flaky.outcomes import Outcome
-from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, SuiteWorld
+from demi.flaky.runs import HoldSchedule, Runner
+from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, RunInput, SuiteWorld
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
+from demi.interpose.processes.holds.node import Announcement
 from demi.interpose.processes.launch import require_support
 from demi.interpose.processes.program import Server
 from demi.interpose.processes.start_date import START_DATE
+from demi.scheduler.execute import Subject
 from demi.servers import ready_made
 
 INVARIANT = "test"
@@ -33,7 +36,17 @@ _DURABLE = dict.fromkeys(("redis", "valkey"), ("--appendonly", "yes"))
 """The arguments without which a restart would empty a server."""
 POSSIBLE_DELAY_SECONDS = 0.1
 """A busy machine delays a thread by this much now and then. A failure that needs more is only a note."""
+LISTING_CPU_SECONDS = 60.0
+"""A wrapper gets this much to reach all its runners, unless --max-time is shorter."""
 _MAX_ROWS = 6
+
+
+class Wrapped(NamedTuple):
+    """What a wrapper starts: Python's runners, and the programs of each build tool."""
+
+    outcome: Outcome
+    runners: Sequence[Announcement]
+    tools: Sequence[Sequence[Program]]
 
 
 @dataclass(frozen=True)
@@ -42,6 +55,7 @@ class Suite:
 
     words: tuple[str, ...]
     folder: Path
+    _wrapped: list[Wrapped] = field(default_factory=list, compare=False, repr=False)
 
     @cached_property
     def programs(self) -> list[Program]:
@@ -50,11 +64,32 @@ class Suite:
         return prepare_programs(self.words, self.folder)
 
     def program_of(self, test: str) -> Program:
-        """Return the program that runs a test."""
-        for program in self.programs:
-            if test.startswith(program.prefix):
-                return program.choosing(test)
+        """Return the program that runs a test. It is a build tool's if `run_wrapper` has found any."""
+        of_tools = [one for wrapped in self._wrapped for tool in wrapped.tools for one in tool]
+        if fitting := [one for one in of_tools or self.programs if test.startswith(one.prefix)]:
+            return max(fitting, key=lambda program: len(program.prefix)).choosing(test)
         raise TargetError(f"{shlex.join(self.words)} has no test {test}")
+
+    def run_wrapper(self, config: Config, cpu_seconds: float = LISTING_CPU_SECONDS) -> Wrapped:
+        """Run the command while its runners only announce themselves. Later calls give the same answer."""
+        if not self._wrapped:
+            (wrapper,) = self.programs
+            with self.lister(wrapper.with_runner(0), config) as runner:
+                outcome = runner.run(RunInput(""), HoldSchedule(), cpu_seconds).outcome
+                runners, starts = runner.world.holds.runners, runner.world.holds.tools
+            tools = [
+                prepare_tool(wrapper, start, runner_prefix(number))
+                for number, start in enumerate(starts, len(runners) + 1)
+            ]
+            self._wrapped.append(Wrapped(outcome, runners, tools))
+        return self._wrapped[0]
+
+    def lister(self, listing: Program, config: Config) -> Runner:
+        """Return the runner for a program that only lists tests."""
+        target = _make_target(listing.title, lambda config: self.make_world(listing, config))
+        runner = Runner(Subject(target, {**config}))
+        runner.world.shared.is_wanted = False
+        return runner
 
     def make_world(self, program: Program, config: Config) -> SuiteWorld:
         """Build the world of a program, with the servers that a configuration names."""
@@ -108,9 +143,15 @@ def load_tests(name: str, root: Path, built: Suite | None = None) -> Target:
         if number := int(str(config[RUNNER])):
             program = suite.programs[0].with_runner(number, runner_prefix(number))
         else:
+            if config[TEST] and any(one.wrapper for one in suite.programs):
+                suite.run_wrapper(config)
             program = suite.program_of(str(config[TEST]))
         return suite.make_world(program, config)
 
+    return _make_target(name, make)
+
+
+def _make_target(name: str, make: Callable[[Config], SuiteWorld]) -> Target:
     doc = "A test passes, ends, and leaves no more goroutines behind than it usually does."
     return Target(
         name,

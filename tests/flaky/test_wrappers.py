@@ -25,6 +25,23 @@ func TestBad(t *testing.T) { t.Run("b", func(t *testing.T) { t.Fatal("bad") }) }
 func TestTypo(t *testing.T) { t.Run("c", func(t *testing.T) {}) }
 func TestSkips(t *testing.T) { t.Run("d", func(t *testing.T) { t.Skip("no") }) }
 """
+GO_WRAPPED = """package x
+
+import ("os"; "testing"; "time")
+
+func TestMode(t *testing.T) { if os.Getenv("MODE") != "fast" { t.Fatal("slow") } }
+func TestOrder(t *testing.T) {
+    order := make(chan int, 2)
+    go func() {
+        order <- 1
+    }()
+    go func() {
+        order <- 2
+    }()
+    time.Sleep(time.Second)
+    if <-order != 2 { t.Fatal("order") }
+}
+"""
 
 
 @pytest.mark.parametrize(
@@ -97,6 +114,20 @@ def test_go_reads_its_own_flags(project: Project) -> None:
         "TestSkips": "skipped",
     }
     assert not (project.folder / "cover.out").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_go_test_below_a_wrapper_is_searched_with_its_folder_and_variables(
+    project: Project,
+) -> None:
+    (project.folder / "inner").mkdir()
+    project.add("inner/x_test.go", GO_WRAPPED)
+    script = "go version\ncd inner\nMODE=fast go test -run Mode | cat\ngo test -run Order\n"
+    project.add("all.sh", f"set -e\n{script}")
+    answer = project.search("sh", "all.sh")
+    assert answer.statuses == {"TestMode": "passed", "runner 2:TestOrder": "flaky"}
+    project.assert_replays(answer)
 
 
 @pytest.mark.slow

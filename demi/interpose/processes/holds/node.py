@@ -66,6 +66,14 @@ class Announcement(NamedTuple):
     broken: tuple[str, ...]
 
 
+class ToolStart(NamedTuple):
+    """A wrapper has started `go test` or `cargo test`."""
+
+    folder: str
+    words: tuple[str, ...]
+    environment: dict[str, str]
+
+
 class _Waiting(NamedTuple):
     """Something that is held. These sort in the order in which those that are due resume."""
 
@@ -96,7 +104,8 @@ class NodeHolds:
         main: The process whose threads are named without a prefix.
         is_open: Whether programs may pass the gate; see `requests.py`.
         runners: The test runners that have announced themselves before the gate.
-        chosen_runner: The number of the one that waits at the gate, counted from 1, or 0 if none does.
+        tools: The build tools that have announced themselves instead of running their tests.
+        chosen_runner: The number of the runner that waits at the gate, counted from 1, or 0 if none does.
         with_fixtures: The tests that use a fixture of the project's whose scope is a module or more.
         is_preparing: Whether the test is to stop at the gate again, once it has those fixtures.
         lacks_plan: Whether fixtures have run, but the test has not begun. Their processes wait for it.
@@ -131,6 +140,7 @@ class NodeHolds:
         self.gate_state: tuple[list[Any], bytes] | None = None
         self.tests: list[str] | None = None
         self.runners: list[Announcement] = []
+        self.tools: list[ToolStart] = []
         self.chosen_runner = 1
         self.with_fixtures: frozenset[str] = frozenset()
         self.is_preparing = False

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, PREPARE, SEPARATOR
 from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
-from demi.interpose.processes.holds.node import SLICE_RANK, Announcement, NodeHolds
+from demi.interpose.processes.holds.node import SLICE_RANK, Announcement, NodeHolds, ToolStart
 from demi.interpose.processes.holds.statements import find_loop_body, may_hold
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NR, NUMBERS, RAX, RDI, RIP, RSI, SKIPPED
@@ -79,8 +79,8 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
         reply = _plan_of(holds, process)
     elif kind == "files":
         holds.loaded_files.update(dict.fromkeys(holds.locate(thread, path) for path in fields))
-    elif kind == "runner":
-        reply = _answer_runner(holds, fields)
+    elif kind in ("runner", "tool"):
+        reply = (_answer_runner if kind == "runner" else _answer_tool)(holds, fields)
     elif kind == "fixtures":
         holds.with_fixtures = frozenset(fields)
     elif kind in ("tests", "prepared"):
@@ -114,6 +114,14 @@ def _answer_runner(holds: NodeHolds, fields: list[str]) -> list[str]:
     broken = names[: int(count)]
     holds.runners.append(Announcement(runner, tuple(names[len(broken) :]), tuple(broken)))
     return [] if len(holds.runners) == holds.chosen_runner else ["skip"]
+
+
+def _answer_tool(holds: NodeHolds, fields: list[str]) -> list[str]:
+    """Note a build tool, whose request has a number of variables before its command line."""
+    folder, count, *rest = fields
+    variables = dict(one.partition("=")[::2] for one in rest[: int(count)])
+    holds.tools.append(ToolStart(folder, tuple(rest[int(count) :]), variables))
+    return []
 
 
 def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
