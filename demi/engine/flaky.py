@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -29,6 +29,7 @@ from demi.flaky.outcomes import Ending
 from demi.flaky.runs import HoldSchedule, Runner
 from demi.flaky.search import (
     FIRST_RUN_CPU_SECONDS,
+    MIN_RUNS,
     Budget,
     Finding,
     Leaks,
@@ -60,6 +61,12 @@ COST_PER_TEST, COST_PER_COMMAND = 1.5, 10.0
 _TICK_SECONDS = 0.25
 _CONCURRENT_SHARE = 0.85
 """Of the time after the first runs, the concurrent tests get this share if others read the clock."""
+_EARLY_SHARE = 0.5
+"""They get this share, or what their fewest runs need, if other tests still wait for a first run."""
+_FIRST_RUN_SHARE = 0.25
+"""One test that only computes can take this share of the time, unless few tests follow it."""
+_FIRST_RUNS = "first runs of "
+"""This prefix names the count by which the next search goes on where one has run out of time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,7 +271,7 @@ class SuiteSearch:
     def search(self, tests: Sequence[str], on_run: Callable[[int], object]) -> Iterator[Result]:
         """Yield the result of each test. `on_run` is called now and then with the runs of the current one.
 
-        A limit of time is shared only after one run of each test has shown which of them can use it.
+        A limit of time is shared only after a first run has shown which of the tests can use it.
         """
         uncollected = {result.test: result for result in self._uncollected}
         yield from (uncollected[test] for test in tests if test in uncollected)
@@ -273,32 +280,58 @@ class SuiteSearch:
         if self.budget.seconds is None or len(tests) < 2:
             yield from self._search_each(tests, on_run, runs)
             return
-        concurrent: list[str] = []
-        timed: dict[str, Result] = {}
-        for result in self._search_each(tests, on_run, 1, share=len(tests)):
-            if result.status is Status.PASSED and result.is_concurrent:
-                concurrent.append(result.test)
-            elif result.status is Status.PASSED and result.reads_clock:
-                timed[result.test] = result
-            else:
-                yield result
         reached = load_reached(self.ledger.folder)
-        concurrent.sort(key=lambda test: reached.get(test, 0))
-        share = _CONCURRENT_SHARE if timed else 1.0
+        waiting = sorted(tests, key=lambda test: reached.get(_FIRST_RUNS + test, 0))
+        timed: dict[str, Result] = {}
         counts: dict[str, int] = {}
         try:
-            for result in self._search_each(concurrent, on_run, runs, share):
-                counts[result.test] = result.runs
-                yield result
+            while waiting:
+                concurrent: list[str] = []
+                for result in self._first_runs(waiting, on_run):
+                    waiting = waiting[1:]
+                    counts[_FIRST_RUNS + result.test] = result.runs
+                    if result.status is Status.PASSED and result.is_concurrent:
+                        concurrent.append(result.test)
+                    elif result.status is Status.PASSED and result.reads_clock:
+                        timed[result.test] = result
+                    else:
+                        yield result
+                concurrent.sort(key=lambda test: reached.get(test, 0))
+                share = _EARLY_SHARE if waiting else _CONCURRENT_SHARE if timed else 1.0
+                for result in self._search_each(concurrent, on_run, runs, share):
+                    counts[result.test] = result.runs
+                    yield result
         finally:
             add_reached(self.ledger.folder, counts)
         for result in self._search_each([*timed], on_run, runs):
             # It has only one order, which has passed, although no time may be left for delays.
             yield result if result.runs else timed[result.test]
 
+    def _first_runs(
+        self, tests: Sequence[str], on_run: Callable[[int], object]
+    ) -> Iterator[Result]:
+        """Run tests once each, in order. Stop early if the concurrent ones so far need the rest of the time.
+
+        In a suite that is too large for its time, no test would get a second schedule otherwise.
+        """
+        at_first = self.budget.seconds_left() or 0.0
+        cpu_of_all = cpu_of_concurrent = 0.0
+        share = _FIRST_RUN_SHARE * len(tests)
+        with closing(self._search_each(tests, on_run, 1, share)) as results:
+            for result in results:
+                yield result
+                cpu_of_all += result.cpu_seconds
+                if result.status is Status.PASSED and result.is_concurrent:
+                    cpu_of_concurrent += result.cpu_seconds
+                left = self.budget.seconds_left() or 0.0
+                if cpu_of_concurrent:
+                    needed = MIN_RUNS * (at_first - left) * cpu_of_concurrent / cpu_of_all
+                    if left < min(needed, at_first / 2):
+                        return
+
     def _search_each(
         self, tests: Sequence[str], on_run: Callable[[int], object], runs: int, share: float = 1.0
-    ) -> Iterator[Result]:
+    ) -> Generator[Result, None, None]:
         """Yield the results of tests in order. Each gets `share` times its part of the time that is left."""
         workers = min(worker_count(self.settings), len(tests))
 

@@ -46,7 +46,10 @@ _ORDER_SHARE = 0.75
 """Changes of order get this share of a budget, and delays the rest."""
 _SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
 """The shares of the limit of processor time after which no run begins, so that a failure can be recorded."""
-_MIN_RUNS = 8
+MIN_RUNS = 8
+"""A concurrent test that time has ended after fewer runs has not passed."""
+_REDUCTION_SECONDS = 30.0
+"""A reduction may take this long, however small the test's share of the time is."""
 _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
@@ -408,7 +411,7 @@ class HoldSearch:
     def _is_starved(self) -> bool:
         """Return whether time has ended the search before enough runs have finished."""
         result = self._result
-        return result.limit in ("max_time", "cpu") and result.runs - result.unfinished < _MIN_RUNS
+        return result.limit in ("max_time", "cpu") and result.runs - result.unfinished < MIN_RUNS
 
     def _is_new(self, finding: Finding) -> bool:
         """Return whether a finding is one that the search was to look for."""
@@ -432,7 +435,7 @@ class HoldSearch:
         result = self._result
         if result.runs >= share * budget.runs:
             result.limit = "runs"
-        elif 0 < share * budget.cost < self._cost and result.runs >= share * _MIN_RUNS:
+        elif 0 < share * budget.cost < self._cost and result.runs >= share * MIN_RUNS:
             result.limit = "cpu"
         elif 0 < share * self._seconds_allowed(share) < time.monotonic() - self._began:
             result.limit = "max_time"
@@ -446,7 +449,7 @@ class HoldSearch:
     def _seconds_allowed(self, share: float) -> float:
         """Return the test's real time. A few tests that are searched say more than many that starve."""
         result = self._result
-        is_starving = result.is_concurrent and result.runs < share * _MIN_RUNS
+        is_starving = result.is_concurrent and result.runs < share * MIN_RUNS
         return max(self._budget.seconds, self._budget.seconds_left if is_starving else 0.0)
 
     def _charge(self, run: Run) -> None:
@@ -517,7 +520,7 @@ class HoldSearch:
             failure,
             self._run,
             lambda: (
-                not 0 < seconds < time.monotonic() - began
+                not (seconds and time.monotonic() - began > max(seconds, _REDUCTION_SECONDS))
                 and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
             ),
             self._world.project,

@@ -6,6 +6,11 @@ import sys
 
 import pytest
 
+from demi.engine import budget as limits
+from demi.engine import project as engine
+from demi.engine.flaky import Options, SuiteSearch
+from demi.flaky.search import Budget, Result, Status
+
 from .conftest import CASES, Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -135,6 +140,35 @@ def test_a_limit_of_time_goes_to_the_concurrent_tests(project: Project) -> None:
     answer = project.search(*PYTEST, options="--max-time 1h")
     assert [*answer.statuses.values()] == [*["passed"] * 5, "flaky"]
     assert "test_a.py::test_stops" in (project.folder / ".demi/reached.json").read_text()
+
+
+def test_a_suite_that_exceeds_its_time_is_searched_in_turns(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each run takes one second of ten, and the first of twelve tests is concurrent."""
+    left = 10.0
+
+    def search_one(_: SuiteSearch, test: str, budget: Budget, on_run: object) -> Result:
+        nonlocal left
+        runs = min(budget.runs, 3, int(left))
+        left -= runs
+        status = Status.PASSED if runs else Status.UNTESTED
+        return Result(test, status, runs=runs, cpu_seconds=runs, is_concurrent=test == "0")
+
+    monkeypatch.chdir(project.folder)
+    monkeypatch.setattr(SuiteSearch, "_search", search_one)
+    monkeypatch.setattr(limits.Budget, "seconds_left", lambda _: left)
+    own = engine.Project("")
+    settings = own.settings("", {"max_time": "10s", "workers": "1"})
+
+    def runs_of_tests() -> list[int]:
+        with SuiteSearch(own, PYTEST, settings, Options()) as search:
+            runs = {one.test: one.runs for one in search.search([*map(str, range(12))], int)}
+        return [runs[str(number)] for number in range(12)]
+
+    assert runs_of_tests() == [3, *[1] * 6, *[0] * 5]
+    left = 10.0
+    assert runs_of_tests()[7:] == [1] * 5
 
 
 def test_a_test_that_stays_busy_in_many_runs_has_not_passed(project: Project) -> None:
