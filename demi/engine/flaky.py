@@ -183,9 +183,11 @@ class SuiteSearch:
         outcome, announced, tools = self.suite.run_wrapper(self._config, seconds)
         if not (announced or tools):
             if not is_script:
+                is_whole = outcome.ending is Ending.PASSED
                 self.notes.append(
                     f"{wrapper.title} has started none of pytest, unittest, go test and cargo test,"
                     " so it is searched as one test"
+                    + ("" if is_whole else f". It may have stopped before them: {outcome.summary}")
                 )
             return []
         for number, one in enumerate(announced, 1):
