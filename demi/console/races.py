@@ -44,6 +44,7 @@ def report_in_runner(runner: RunnerReport) -> tuple[list[str], ExitCode]:
 def report_lines(result: RaceResult, verbose: bool) -> list[str]:
     """Return the reports of the new races, and the summary of the session."""
     report = result.report
+    is_interrupted = result.decision.verdict is HuntVerdict.INTERRUPTED
     gap = result.decision.gap
     counted = [kept for kept in result.races if not kept.is_known]
     new = [kept for kept in counted if kept.violation.severity is not Severity.ACCEPTED]
@@ -73,7 +74,9 @@ def report_lines(result: RaceResult, verbose: bool) -> list[str]:
         lines += _labelled("found", found or nothing)
     for line in baseline_lines(result.ledger, result.added):
         lines += layout(line)
-    if gap is not None:
+    if is_interrupted:
+        lines += _labelled("result", "interrupted, so the later tests were not raced.")
+    elif gap is not None:
         lines += _labelled("result", f"inconclusive: {gap.why}.")
         lines += _labelled("remedy", gap.remedy)
     return lines

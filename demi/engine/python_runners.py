@@ -124,6 +124,19 @@ def check_wrapped_runners(
         raise UsageError(f"{shlex.join(words)} has started {started}{ending}", remedy=remedy)
 
 
+def check_unreported_failure(words: Sequence[str]) -> None:
+    """Raise UsageError for a runner that has failed without a report, since that is no race.
+
+    A runner in a container prints its own report, so its exit code stands.
+    """
+    index = _find_runner(words)
+    if index is not None and _interpreter_of(words[: index + 1]):
+        raise UsageError(
+            f"{shlex.join(words[: index + 1])} has failed before demi could report on its tests",
+            remedy="correct what its output says",
+        )
+
+
 def _probe(runner: Sequence[str]) -> _Environment | None:
     """Ask the interpreter of a runner what it has. Return None if that interpreter is not known."""
     python = _interpreter_of(runner)

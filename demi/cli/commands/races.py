@@ -19,7 +19,12 @@ from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.shards import Shard
-from demi.engine.python_runners import check_wrapped_runners, make_runnable, with_races
+from demi.engine.python_runners import (
+    check_unreported_failure,
+    check_wrapped_runners,
+    make_runnable,
+    with_races,
+)
 from demi.engine.verdict import decide
 from demi.interpose.python.sandbox import allowed
 from demi.store.baseline import Baseline
@@ -237,6 +242,8 @@ def _run_python(
         code = ExitCode.VIOLATION if code else code
     # It has ended early, or it runs in a container and has printed its own report.
     if runner is None:
+        if code is ExitCode.VIOLATION:
+            check_unreported_failure(words)
         session.writer.emit(summary(_VERDICTS.get(code, "error"), code))
         return int(code)
     try:

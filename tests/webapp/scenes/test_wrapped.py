@@ -52,3 +52,22 @@ def test_django_below_a_wrapper_and_a_row_lock_that_sqlite_ignores(tmp_path):
     violations = [load(path).violation for path in project.folder.glob("traces/*.jsonl")]
     locked = [one for one in violations if "asks for a row lock" in one.detail.text]
     assert {one.severity for one in locked} == {Severity.NOTE}
+
+
+@pytest.mark.slow
+def test_a_runner_that_crashes_has_found_no_race(tmp_path):
+    project = Project("door", tmp_path)
+    (project.folder / "conftest.py").write_text("import os\nos._exit(1)\n")
+    done = project.demi("races", "--", sys.executable, "-m", "pytest")
+    assert (done.returncode, "failed before" in done.stdout + done.stderr) == (ExitCode.USAGE, True)
+
+
+@pytest.mark.slow
+def test_an_interrupted_session_does_not_blame_its_tests(tmp_path):
+    project = Project("door", tmp_path)
+    (project.folder / "check_stop.py").write_text(
+        f"import pytest\ndef test_stop():\n    pytest.exit('', {ExitCode.INTERRUPTED:d})\n"
+    )
+    done = project.demi("races", "--", sys.executable, "-m", "pytest", "check_stop.py")
+    assert (done.returncode, "interrupted, so" in done.stdout) == (ExitCode.INTERRUPTED, True)
+    assert "remedy" not in done.stdout
