@@ -142,6 +142,12 @@ def test_a_limit_of_time_goes_to_the_concurrent_tests(project: Project) -> None:
     assert "test_a.py::test_stops" in (project.folder / ".demi/reached.json").read_text()
 
 
+def test_demis_own_plugin_costs_a_plain_test_no_further_runs(project: Project) -> None:
+    project.add("test_it.py", "def test_nothing(): pass\n")
+    answer = project.search(*PYTEST, "-p", "demi.pytest_plugin")
+    assert answer.of("test")[0]["runs"] == 1
+
+
 def test_a_suite_that_exceeds_its_time_is_searched_in_turns(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:

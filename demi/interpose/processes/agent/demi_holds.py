@@ -37,6 +37,7 @@ _STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
 _NOT_UNDER_TEST = (
     os.path.dirname(__file__) + "/",
     *("/_pytest/", "/pluggy/", "/site-packages/pytest_", "/site-packages/coverage/"),
+    "/demi/pytest_plugin.py",
 )
 LIBRARY_PLACES = {"Thread.run", "_WorkItem.run", "Handle._run", "BaseProcess.run"}
 """Where the standard library begins a piece of the program's work."""
