@@ -76,6 +76,8 @@ def report_lines(result: RaceResult, verbose: bool) -> list[str]:
         lines += layout(line)
     if is_interrupted:
         lines += _labelled("result", "interrupted, so the later tests were not raced.")
+    elif result.decision.verdict is HuntVerdict.ERRORS and not report.requests:
+        lines += _labelled("result", "the error above came before any test had sent a request.")
     elif gap is not None:
         lines += _labelled("result", f"inconclusive: {gap.why}.")
         lines += _labelled("remedy", gap.remedy)

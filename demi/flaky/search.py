@@ -70,6 +70,7 @@ _NO_NETWORK = re.compile(
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
 )
 _NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
+_MEMORY_LIMITS = ("-d", resource.RLIMIT_DATA), ("-v", resource.RLIMIT_AS)
 
 
 class Leaks(StrEnum):
@@ -292,8 +293,10 @@ class HoldSearch:
             return ""
         if _NO_NETWORK.search(outcome.message):
             return f"it looks up a host, but tests have no internet ({outcome.summary})"
-        if _NO_MEMORY.search(outcome.summary) and (most := hard_limit(resource.RLIMIT_DATA)):
-            return f"it needs more than the {most >> 20} MB of `ulimit -d` ({outcome.summary})"
+        limits = [(most, flag) for flag, kind in _MEMORY_LIMITS if (most := hard_limit(kind))]
+        if limits and _NO_MEMORY.search(outcome.summary):
+            most, flag = min(limits)
+            return f"it needs more than the {most >> 20} MB of `ulimit {flag}` ({outcome.summary})"
         obstacles = "; ".join(self._world.obstacles[:2])
         return obstacles and f"{obstacles} ({outcome.summary})"
 

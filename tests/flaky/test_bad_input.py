@@ -121,3 +121,20 @@ def test_a_platform_without_tracing_is_refused_at_once(project: Project) -> None
         check=False,
     )
     assert (done.returncode, "arm64" in done.stderr) == (2, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["-d", "-v"])
+def test_a_hard_limit_of_memory_is_named(project: Project, flag: str) -> None:
+    project.add("big.py", "bytearray(3 << 30)\n")
+    command = f"ulimit {flag} 2000000; exec {PYTHON} -m demi test -j 1 -- {PYTHON} big.py"
+    done = subprocess.run(
+        ["sh", "-c", command],
+        cwd=project.folder,
+        env=project.environment,
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
+    assert (done.returncode, f"`ulimit {flag}`" in " ".join(done.stdout.split())) == (5, True)

@@ -310,7 +310,8 @@ def _wait_for_runner(
     if code == PYTEST_USAGE_ERROR and "--demi-races" in words:
         raise UsageError(
             "pytest has refused its arguments",
-            remedy="if it does not know --demi-races, install demi into the environment of your tests",
+            remedy="correct what its output says; if it does not know --demi-races, install demi into the"
+            " environment of your tests",
         )
     return ExitCode(code) if code in _VERDICTS else ExitCode.USAGE
 

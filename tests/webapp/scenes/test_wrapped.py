@@ -71,3 +71,11 @@ def test_an_interrupted_session_does_not_blame_its_tests(tmp_path):
     done = project.demi("races", "--", sys.executable, "-m", "pytest", "check_stop.py")
     assert (done.returncode, "interrupted, so" in done.stdout) == (ExitCode.INTERRUPTED, True)
     assert "remedy" not in done.stdout
+
+
+@pytest.mark.slow
+def test_a_module_that_cannot_be_collected_is_an_error(tmp_path):
+    project = Project("door", tmp_path)
+    (project.folder / "check_broken.py").write_text("import no_such_module\n")
+    done = project.demi("races", "--", sys.executable, "-m", "pytest", "check_broken.py")
+    assert (done.returncode, "the error above" in done.stdout) == (ExitCode.USAGE, True)
