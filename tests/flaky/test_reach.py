@@ -142,10 +142,18 @@ def test_a_limit_of_time_goes_to_the_concurrent_tests(project: Project) -> None:
     assert "test_a.py::test_stops" in (project.folder / ".demi/reached.json").read_text()
 
 
-def test_demis_own_plugin_costs_a_plain_test_no_further_runs(project: Project) -> None:
-    project.add("test_it.py", "def test_nothing(): pass\n")
+def test_only_a_tests_own_look_at_the_clock_earns_it_delays(project: Project) -> None:
+    project.add(
+        "test_it.py",
+        "import time, pytest\n"
+        "@pytest.fixture\ndef number():\n    yield 1\n    print('done')\n"
+        "@pytest.fixture\ndef began():\n    return time.time()\n"
+        "def test_plain(number):\n    assert number\n"
+        "def test_timed(began):\n    assert time.time() - began < 0.05\n",
+    )
     answer = project.search(*PYTEST, "-p", "demi.pytest_plugin")
     assert answer.of("test")[0]["runs"] == 1
+    assert answer.held_lines == ["assert time.time() - began < 0.05"]
 
 
 def test_a_suite_that_exceeds_its_time_is_searched_in_turns(

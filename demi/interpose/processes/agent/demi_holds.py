@@ -148,7 +148,7 @@ class _Agent:
         self.is_preparing = False
         self.has_older_threads = False
         self.chance = 0
-        self._is_tracing = False
+        self._is_tracing = self._is_survey = self._is_clock_unread = False
         self._counts: dict[object, int] = {}
         self._codes: dict[int, tuple[CodeType, dict[int | None, int] | None]] = {}
 
@@ -241,6 +241,15 @@ class _Agent:
         self._last_thread, self._last_time = thread, time
         return flags
 
+    def note_pause(self) -> None:
+        """Note that the runner takes over between two phases of a test."""
+        self._is_clock_unread = self._is_survey and self._words[0] == self._last_time
+
+    def end_pause(self) -> None:
+        """Forget the time that the runner has taken, which is no sign that a delay matters to the test."""
+        if self._is_clock_unread:
+            self._last_time, self._is_clock_unread = self._words[0], False
+
     def _start_monitoring(self) -> None:
         """Get line events from Python 3.12 and later."""
         monitoring: Any = getattr(sys, "monitoring")  # noqa: B009 - unknown to the types of 3.11
@@ -288,6 +297,7 @@ class _Agent:
 
 
 _agent = _Agent()
+note_pause, end_pause = _agent.note_pause, _agent.end_pause
 
 
 def install() -> None:

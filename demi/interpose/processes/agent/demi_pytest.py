@@ -59,10 +59,26 @@ def pytest_fixture_setup(fixturedef: Any) -> Generator[None, Any, None]:
     yield
 
 
-@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+@pytest.hookimpl(hookwrapper=True, trylast=True)
 def pytest_runtest_call() -> Generator[None, Any, None]:
     """Begin a test that has no fixture of its own."""
     _begin_test()
+    demi_holds.end_pause()
+    yield
+    demi_holds.note_pause()
+
+
+@pytest.hookimpl(hookwrapper=True, trylast=True)
+def pytest_runtest_setup() -> Generator[None, Any, None]:
+    """Mark where pytest's own work before the test begins."""
+    yield
+    demi_holds.note_pause()
+
+
+@pytest.hookimpl(hookwrapper=True, trylast=True)
+def pytest_runtest_teardown() -> Generator[None, Any, None]:
+    """Mark the end of pytest's own work after the test."""
+    demi_holds.end_pause()
     yield
 
 
