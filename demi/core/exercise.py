@@ -275,7 +275,9 @@ class Exercise:
             why = f"{name} was seen, but not confirmed: {what}"
             yield Inconclusive(why, remedy, Gap.UNCONFIRMED, hopeless_after=None)
         for name, reason in sorted(self.unchecked.items()):
-            remedy = "see the note on it, and check that the application survives it without demi"
+            remedy = (
+                "remove that cause; if it is a failure, see whether it also occurs without demi"
+            )
             why = f"{name} was not checked, because {reason}"
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
         for setting, error in sorted(self.failed_tactics.items()):

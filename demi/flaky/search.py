@@ -46,7 +46,10 @@ _ORDER_SHARE = 0.75
 """Changes of order get this share of a budget, and delays the rest."""
 _SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
 """The shares of the limit of processor time after which no run begins, so that a failure can be recorded."""
-_MIN_RUNS = 8
+MIN_RUNS = 8
+"""A concurrent test that time has ended after fewer runs has not passed."""
+_REDUCTION_SECONDS = 30.0
+"""A reduction may take this long, however small the test's share of the time is."""
 _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
@@ -67,6 +70,7 @@ _NO_NETWORK = re.compile(
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
 )
 _NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
+_MEMORY_LIMITS = ("-d", resource.RLIMIT_DATA), ("-v", resource.RLIMIT_AS)
 
 
 class Leaks(StrEnum):
@@ -289,8 +293,10 @@ class HoldSearch:
             return ""
         if _NO_NETWORK.search(outcome.message):
             return f"it looks up a host, but tests have no internet ({outcome.summary})"
-        if _NO_MEMORY.search(outcome.summary) and (most := hard_limit(resource.RLIMIT_DATA)):
-            return f"it needs more than the {most >> 20} MB of `ulimit -d` ({outcome.summary})"
+        limits = [(most, flag) for flag, kind in _MEMORY_LIMITS if (most := hard_limit(kind))]
+        if limits and _NO_MEMORY.search(outcome.summary):
+            most, flag = min(limits)
+            return f"it needs more than the {most >> 20} MB of `ulimit {flag}` ({outcome.summary})"
         obstacles = "; ".join(self._world.obstacles[:2])
         return obstacles and f"{obstacles} ({outcome.summary})"
 
@@ -408,7 +414,7 @@ class HoldSearch:
     def _is_starved(self) -> bool:
         """Return whether time has ended the search before enough runs have finished."""
         result = self._result
-        return result.limit in ("max_time", "cpu") and result.runs - result.unfinished < _MIN_RUNS
+        return result.limit in ("max_time", "cpu") and result.runs - result.unfinished < MIN_RUNS
 
     def _is_new(self, finding: Finding) -> bool:
         """Return whether a finding is one that the search was to look for."""
@@ -432,7 +438,7 @@ class HoldSearch:
         result = self._result
         if result.runs >= share * budget.runs:
             result.limit = "runs"
-        elif 0 < share * budget.cost < self._cost and result.runs >= share * _MIN_RUNS:
+        elif 0 < share * budget.cost < self._cost and result.runs >= share * MIN_RUNS:
             result.limit = "cpu"
         elif 0 < share * self._seconds_allowed(share) < time.monotonic() - self._began:
             result.limit = "max_time"
@@ -446,7 +452,7 @@ class HoldSearch:
     def _seconds_allowed(self, share: float) -> float:
         """Return the test's real time. A few tests that are searched say more than many that starve."""
         result = self._result
-        is_starving = result.is_concurrent and result.runs < share * _MIN_RUNS
+        is_starving = result.is_concurrent and result.runs < share * MIN_RUNS
         return max(self._budget.seconds, self._budget.seconds_left if is_starving else 0.0)
 
     def _charge(self, run: Run) -> None:
@@ -517,7 +523,7 @@ class HoldSearch:
             failure,
             self._run,
             lambda: (
-                not 0 < seconds < time.monotonic() - began
+                not (seconds and time.monotonic() - began > max(seconds, _REDUCTION_SECONDS))
                 and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
             ),
             self._world.project,
