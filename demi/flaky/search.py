@@ -49,7 +49,7 @@ _SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
 MIN_RUNS = 8
 """A concurrent test that time has ended after fewer runs has not passed."""
 _REDUCTION_SECONDS = 30.0
-"""A reduction may take this long, however small the test's share of the time is."""
+"""A reduction may take this long if the whole search has the time, however small the test's share is."""
 _RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
@@ -118,6 +118,15 @@ class Budget:
     finds_all: bool = False
     seconds_left: float = 0.0
     uses_all_runs: bool = False
+
+    def seconds_to_reduce(self, spent: float) -> float:
+        """Return the real time for reducing a failure found after `spent` seconds, or 0 for no limit.
+
+        It exceeds the test's share only as far as all tests have time left.
+        """
+        return self.seconds and max(
+            self.seconds, min(_REDUCTION_SECONDS, self.seconds_left - spent)
+        )
 
     @property
     def cpu_limit(self) -> float:
@@ -518,12 +527,13 @@ class HoldSearch:
 
     def _reduce(self, failure: Run) -> None:
         """Reduce a failure, record it, and keep it if it repeats."""
-        began, seconds = time.monotonic(), self._budget.seconds
+        began = time.monotonic()
+        seconds = self._budget.seconds_to_reduce(began - self._began)
         reduction = Reduction(
             failure,
             self._run,
             lambda: (
-                not (seconds and time.monotonic() - began > max(seconds, _REDUCTION_SECONDS))
+                not 0 < seconds < time.monotonic() - began
                 and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
             ),
             self._world.project,

@@ -198,3 +198,10 @@ def test_a_test_that_stays_busy_in_many_runs_has_not_passed(project: Project) ->
     answer = project.search(*PYTEST, options="-n 14 --no-delays")
     assert (answer.code, [*answer.statuses.values()]) == (5, ["untested"])
     assert "stayed busy" in answer.of("test")[0]["reason"]
+
+
+@pytest.mark.parametrize(
+    ("share", "left", "allowed"), [(0, 0, 0), (1, 300, 30), (1, 7, 5), (1, 2, 1), (60, 300, 60)]
+)
+def test_a_reduction_borrows_only_time_that_the_search_has_left(share, left, allowed) -> None:
+    assert Budget(1, 1, seconds=share, seconds_left=left).seconds_to_reduce(2) == allowed

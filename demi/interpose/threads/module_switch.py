@@ -219,7 +219,9 @@ class ModuleSwitch:
             self._placing = None
 
     def left_by(self, task: Task) -> None:
-        """Undo `loading` and `placed` for a thread that is inside them and will never resume."""
+        """Clean up after a thread that will never resume: end its import, and remove the node's modules
+        from `sys.modules` if it had put them there.
+        """
         if self.is_loading and self._loader is task:
             self.is_loading = False
         if self._placing is task:

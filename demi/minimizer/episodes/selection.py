@@ -21,7 +21,7 @@ RARE_IN_PASSING_RUNS = 0.25
 MIN_LOOP_LINES = 6
 """A line that is repeated so often after the last row shows what the cluster is stuck in."""
 LOOP_SHARE = 0.25
-"""A line belongs to that loop if it comes at least this often, compared with the most frequent one."""
+"""A log line counts as part of that loop if it has this share of the repeats of the most frequent line."""
 ROWS_KEPT_FOR_LOOP, MAX_LOOP_ROWS = 2, 6
 _STALL_NOTE = re.compile(r"a \w+ waits \S+ s before ")
 _PLUMBING = CONNECT, ACCEPTED, RESET, "refused", "fin"

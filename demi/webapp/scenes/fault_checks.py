@@ -1,4 +1,4 @@
-"""Make the checks that need only a scene's own request: faults, background jobs and increments."""
+"""Check one captured request under lost responses, crashes and early or repeated background jobs."""
 
 from __future__ import annotations
 

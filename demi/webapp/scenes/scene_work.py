@@ -50,12 +50,12 @@ class SceneWork:
         return fresh
 
     def skip(self, reason: str) -> None:
-        """Record in the report that the scene was raced only in part, and why."""
+        """Record in the report that the captured request was checked only in part, and why."""
         self.report.skips.add(Skip(reason, self.scene.observed.request.operation, is_partial=True))
 
     @contextmanager
     def skipping(self, what: str) -> Iterator[None]:
-        """Return a context for a part of the scene's work, whose failure is listed and ends only that."""
+        """Catch a SceneError in the block, and list `what` as skipped, so that the other checks go on."""
         try:
             yield
         except StaleWorkerError:
