@@ -6,7 +6,7 @@ import contextlib
 import filecmp
 import os
 import shutil
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,7 +32,7 @@ from demi.interpose.processes.go_stack import GoRuntime
 from demi.interpose.processes.lifecycle import ProcessLifecycle
 from demi.interpose.processes.node_sites import AGENT_FILE, NodeSites, read_last_sites, read_sites
 from demi.interpose.processes.printed_errors import find_printed_error
-from demi.interpose.processes.process import Thread
+from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.program import search_path
 from demi.interpose.processes.stacks import is_standard_library, runtime_of
 from demi.machine.damage import DAMAGE_FILE
@@ -240,20 +240,23 @@ class ProcessInspection(ProcessLifecycle):
             for host in self.kernel.hosts
             for process in host.processes
             if not isinstance(runtime_of(process), GoRuntime)
-            for thread in process.threads.values()
-            if not thread.gone
-            for wait in self._waits_of(thread)
+            for wait in self._waits_in(process)
         ]
 
-    def _waits_of(self, thread: Thread) -> list[Suspension]:
-        """Return where a thread waits or, if it runs an event loop, where its tasks do."""
-        stacks: list[tuple[CodePoint, ...]] = []
-        if sites := self._sites_of(thread):
-            stacks = pending_awaits(sites)
-        elif _runs_event_loop(thread):
-            stacks = [*read_tasks(thread.process).values()]
-        tasks = _deepest_first(self._locate(WAITING, thread, stack, "a task") for stack in stacks)
-        return tasks or [self._locate(WAITING, thread)]
+    def _waits_in(self, process: Process) -> Iterator[Suspension]:
+        """Yield where each thread waits or, if it runs an event loop, where its tasks do."""
+        has_shown_tasks = False
+        for thread in (thread for thread in process.threads.values() if not thread.gone):
+            stacks: list[tuple[CodePoint, ...]] = []
+            if sites := self._sites_of(thread):
+                stacks = pending_awaits(sites)
+            elif _runs_event_loop(thread):
+                if has_shown_tasks:  # The heap has those of all loops.
+                    continue
+                stacks = [*read_tasks(process).values()]
+                has_shown_tasks = bool(stacks)
+            tasks = (self._locate(WAITING, thread, stack, "a task") for stack in stacks)
+            yield from _deepest_first(tasks) or [self._locate(WAITING, thread)]
 
     def _locate(
         self, kind: str, thread: Thread, points: Sequence[CodePoint] | None = None, task: str = ""
@@ -287,6 +290,8 @@ class ProcessInspection(ProcessLifecycle):
         if thread is not None and not os.path.isabs(path) and not path.endswith(".go"):
             path = os.path.join(os.readlink(f"/proc/{thread.process.pid}/cwd"), path)
         path = self.found_outside(os.path.normpath(path))
+        if f"/{self.names[node]}/" not in path:  # Most frames are in an installed library.
+            return point._replace(path=path)
         folder = f"{self.folder_of(self.names[node])}/"
         if path.startswith(folder):
             name, server = path.removeprefix(folder), self._servers[node]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -84,6 +85,9 @@ SILENT_TICKS = 10
 
 LONG_BINARY_BYTES = 1 << 16
 """Of a longer message that cannot be decoded, a trace holds the beginning, the size and a checksum."""
+
+BATCH_ALLOCATIONS = 50_000
+"""During a run, demi collects its own garbage only after so many new objects."""
 
 _TIMERS = TIMER, -1, -1, -1  # sorts before all timer events
 
@@ -383,12 +387,18 @@ class ProcessWorld(ProcessInspection):
         is_long = len(data) > LONG_BINARY_BYTES and not self.rules.shows_long_binary_whole
         return value_of(data) if is_long and said == data.hex() else said
 
-    def batch(self) -> AbstractContextManager[object]:
-        """Return a context manager that pins demi and its programs to one CPU core while many steps are
-        executed.
+    @contextmanager
+    def batch(self) -> Iterator[object]:
+        """Pin demi and its programs to one CPU core while many steps are executed, and let the garbage
+        collector run seldom. It would keep looking through the remembered steps of earlier runs.
         """
-        core: AbstractContextManager[object] = self.kernel.core
-        return core
+        thresholds = gc.get_threshold()
+        gc.set_threshold(thresholds[0] and max(thresholds[0], BATCH_ALLOCATIONS))
+        try:
+            with self.kernel.core:
+                yield None
+        finally:
+            gc.set_threshold(*thresholds)
 
     together = batch  # its name in released versions
 
