@@ -146,11 +146,13 @@ class SteadyClients:
         rests: For each client, the input that stops it and the one that lets it go on.
         fewer_writes: Makes all clients write only as often as the checks of recovery need.
         assumed_limits: The obligations whose time limit the user has not stated.
+        final_keys: The beginnings of the keys of those of their violations that waiting does not cure.
     """
 
     rests: tuple[tuple[External, External], ...]
     fewer_writes: External
     assumed_limits: tuple[str, ...] = ()
+    final_keys: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

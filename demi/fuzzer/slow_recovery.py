@@ -30,6 +30,8 @@ def follow_recovery(
     assumed = clients.assumed_limits if clients else ()
     if not (violation and violation.invariant in assumed and violation.detail.key.endswith(HANG)):
         return outcome
+    if clients and violation.detail.key.startswith(clients.final_keys):
+        return outcome
     checks: Sequence[Any] = session.invariants
     (limit,) = {check.limit_seconds for check in checks if check.name == violation.invariant}
     session.invariants = [

@@ -17,7 +17,7 @@ from demi.authoring.inputs import Draw, bind, with_parameters
 from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads import client
-from demi.authoring.workloads.checks import CHECKERS, Promises
+from demi.authoring.workloads.checks import CHECKERS, READ_THEN_LOST, Promises
 from demi.authoring.workloads.ledger import Ledger, LedgerReader
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import ASSUMED, REST, External, Kind
@@ -116,7 +116,8 @@ def replicated(
         timeout: The seconds after which the outcome of an operation counts as unknown.
         recovery: The seconds after the last repair in which every server must serve every operation
             again, and have every acknowledged write. If it is not given, a run that needs longer is followed
-            for five minutes, and passes if it recovers.
+            for five minutes, and passes if it recovers. A value that was read and is now on no server is lost
+            without that.
         startup: The seconds in which every operation must succeed once on every server.
         options: As for `demi.processes`. `faults` may also name `isolate`, `crash_all` and
             `power_loss_all`, and faults hit only the servers.
@@ -191,7 +192,9 @@ def with_steady_client(
     adds_power_losses = "faults" not in options
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
-    clients = replace(_rests_of(served), assumed_limits=assumed_limits)
+    clients = replace(
+        _rests_of(served), assumed_limits=assumed_limits, final_keys=(READ_THEN_LOST,)
+    )
     target = processes_in(
         folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients
     )

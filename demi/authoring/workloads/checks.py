@@ -21,6 +21,8 @@ from demi.history.invariants import Linearizable, find_anomalies
 from demi.history.models import Register
 
 _EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
+READ_THEN_LOST = "read, then lost"
+"""All servers answer, and none has a value that one of them had. So no server can catch up from another."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +140,7 @@ class SetChecker(_Values):
         if any(value in values for _, values in self._reads.values()):
             key, text = "missing on a server", f"{server} lacks it, although other servers have it"
         elif value in self.first_reads:
-            key, text = "read, then lost", "read back, but now no server has it"
+            key, text = READ_THEN_LOST, "read back, but now no server has it"
         else:
             key, text = "never read", "no server has ever returned it"
         text = f"{value} was acknowledged, and {text}"
@@ -162,7 +164,7 @@ class SetChecker(_Values):
         if not lacking:
             return None
         value, server = min(lacking)
-        key, text = "read, then lost", "was read back, but now no server has it"
+        key, text = READ_THEN_LOST, "was read back, but now no server has it"
         if value in present:
             key, text = "servers disagree", f"is on other servers, but {server} lacks it"
         text = f"{value}, whose write had an unknown outcome, {text}"

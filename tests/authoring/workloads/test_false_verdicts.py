@@ -9,6 +9,7 @@ import pytest
 import demi
 from demi.authoring.workloads.client import FIRST_VALUE
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
+from demi.fuzzer import slow_recovery
 
 TARGETS = Path(__file__).parent / "cases" / "targets.py"
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -53,6 +54,13 @@ def test_a_defect_shows_in_the_first_run(name, fingerprint):
 def test_a_slow_recovery_passes_if_no_limit_is_stated():
     hunt = fuzz("slow_retry", 1)
     assert not hunt.violations and hunt.activity.injected
+
+
+def test_a_value_that_was_read_and_is_on_no_server_is_not_waited_for(monkeypatch):
+    monkeypatch.delattr(slow_recovery, "_UntilRecovered")
+    hunt = demi.fuzz(f"{TARGETS}:never_syncs_or_recovers", seed=4, runs=1, minimize=False)
+    (found,) = hunt.violations
+    assert found.violation.fingerprint == "nothing_lost/read, then lost/hang"
 
 
 def test_a_fault_that_finds_nothing_to_hit_is_not_completed():

@@ -39,3 +39,4 @@ replicas_differ = make("replicas_differ", {"n1": "{n2}", "n2": "{n1}"}, faults=[
 slow_retry = make("slow_retry", {"n1": "", "n2": "{n1}"}, faults=["cut"])
 no_files = make("no_files", {"n1": "", "n2": "{n1}"}, "slow_retry", faults={"damage_file": ["n2"]})
 never_syncs = make("never_syncs", {"n1": ""}, faults=["power_loss"], recovery=10)
+never_syncs_or_recovers = make("never_syncs", {"n1": ""}, faults=["power_loss"])
