@@ -135,12 +135,18 @@ def _minimize(
     budget = Budget(settings.max_replays, 0.0 if in_memory else settings.max_time)
     destination = None if in_memory else sibling_path(finding.original_path, "min")
     # Each worker must start the system anew, which pays only for the long runs of a cluster.
-    is_parallel = prepared.plan.strategy == EPISODES and not in_memory
-    workers = worker_count(settings) if is_parallel else 1
+    is_cluster = prepared.plan.strategy == EPISODES and not in_memory
+    workers = worker_count(settings) if is_cluster else 1
     try:
         with with_config(prepared.subject, finding.original.header.config) as subject:
             done = minimize_trace(
-                subject, finding.original, destination, budget, listener, workers=workers
+                subject,
+                finding.original,
+                destination,
+                budget,
+                listener,
+                workers=workers,
+                records_others=not is_cluster,
             )
     except OutOfTime:
         return finding

@@ -218,6 +218,7 @@ def minimize_trace(
     prove: int = 0,
     levels: Sequence[OracleLevel[Problem]] = (),
     workers: int = 1,
+    records_others: bool = True,
 ) -> Minimization:
     """Minimize a trace within a budget, and write the result to `path` unless that is None.
 
@@ -259,6 +260,7 @@ def minimize_trace(
                 keep=keep,
                 levels=levels,
                 workers=workers,
+                records_others=records_others,
             )
     if limit.has_passed and report.interrupted:  # by the timer, not by the user
         report = replace(report, interrupted=False, exhausted=True)

@@ -96,6 +96,7 @@ def minimize(
     keep: Keep | None = None,
     levels: Sequence[OracleLevel[Problem]] = (),
     workers: int = 1,
+    records_others: bool = True,
 ) -> Report:
     """Reduce a failing trace to a minimal one with the same violation.
 
@@ -107,6 +108,7 @@ def minimize(
         prove: The step limit of the final search for a shorter run; 0 for the default.
         keep: Receives every better trace at once, so that a killed process leaves a result.
         workers: The number of processes for slow replays. It does not change the result.
+        records_others: Return the other violations that candidates have shown, which costs a run each.
 
     Raises:
         UsageError: If the trace has no violation.
@@ -156,9 +158,8 @@ def minimize(
         recorded = with_sequence(recorded, select_sequence(recorded, findings))
     minimal = _verify(problem, recorded, whys, verified)
     problem.subject = problem.home
-    others = {
-        name: _record_result(problem, run, trace) for name, run in sorted(problem.others.items())
-    }
+    met = sorted(problem.others.items()) if records_others else ()
+    others = {name: _record_result(problem, run, trace) for name, run in met}
     return Report(
         minimal,
         tuple(stages),

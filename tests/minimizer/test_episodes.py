@@ -23,7 +23,7 @@ from demi.minimizer.episodes import steps
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import join_repeats
 from demi.minimizer.episodes.roles import find_renamings
-from demi.minimizer.episodes.script import Taken
+from demi.minimizer.episodes.script import Taken, to_the_end
 from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.minimizer.model import Budget
 from demi.render.outline import outline
@@ -126,6 +126,15 @@ def test_a_step_that_nobody_logs_is_found(silent):
 
 @pytest.mark.slow
 @on_processes
+def test_each_remaining_fault_is_certified(storm):
+    trace = storm.best.trace
+    assert trace.footer.extra["minimality"] == "1-minimal"
+    results = [entry.extra["why"]["result"] for entry in trace if entry.is_external]
+    assert results == ["no violation"] * trace.externals
+
+
+@pytest.mark.slow
+@on_processes
 @pytest.mark.parametrize("name", sorted(FORMATS.keys() - {"svg"}))
 def test_every_export_marks_the_tested_step(silent, name):
     assert "store gets datagram (purge" in FORMATS[name].write(Source(silent.best.trace))
@@ -157,7 +166,7 @@ def test_an_interrupted_minimizer_says_what_is_untested(silent, tmp_path):
 @pytest.mark.slow
 @on_processes
 def test_nothing_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monkeypatch):
-    monkeypatch.setattr(steps, "exactly", lambda acts: [])
+    monkeypatch.setattr(steps, "to_the_end", lambda acts: to_the_end([]))
     monkeypatch.setattr("demi.minimizer.episodes.rebuild.EXTRA_STEPS", 0)
     sequence = sequence_of(minimize_again(silent, tmp_path).trace)
     assert not sequence.tested and "did not fail in the same way" in sequence.untested

@@ -132,6 +132,9 @@ class _Rebuilder:
     def _size(self) -> int:
         return sum(len(episode.acts) for episode in self._episodes)
 
+    def _is_plain(self) -> bool:
+        return all(len(groups_of(episode.acts)) == 1 for episode in self._episodes)
+
     def rebuild(self) -> Questioning[None]:
         """Shrink the run in rounds, each with other delays and roles, until one gains nothing."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
@@ -143,6 +146,10 @@ class _Rebuilder:
                 return
             if len(self._episodes) > 1:
                 yield from self._attempt(len(self._episodes) - 2, [], is_first=True)
+            # Of faults that are plain already, one is more likely needless than all are replaceable.
+            index = 0
+            while index < len(self._episodes) - 1 and self._is_plain():
+                index += not (yield from self._attempt(index, []))
             yield from self._try_single_faults()
             yield from self._try_plain_pairs()
             done = 0

@@ -126,6 +126,23 @@ def exactly(acts: Iterable[Chosen]) -> list[Order]:
     return orders
 
 
+def to_the_end(acts: Iterable[Chosen]) -> list[Order]:
+    """Return the script that repeats a failing run."""
+    return [*exactly(acts), Until((inf, 0))]
+
+
+def without(acts: Sequence[Chosen], group: Sequence[Chosen], course: Course) -> list[Order]:
+    """Return the script that leaves some acts out of a failing run.
+
+    It goes on beyond the moment at which that run was last well, and then until it has recovered.
+    """
+    gone = {act.name for act in group}
+    before = [act for act in acts if act.moment < group[0].moment]
+    after = [act for act in acts[len(before) :] if act.name not in gone]
+    script = [*exactly(before), Until(group[0].moment), Branch(), *exactly(after)]
+    return [*script, Until((course.episodes[-1].end, 0)), Recover(course.calm_seconds)]
+
+
 def seconds_of(external: External) -> float:
     """Return how long a fault lasts that ends by itself, or else 0."""
     seconds = external.args.get(SECONDS) if isinstance(external.args, dict) else None

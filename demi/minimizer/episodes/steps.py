@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from math import inf
 from typing import NamedTuple
 
 from demi.core.events import FIRST_EXTERNAL, REST, External, Kind
@@ -33,6 +32,8 @@ from demi.minimizer.episodes.script import (
     Until,
     exactly,
     seconds_of,
+    to_the_end,
+    without,
 )
 from demi.minimizer.problem import Problem
 from demi.scheduler.run_log import is_repair
@@ -84,7 +85,7 @@ class StepTester:
     def test(self) -> None:
         """Make all experiments. Raises BudgetSpent."""
         findings = self._findings
-        control = Directed([*exactly(self._acts), Until((inf, 0))], self._setting)
+        control = Directed(to_the_end(self._acts), self._setting)
         violation = self._problem.experiment(control)
         is_same = violation is not None and violation.fingerprint == self._violation.fingerprint
         if not is_same or len(control.log) != len(self._problem.best.plan):
@@ -93,7 +94,8 @@ class StepTester:
             )
             return
         self._log = findings.log = control.log
-        self._episodes, self._calm = control.course.episodes, control.course.calm_seconds
+        self._course = control.course
+        self._episodes, self._calm = self._course.episodes, self._course.calm_seconds
         names = self._problem.subject.world.names
         self._facts = findings.facts = Facts(names, control.log, self._violation.detail.text)
         if not self._episodes:
@@ -136,11 +138,8 @@ class StepTester:
         """Mark an input, or a fault and its repair, if the run does not fail without it."""
         names = (act.name for act in self._acts)
         places = dict(zip(names, self._problem.best.chosen or (), strict=True))
-        gone = {act.name for act in group}
-        before = [act for act in self._acts if act.moment < group[0].moment]
-        after = [act for act in self._acts[len(before) :] if act.name not in gone]
-        script = [*exactly(before), Until(group[0].moment), Branch(), Branch(is_last=True)]
-        script += *exactly(after), Until((self._episodes[-1].end, 0)), Recover(self._calm)
+        script = without(self._acts, group, self._course)
+        script.insert(script.index(Branch()) + 1, Branch(is_last=True))
         if not (yield Experiment(script, places[group[0].name], is_patient=True)):
             self._findings.evidence.update({places[act.name]: "needed" for act in group})
 

@@ -51,7 +51,8 @@ from demi.minimizer.engine import (
     smaller_than,
 )
 from demi.minimizer.episodes.groups import Group, groups_of
-from demi.minimizer.episodes.rebuild import is_scripted, rebuild_episodes
+from demi.minimizer.episodes.rebuild import is_scripted, rebuild_episodes, setting_of
+from demi.minimizer.episodes.script import Directed, to_the_end, without
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
@@ -441,14 +442,22 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
     best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
-    whole = problem.ended(problem.attempt(follow(events)))
+    direct = partial(Directed, setting=setting_of(problem)) if is_scripted(problem) else None
+    whole = problem.ended(problem.attempt(direct(to_the_end(events)) if direct else follow(events)))
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
         return ()
     groups = groups_of([one for one in events if not (one.external and one.external.label == REST)])
     ends: dict[int, End] = {}
-    plans = enumerate([one for one in events if one not in group] for group in groups)
-    if (yield Plans(plans, fits=smaller_than(problem.best), follow=follow, ends=ends)):
+    course = whole.trial.run.course
+    if (
+        direct and course.episodes
+    ):  # A cluster never stops, but a script ends once it has recovered.
+        plans = Plans(enumerate(without(events, group, course) for group in groups), follow=direct)
+    else:
+        rests = ([one for one in events if one not in group] for group in groups)
+        plans = Plans(enumerate(rests), follow=follow)
+    if (yield plans._replace(fits=smaller_than(problem.best), ends=ends)):
         return None
     whys: list[RemovalResult | None] = [None] * len(best.plan)
     for number, group in enumerate(groups):
@@ -488,7 +497,7 @@ DEVIATIONS = Pipeline(
         "faults": _unless_scripted(remove_faults_first),
         "turns": remove_deviations,
         "inputs": _unless_scripted(remove_inputs),
-        "interruptions": remove_interruptions,
+        "interruptions": _unless_scripted(remove_interruptions),
         "waits": _unless_scripted(shorten_waits),
     },
     certificate=certify_chosen,
