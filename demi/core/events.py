@@ -277,6 +277,7 @@ class EventName:
     nodes: tuple[str, ...]
 
 
+@lru_cache(maxsize=1 << 13)  # Views ask each entry for its name many times.
 def parse_id(event_id: str) -> EventName:
     """Parse the id of a delivery, timer or external event. Raises TraceError for anything else."""
     if event_id.startswith("ext:"):

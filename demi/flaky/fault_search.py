@@ -10,11 +10,13 @@ from itertools import chain
 from demi.core.connection_effects import Effect
 from demi.core.invariant import Severity
 from demi.flaky.outcomes import Ending, Outcome
+from demi.flaky.reaction import find_reaction
 from demi.flaky.runs import HoldSchedule, Run, Runner
 from demi.flaky.search import Budget, HoldSearch, Status
 from demi.fuzzer.client_faults import Combination, FaultCombinations, in_turns
 from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.interpose.processes.holds.node import Survey
+from demi.trace.model import REACTION, with_footer_key
 
 RESTART_CPU_SECONDS = 20.0
 """A run may use so much more processor time for each start of a server."""
@@ -111,6 +113,15 @@ class FaultSearch(HoldSearch):
             return run
         self._doubtful.setdefault(run.outcome.doubt, (self._result.runs, run))
         return replace(run, outcome=Outcome(Ending.PASSED))
+
+    def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
+        """Keep a finding, with the code that has reacted to its faults."""
+        if run.schedule.faults and run.trace is not None:
+            cpu_seconds = self._cpu_limit + len(run.schedule.faults) * RESTART_CPU_SECONDS
+            reaction = find_reaction(self._runner, self._limits, run, cpu_seconds)
+            if reaction is not None:
+                run = replace(run, trace=with_footer_key(run.trace, REACTION, reaction))
+        super()._keep(run, found_in, is_minimal)
 
     def _count(self, run: Run) -> None:
         """Note what a run with faults has tried, and which second faults it has shown to be possible."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 
 from demi.core.events import Event
@@ -19,8 +20,10 @@ from demi.interpose.processes.launch import Command
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.node_sites import (
     AGENT_FILE,
+    LINES_AGENT_FILE,
     NodeSites,
     agent_source,
+    lines_agent_source,
     read_last_sites,
     with_agent,
 )
@@ -58,6 +61,25 @@ class FaultWorld(SuiteWorld):
             own, *others = self._servers
             self._servers = [replace(own, files={AGENT_FILE: agent_source()}), *others]
 
+    @contextmanager
+    def listing_node_lines(self) -> Iterator[bool]:
+        """Let the runs in this block list the code that a Node script runs. Yield whether it is one.
+
+        V8 must count from the start of the program, so the shared start is made anew.
+        """
+        servers, is_node = self._servers, self._has_agent(0)
+        if not is_node:
+            yield False
+            return
+        files = {**servers[0].files, LINES_AGENT_FILE: lines_agent_source()}
+        self._drop_checkpoint()
+        self._servers = [replace(servers[0], files=files), *servers[1:]]
+        try:
+            yield True
+        finally:
+            self._drop_checkpoint()
+            self._servers = servers
+
     def reset(self, seed: int) -> Step:
         step = super().reset(seed)
         step.sent = sorted(self.links.flight) or ()
@@ -78,8 +100,9 @@ class FaultWorld(SuiteWorld):
 
     def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
         if self._has_agent(host.index):
-            agent = f'--require "{self.workspace.seen_as}/{NODE}/{AGENT_FILE}"'
-            options = f"{agent} {command.environment.get('NODE_OPTIONS', '')}"
+            folder, agents = f"{self.workspace.seen_as}/{NODE}", self._servers[0].files
+            required = " ".join(f'--require "{folder}/{agent}"' for agent in agents)
+            options = f"{required} {command.environment.get('NODE_OPTIONS', '')}"
             command = replace(command, environment={**command.environment, "NODE_OPTIONS": options})
         return super()._launch(host, command, startup)
 

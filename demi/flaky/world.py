@@ -409,7 +409,7 @@ class SuiteWorld(ProcessWorld):
             runtime = runtime_of(process)
             for thread in process.threads.values():
                 points = runtime.stack(thread) if runtime and not thread.gone else []
-                points = [one for one in points if not any(part in one.path for part in _HARNESS)]
+                points = [one for one in points if not is_of_harness(one)]
                 own = [point for point in points if not is_standard_library(point)]
                 number = thread.number - process.number
                 name = f"thread {number}" if number else "the main thread"
@@ -537,6 +537,11 @@ class SuiteWorld(ProcessWorld):
         self.kernel.reset(0)
         self._drop_checkpoint()
         super().close()
+
+
+def is_of_harness(point: CodePoint) -> bool:
+    """Return whether a frame belongs to pytest or to demi's agent."""
+    return any(part in point.path for part in _HARNESS)
 
 
 def _is_under_test(program: Program, project: str, path: str) -> bool:

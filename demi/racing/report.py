@@ -34,8 +34,11 @@ _SECRET_KEY = rf"[\w-]*(?:{_SECRET_NAME})[\w-]*"
 _SECRET_FIELD = re.compile(
     rf'("{_SECRET_KEY}": *")(?:[^"\\]|\\.)*|((?:^|[?&]){_SECRET_KEY}=)[^&]*', re.I
 )
-_USUAL_HEADERS = ("content-type", "accept", "accept-language", "if-match")
-_IMPLIED_HEADERS = ("host", "content-length", "user-agent", "accept-encoding", "connection")
+_USUAL_HEADERS = ("content-type", "accept", "accept-language", "if-match", "sec-fetch-site")
+_IMPLIED_HEADERS = (
+    *("host", "content-length", "user-agent", "accept-encoding", "connection"),
+    *("sec-fetch-mode", "sec-fetch-dest", "sec-fetch-user"),
+)
 
 
 def describe_cause(cause: Cause, names: Sequence[str]) -> list[Row]:

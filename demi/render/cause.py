@@ -55,6 +55,7 @@ from demi.render.client_story import (
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.deciding import choose_deciding_step, stored_deciding_step
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
+from demi.render.reaction import leading_function, reaction_of
 from demi.render.sites import STEPS_MAX, Site, describe_frame
 from demi.render.stale_reads import RaceFinder
 from demi.render.value_story import has_value_story, summarize_story
@@ -116,12 +117,23 @@ class Cause(NamedTuple):
 
 def find_cause(trace: Trace) -> Cause:
     """Return what a trace shows of the cause. It is empty without a violation."""
+    return _with_deciding_site(find_sites_and_step(trace))
+
+
+def find_sites_and_step(trace: Trace) -> Cause:
+    """The same for a view that states the deciding step itself, and so needs no site for it."""
     pattern, sites, _ = find_sites(trace)
     deciding = stored_deciding_step(trace)
     if deciding is None and trace.violation is not None and len(trace):
         deciding = choose_deciding_step(trace, sites)
+    return Cause(pattern, sites, deciding)
+
+
+def _with_deciding_site(cause: Cause) -> Cause:
+    """Add the deciding step to the sites of a cause, unless one of them has its line."""
+    pattern, sites, deciding = cause
     if deciding is None or (line := deciding.line) is None:
-        return Cause(pattern, sites, deciding)
+        return cause
     if all(line not in site.frames for site in sites):
         frames = deciding.frames[deciding.helpers :]
         added = [Site(sentence, (), step=deciding.step) for sentence in deciding.prelude]
@@ -525,29 +537,36 @@ def outcome_lines(violation: Violation, width: int) -> list[str]:
 
 
 def explanation_lines(
-    trace: Trace, width: int, plain: bool = False, with_deciding: bool = True
+    trace: Trace,
+    width: int,
+    plain: bool = False,
+    with_deciding: bool = True,
+    found: Cause | None = None,
 ) -> list[tuple[str, str]]:
     """Return the results of the requests, if there are any, followed by the lines of the cause."""
     outcome = outcome_lines(trace.violation, width) if trace.violation else []
     return [
         *((safe(line, plain), "") for line in outcome),
-        *cause_lines(trace, plain, with_deciding),
+        *cause_lines(trace, plain, with_deciding, found),
     ]
 
 
 def cause_lines(
-    trace: Trace, plain: bool = False, with_deciding: bool = True
+    trace: Trace, plain: bool = False, with_deciding: bool = True, found: Cause | None = None
 ) -> list[tuple[str, str]]:
     """Return the cause as escaped lines with their styles; none if the trace does not show it.
 
-    `with_deciding` is false for a view that states the deciding step itself.
+    `with_deciding` is false for a view that states the deciding step itself. `found` is the result of
+    `find_sites_and_step`, if the caller has that.
     """
-    cause = find_cause(trace)
-    if not with_deciding and cause.deciding is not None:
+    cause = found or find_sites_and_step(trace)
+    if with_deciding:
+        cause = _with_deciding_site(cause)
+    elif cause.deciding is not None:
         stated = cause.deciding.step, cause.deciding.frames
         sites = (
             site
-            for site in find_sites(trace).sites
+            for site in cause.sites
             if site.statement or (site.step or stated[0], tuple(site.frames)) != stated
         )
         cause = Cause(None, [*sites])
@@ -556,8 +575,12 @@ def cause_lines(
 
 
 def fault_lines(trace: Trace) -> list[tuple[str, str]]:
-    """Return the part of the cause that names a client's faults, and the requests that they have hit."""
+    """Return the part of the cause that names a client's faults, the requests that they have hit, and
+    the line that reacts to them.
+    """
     sites = [*_client_sites(trace, trace.violation)] if trace.violation else []
+    if (reaction := reaction_of(trace)) and (function := leading_function(reaction)):
+        sites.append(Site("only because of that, the program runs the line", [function.line]))
     return _lines_of(Cause(None, sites), is_client=True, plain=False)
 
 

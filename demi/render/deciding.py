@@ -28,6 +28,7 @@ from demi.render.client_story import disturbances, has_connection_fault
 from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
 from demi.render.network import find_deciding_message, topology_of
 from demi.render.payloads import shorten_sql
+from demi.render.reaction import find_reacting_line
 from demi.render.sequence import describe_step
 from demi.render.sites import (
     Site,
@@ -72,6 +73,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: _failed_send(trace),
         lambda: _wrong_response(trace),
         lambda: find_wait_after_cancellation(trace, sites),
+        lambda: find_reacting_line(trace, sites),
         lambda: _interruption(trace, sites),
         lambda: find_last_progress(trace),
         lambda: _tested_step(trace),
@@ -103,7 +105,7 @@ def _held_line(trace: Trace) -> DecidingStep | None:
     for armed, entry in enumerate(trace.entries, 1):
         hold = entry.msg if entry.is_external and isinstance(entry.msg, dict) else {}
         file, line = hold.get("file"), hold.get("line")
-        if entry.name.label not in ("hold", INTERRUPT) or not isinstance(line, int) or not file:
+        if not file or not isinstance(line, int) or entry.name.label not in ("hold", INTERRUPT):
             continue
         for step, later in enumerate(trace.entries[armed - 1 :], armed):
             for said in (text for text in later.log if f"{file}:{line} in " in text):

@@ -9,11 +9,12 @@ from typing import NamedTuple
 
 from demi.core.events import REST
 from demi.core.locations import CHANGES, RAISED, READS, RUNS, SENT, UNREACHED
-from demi.render.cause import describe_pattern, find_cause, racing_statements
+from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
 from demi.render.cells import brief
 from demi.render.network import topology_of
 from demi.render.network_picture import describe_way
 from demi.render.origin import describe_requests, is_race_of_tests
+from demi.render.reaction import describe_function, describe_reaction, reaction_of
 from demi.render.sites import Site, describe_frame, location_of, short_place, statement_steps
 from demi.trace.deciding import BASES, LEADS, DecidingStep
 from demi.trace.locations import (
@@ -32,6 +33,7 @@ BASIS_RANK = 3
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
 DECIDING_STACK = "the deciding step"
+REACTING_STACK = "runs only because of the fault"
 NO_BLAME = "This code takes part, but may not be at fault."
 UNKNOWN_LINE = " (faulty line unknown)"
 
@@ -51,6 +53,8 @@ class Fact(NamedTuple):
     text: str
     style: str = ""
     rank: int = 0
+    is_row: bool = False
+    """It is cut off rather than wrapped, as the item of a list."""
 
 
 class Explanation:
@@ -60,8 +64,10 @@ class Explanation:
         """`recorded` is the run itself, if `trace` only shows the lines of its threads."""
         self.trace = trace
         self._recorded = recorded or trace
-        self._pattern, _, self.deciding = find_cause(trace)
+        self.cause = find_sites_and_step(trace)
+        self._pattern, _, self.deciding = self.cause
         self.topology = topology_of(trace)
+        self._reaction = reaction_of(trace)
 
     @cached_property
     def _statements(self) -> dict[int, Site]:
@@ -104,6 +110,12 @@ class Explanation:
             facts.append(Fact("way", describe_way(self.topology.way), rank=2))
         if inputs := self._describe_inputs():
             facts.append(Fact("inputs", inputs, "input"))
+        if self._reaction is not None:
+            facts.append(Fact("reacts", describe_reaction(self._reaction), "dim", rank=2))
+            facts += [
+                Fact("", describe_function(one), rank=2, is_row=True)
+                for one in self._reaction.functions
+            ]
         return facts
 
     def _describe_inputs(self) -> str:
@@ -131,9 +143,15 @@ class Explanation:
     def stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> list[Stack]:
         """Return the stacks that a step has, the most telling first. `effects` are the steps it causes."""
         found: dict[tuple[SourceLine, ...], Stack] = {}
-        for stack in self._all_stacks(step, entry, effects):
-            found.setdefault(tuple(stack.frames), stack)
-        return [stack for stack in found.values() if stack.frames][:STACKS_MAX]
+        stacks = [stack for stack in self._all_stacks(step, entry, effects) if stack.frames]
+        for stack in stacks:
+            if len(found) < STACKS_MAX:
+                found.setdefault(tuple(stack.frames), stack)
+        if self._reaction is not None and self.deciding and self.deciding.step == step:
+            for one in reversed(self._reaction.functions):
+                frames = one.line, *one.callers
+                found.setdefault(frames, Stack(REACTING_STACK, frames, one.line))
+        return [*found.values()]
 
     def _all_stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> Iterator[Stack]:
         deciding, violation = self.deciding, self.trace.violation

@@ -228,6 +228,7 @@ class Painter:
         self._has_code = bool(window and caption_of(window[0].extra))  # which is read in one column
         text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
+        self._has_notes = has_notes
         self.layout: Layout = plan_layout(cells, names, labels, steps, self._clock, text, has_notes)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
             self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
@@ -296,9 +297,12 @@ class Painter:
             strip.put(self.lanes[flight], self.glyphs.flight, "flight")
         said = self._draw(strip, entry, name)
         caption = [] if said else [self._caption(entry, name)]
+        parts = self.parts(entry, name, diff)
         if repeated:
             caption = [(safe(repeated, self.plain), "timer")]
-        self._paint_side_texts(strip, caption + self.parts(entry, name, diff))
+        if repeated and self._has_notes:  # A note has what matters of the log and of the content.
+            parts = [part for part in parts if part[1] not in ("dim", "payload")]
+        self._paint_side_texts(strip, caption + parts)
         return strip.row(step)
 
     def remark(self, step: int, diff: StepDiff, text: str) -> Row:

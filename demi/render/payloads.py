@@ -10,7 +10,8 @@ SCAN_MAX = 4000
 COLUMNS_MAX = 30
 """A longer list of selected columns is left out, so that the table and the condition fit."""
 _COLUMNS = re.compile(r"(SELECT )(.*?)( FROM )", re.I)
-_BINARY = re.compile(r"(?:[0-9a-f]{2}){33,}")  # longer than a SHA-256, which may well be text
+_BINARY = re.compile(r"(?:[0-9a-f]{2}){33,}|(?=0|.*[a-f])(?=(?:..)*0{6})(?:[0-9a-f]{2}){12,}")
+"""Hexadecimal data that is longer than a SHA-256, or has the zero bytes that no hash or decimal id has."""
 _TEXT = re.compile(rb"[ -~]{6,}")
 
 
@@ -33,7 +34,13 @@ def summarize(message: object) -> object:
     """Return what a row shows of a message: a shorter text where there is one, or else the message."""
     if sql := sql_of(message):
         return shorten_sql(sql)
-    message = decode_length_prefixed(message)
+    if isinstance(message, dict):
+        return {field: summarize_binary(value) for field, value in message.items()}
+    return summarize_binary(decode_length_prefixed(message))
+
+
+def summarize_binary(message: object) -> object:
+    """Return the size and the longest text of binary data, and anything else as it is."""
     if isinstance(message, str) and _BINARY.fullmatch(message):
         texts = _TEXT.findall(bytes.fromhex(message[:SCAN_MAX]))
         longest = f': "{max(texts, key=len).decode()}"' if texts else ""

@@ -8,9 +8,10 @@ from demi.core.events import Kind
 from demi.core.formatting import plural
 from demi.core.log_lines import without_prefix
 from demi.render.client_story import describe_fault, describe_message
+from demi.render.payloads import summarize_binary
 from demi.render.value_story import cited_values
 from demi.trace.model import Entry, Trace
-from demi.trace.sequence import CausalSequence, Evidence, SequenceRow
+from demi.trace.sequence import CausalSequence, Evidence, SequenceRow, sequence_of
 
 MARKS: dict[Evidence, str] = {
     "needed": "!",
@@ -58,7 +59,13 @@ def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
 def describe_step(trace: Trace, step: int) -> str:
     """Say in a sentence what happens in a step."""
     entry = trace.entries[step - 1]
-    return _describe_external(trace, step) if entry.is_external else _describe_event(entry)
+    if entry.is_external:
+        return _describe_external(trace, step)
+    sequence = sequence_of(trace)
+    rows = (row for row in (sequence.rows if sequence else ()) if row.step == step)
+    for line in (line for row in rows for line in telling_lines(trace, row)):
+        return f"{_describe_trigger(entry)}, and logs: {line}"
+    return _describe_event(entry)
 
 
 def describe_rows(
@@ -116,20 +123,27 @@ def _describe_external(trace: Trace, step: int) -> str:
     )
 
 
-def _describe_event(entry: Entry) -> str:
+def _describe_trigger(entry: Entry) -> str:
     name = entry.name
-    if name.kind == Kind.DELIVER:
-        content = _summarize(entry.msg)
-        what = f"{name.label} ({content})" if content and content != name.label else name.label
-        text = f"{name.node} gets {what} from {name.peer}"
-    else:
-        text = f"a timer of {name.node} fires"
+    if name.kind != Kind.DELIVER:
+        return f"a timer of {name.node} fires"
+    content = _summarize(entry.msg, name.label)
+    what = f"{name.label} ({content})" if content and content != name.label else name.label
+    return f"{name.node} gets {what} from {name.peer}"
+
+
+def _describe_event(entry: Entry) -> str:
+    text = _describe_trigger(entry)
     sent = [*dict.fromkeys(map(describe_message, entry.out))][:MAX_MESSAGES]
     return f"{text}; it sends {', '.join(sent)}" if sent else text
 
 
-def _summarize(message: object) -> str:
-    """Return the start of a text, or the fields of a structured message that are set."""
+def _summarize(message: object, label: str = "") -> str:
+    """Return the start of a text, or the fields of a structured message that are set.
+
+    Binary data says nothing to a reader, and neither does a field that repeats the address in the label.
+    """
+    address = label.partition(" ")[2]
     parts = [part for part in (message if isinstance(message, list) else [message]) if part]
     fields = {
         str(field): value
@@ -140,7 +154,12 @@ def _summarize(message: object) -> str:
     }
     # Numbers come first, since terms and indices say more than addresses do.
     ordered = sorted(fields.items(), key=lambda item: isinstance(item[1], str))
-    text = " ".join(f"{field}={value}" for field, value in ordered) or " ".join(map(str, parts))
+    telling = (
+        f"{field}={value}"
+        for field, value in ordered
+        if summarize_binary(value) is value and not (address and address in str(value).split())
+    )
+    text = " ".join(telling if fields else (str(summarize_binary(part)) for part in parts))
     return _shorten(" ".join(text.split()), MAX_CONTENT_CHARACTERS)
 
 

@@ -23,6 +23,7 @@ Basis = Literal[
     "forgotten",
     "stalled",
     "disturbed",
+    "reacts",
     "state",
 ]
 BASES: dict[Basis, str] = {
@@ -40,12 +41,14 @@ BASES: dict[Basis, str] = {
     "forgotten": "the restart takes back what the invariant reads, which may have to be stored",
     "stalled": "the last progress of the node that hangs; the mistake may be earlier",
     "disturbed": "the fault hits this request; the mistake may be in the recovery from it",
+    "reacts": "this is among the last lines that run only because of the fault",
     "state": "the last change of what the invariant reads; the mistake may be earlier",
 }
 """Why a step counts as the deciding one."""
 LEADS: tuple[Basis, ...] = (
     "unrouted",
     "disturbed",
+    "reacts",
     "response",
     "tested",
     "waits",

@@ -159,6 +159,8 @@ TIME = "time"
 
 DECIDING, THREADS, TOPOLOGY = "deciding", "threads", "topology"
 """The footer keys for the deciding step, the lines that a test's threads have run, and the network."""
+REACTION = "reaction"
+"""The footer key for the code that runs only because of a fault."""
 
 DRAWN = "drawn"
 """The entry key for the random choices behind a generated input."""

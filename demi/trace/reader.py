@@ -71,6 +71,8 @@ class TraceFile:
         self.footer = mask_footer(self._masker, self.footer)
         self._cache.clear()
         self._cached = 0
+        for index, entry in enumerate(first):
+            self._add_to_cache(index, mask_entry(self._masker, entry))
 
     @property
     def masker(self) -> Masker:

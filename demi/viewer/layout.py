@@ -15,6 +15,8 @@ COLUMN_CELLS_MIN = 52
 LOWER_ROWS_MIN = 6
 THREE_ROWS_MIN, TWO_ROWS_MIN = 20, 11
 """The heights from which the lower panes, and the cause, are shown beside the steps."""
+OTHER_ROWS_MIN = 20
+"""The facts of the cause leave so many rows to the other panes."""
 _SHARES = {SOURCE: 8, NETWORK: 6, DETAILS: 5}
 
 
@@ -35,7 +37,12 @@ class Box(NamedTuple):
 
 
 def plan_panes(
-    size: tuple[int, int], panes: Sequence[str], front: str, cause_rows: int, step_rows: int
+    size: tuple[int, int],
+    panes: Sequence[str],
+    front: str,
+    cause_rows: int,
+    step_rows: int,
+    fact_rows: int = 0,
 ) -> list[Box]:
     """Return the boxes of the panes that are visible.
 
@@ -45,6 +52,7 @@ def plan_panes(
         front: The pane that has had the focus last, apart from the steps.
         cause_rows: The rows that the whole cause needs.
         step_rows: The rows that all steps need.
+        fact_rows: The rows of the cause that are worth more than further steps.
     """
     width, height = size
     room = max(1, height - 2)
@@ -55,6 +63,9 @@ def plan_panes(
     if CAUSE in panes and height >= TWO_ROWS_MIN:
         spare = room - min(step_rows + 2, room // 2) - (room // 3 if lower else 0)
         top = min(cause_rows + 1, max(8 if lower else room // 2, room * 3 // 10, spare))
+        if not lower and height >= THREE_ROWS_MIN:  # They have given way to the steps.
+            top = min(top, max(8, room * 3 // 10, room - step_rows - 2))
+        top = max(top, min(fact_rows + 1, room - OTHER_ROWS_MIN))
     bottom = 0
     if lower:
         least = max(LOWER_ROWS_MIN, (room - top) * 2 // 5)

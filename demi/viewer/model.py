@@ -159,7 +159,7 @@ class ViewerModel:
         """Return the lines about the cause of the selected trace's violation."""
         trace, key = self.explanation.trace, (self.side, with_deciding)
         if key not in self._causes:
-            lines = explanation_lines(trace, 0, self.plain, with_deciding)
+            lines = explanation_lines(trace, 0, self.plain, with_deciding, self.explanation.cause)
             self._causes[key] = [] if self.recorded else lines
         return self._causes[key]
 

@@ -45,6 +45,7 @@ def _fact_rows(model: ViewerModel, fact: Fact, cells: int, most: int) -> list[Ro
         else safe(fact.text, model.plain, TEXT_MAX)
     )
     lines = wrap_text(text, max(1, cells - indent), _more(model), "")
+    most = 1 if fact.is_row else most
     lines[most - 1 :] = [" ".join(lines[most - 1 :])] if lines[most - 1 :] else []
     labels = [fact.label[:indent], *[""] * len(lines)]
     return [
@@ -55,6 +56,11 @@ def _fact_rows(model: ViewerModel, fact: Fact, cells: int, most: int) -> list[Ro
         )
         for label, line in zip(labels, lines, strict=False)
     ]
+
+
+def count_fact_rows(model: ViewerModel, cells: int) -> int:
+    """Return the rows that the facts of the cause need, without its details."""
+    return sum(len(_fact_rows(model, fact, cells, TEXT_MAX)) for fact in model.explanation.summary)
 
 
 def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> Content:

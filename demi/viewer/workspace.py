@@ -11,6 +11,7 @@ from demi.viewer.model import ViewerModel
 from demi.viewer.panes import (
     Content,
     cause_content,
+    count_fact_rows,
     details_content,
     flow_entries,
     frames_of_step,
@@ -44,6 +45,7 @@ class Workspace:
         self._front = (
             SOURCE if frames_of_step(model()) else NETWORK if NETWORK in self.panes else DETAILS
         )
+        self._has_chosen_front = False
         self._scrolled: dict[str, int] = {}
         self._scrolled_for: object = None
 
@@ -67,12 +69,13 @@ class Workspace:
             return
         self.focus, self.has_panes = pane, self.has_panes or pane != STEPS
         if pane not in (STEPS, CAUSE):
-            self._front = pane
+            self._front, self._has_chosen_front = pane, True
 
     def reveal(self, pane: str) -> None:
         """Bring a pane to the front if the trace has it, and return the focus to the steps."""
         if pane in self.panes:
             self._front, self.focus, self.is_zoomed = pane, STEPS, False
+            self._has_chosen_front = True
 
     def turn(self, by: int) -> None:
         """Move the focus to the next or the previous pane."""
@@ -95,10 +98,25 @@ class Workspace:
         self.focus = self.focus if self.focus in panes else STEPS
         cause_rows = len(cause_content(model, max(1, size[0] - 4)).rows)
         wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
-        boxes = plan_panes(size, wanted, self._front, cause_rows, len(model.lines))
+        fact_rows = count_fact_rows(model, max(1, size[0] - 4))
+        boxes = plan_panes(size, wanted, self._front, cause_rows, len(model.lines), fact_rows)
+        if self._steps_need_room(boxes):
+            upper = [pane for pane in wanted if pane in (CAUSE, STEPS)]
+            boxes = plan_panes(size, upper, self._front, cause_rows, len(model.lines), fact_rows)
         if all(box.pane != self.focus for box in boxes):
             return plan_panes(size, [self.focus], self._front, 0, 0)
         return boxes
+
+    def _steps_need_room(self, boxes: Sequence[Box]) -> bool:
+        """Return whether the lower panes give way, until one of them is asked for.
+
+        They do if a cluster's cause has no line, since its few described steps then are the explanation.
+        """
+        model = self._model()
+        deciding = model.explanation.deciding
+        if self._has_chosen_front or not model.has_notes or (deciding and deciding.frames):
+            return False
+        return any(box.pane == STEPS and box.inner[1] <= len(model.lines) for box in boxes)
 
     def draw(self, boxes: Sequence[Box], cells: int, lane_titles: Row) -> list[Row]:
         """Return the rows of all panes and the status line. The steps themselves are left blank."""

@@ -36,11 +36,12 @@ def test_the_first_round_finds_it(project: Project, name: str, error: str, fault
     project.assert_replays(answer)
 
 
-def test_a_failed_assertion_leads_to_the_request_that_the_fault_has_hit(project: Project) -> None:
+def test_a_failed_assertion_leads_to_the_line_that_handles_the_fault(project: Project) -> None:
     assert search(project, "setup_hides_bug.py").code == 1
     found = deciding_step(project)
-    assert (found.basis, found.label) == ("disturbed", "lead")
-    assert found.frames[1].text == 'count = int(call("INCR visits")[1:])'
+    assert (found.basis, found.label) == ("reacts", "lead")
+    assert found.frames[0].text == "except OSError:"
+    assert "while the response to INCR visits is awaited" in found.what
 
 
 def test_a_second_fault_hits_the_recovery(project: Project) -> None:

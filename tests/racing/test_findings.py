@@ -213,6 +213,7 @@ def test_a_command_is_quoted_and_holds_no_credentials():
         *("-H", "Authorization: ***", "-H", "content-type: text/plain"),
         *("--data-raw", "user=`id`&password=***"),
     ]
+    assert "-H" not in curl_command("GET", "/", [("sec-fetch-mode", "cors")], "")
     assert curl_command("POST", "/", [], "a\0b").endswith("--data-binary @FILE_WITH_THE_BODY")
 
 

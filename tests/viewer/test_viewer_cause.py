@@ -24,10 +24,11 @@ from demi.render.cells import UNICODE, plan_layout
 from demi.render.lanes import Painter
 from demi.render.source import SourceReader
 from demi.render.timeline import Story
-from demi.trace.codec import digest, load
+from demi.trace.codec import digest, load, save
 from demi.trace.locations import CHANGED, MISSING, SourceLine
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.trace.reader import TraceFile
+from demi.trace.sequence import CausalSequence, SequenceRow, with_sequence
 from demi.viewer.editor import editor_command
 from demi.viewer.layout import PANES, STEPS, plan_panes
 
@@ -248,3 +249,21 @@ def test_the_editor_gets_the_line_in_its_own_syntax(monkeypatch: pytest.MonkeyPa
 def test_a_page_of_threads_has_their_legend() -> None:
     page = html.write(Source(load(FLAKY), "flaky.jsonl"))
     assert "thread is held, or resumes" in page and "message delivered" not in page
+
+
+def test_a_sequence_without_a_line_gets_the_room_and_no_binary_data(tmp_path: Path) -> None:
+    vote = {"data": "0100000000000000" * 2, "to": "votes", "term": 2}
+    entries = tuple(
+        Entry(f"b>a:PUB votes#{nth}", msg=vote, log=(f"leads term {nth}",)) for nth in range(1, 41)
+    )
+    footer = Footer(
+        Verdict.VIOLATED, "violation", 40, Violation("kept", Detail(("a",), "lost"), 39)
+    )
+    rows = (SequenceRow(step, "deciding", lines=(0,)) for step in (10, 20, 30))
+    trace = Trace(RunHeader("t", {}, ("a", "b")), entries, footer)
+    save(with_sequence(trace, CausalSequence((*rows,))), path := tmp_path / "votes.jsonl")
+    first = screen(path)
+    assert "step 10: a gets PUB votes (term=2) from b, and logs: leads term 10" in first
+    assert "leads term 30" in first and "0100" not in first and " details " not in first
+    assert " details step 10" in screen(path, ["5"])
+    assert "data: <16 bytes>" in screen(path, ["z"], (160, 50))

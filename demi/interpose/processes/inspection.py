@@ -37,6 +37,7 @@ from demi.interpose.processes.program import search_path
 from demi.interpose.processes.stacks import is_standard_library, runtime_of
 from demi.machine.damage import DAMAGE_FILE
 from demi.machine.disk import CRASHES
+from demi.machine.tcp import DATA
 
 _EVENT_LOOPS = ("/asyncio/", "/trio/", "/uvloop/")
 _UNSETTLED_AWAIT = "exit 13"  # of Node
@@ -134,7 +135,9 @@ class ProcessInspection(ProcessLifecycle):
         if sites is not None:
             # A run in which Node was stopped at each write has been seen not to repeat without that.
             sender = self._noted(SENT, node, sites.last_write, "the script")
-            self._senders.update(dict.fromkeys(step.sent, sender))
+            flight = self.links.flight  # A handshake or a reset comes from no write.
+            written = (one for one in step.sent if getattr(flight.get(one), "op", DATA) == DATA)
+            self._senders.update(dict.fromkeys(written, sender))
         preempted = [aside[event] for event in step.preempted if event in aside]
         return [
             *(self._locate(PREEMPTED, thread) for thread in preempted),

@@ -1,4 +1,6 @@
-"""Read where a Node script awaits, sets timers, writes and listens, as `node_sites.cjs` notes it."""
+"""Read where a Node script awaits, sets timers, writes and listens, as `node_sites.cjs` notes it, and
+which code it has run, as `node_lines.cjs` does.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +9,7 @@ import os
 import struct
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
@@ -17,9 +20,12 @@ from demi.interpose.processes.process import Process
 
 AGENT_FILE = ".demi-sites.cjs"
 LAST_NOTES_FILE = ".demi-sites"
+LINES_AGENT_FILE, _LINES_FILE = ".demi-lines.cjs", ".demi-lines"
 _MARKER = b"demi-node-sites!"
 _MAX_SITES, _HEADER_WORDS, _TEXT_BYTES = 4096, 8, 1 << 20
 _LENGTH, _LAST_WRITE = 4, 5
+_AWAIT_HELPERS = "__awaiter", "adopt", "step", "fulfilled", "rejected", ""
+_AWAIT_HELPER_LINES = 4
 _WORDS = struct.Struct(f"<{_HEADER_WORDS + 3 * _MAX_SITES}i")
 
 _buffers = WeakKeyDictionary[Process, int]()
@@ -41,6 +47,27 @@ class NodeSites(NamedTuple):
 @cache
 def agent_source() -> bytes:
     return Path(__file__).with_suffix(".cjs").read_bytes()
+
+
+@cache
+def lines_agent_source() -> bytes:
+    return Path(__file__).with_name("node_lines.cjs").read_bytes()
+
+
+def read_words_run(folder: Path) -> list[tuple[CodePoint, int]]:
+    """Return the words of a script's source that have run, each as its line and its offset in the file.
+
+    They are ordered by the turn of the event loop in which they first ran.
+    """
+    try:
+        rows = map(json.loads, (folder / _LINES_FILE).read_bytes().splitlines())
+        return [
+            (CodePoint(str(path), int(line), str(name)), int(offset))
+            for path, name, words in rows
+            for line, offset in words
+        ]
+    except (OSError, ValueError, TypeError):
+        return []
 
 
 def with_agent(words: Sequence[str]) -> list[str] | None:
@@ -71,14 +98,37 @@ def read_last_sites(folder: Path) -> NodeSites | None:
     return _parse(read) if (folder / LAST_NOTES_FILE).is_file() else None
 
 
+def without_await_helpers(stack: Sequence[CodePoint]) -> tuple[CodePoint, ...]:
+    """Remove the frames of the function by which TypeScript emulates `await`.
+
+    It has a few lines, and is entered through `__awaiter`, or through a callback that calls `step`.
+    """
+    entries = [
+        point
+        for inner, point in pairwise(stack)
+        if point.function == "__awaiter"
+        or (inner.function == "step" and point.function in ("fulfilled", "rejected"))
+    ]
+    return tuple(
+        point
+        for point in stack
+        if not any(
+            point.path == entry.path
+            and abs(point.line - entry.line) <= _AWAIT_HELPER_LINES
+            and point.function in _AWAIT_HELPERS
+            for entry in entries
+        )
+    )
+
+
 def _parse(read: Callable[[int, int], bytes]) -> NodeSites | None:
     """Decode a buffer, given a function that reads so many bytes at an offset. Return None if that fails."""
     try:
         words = _WORDS.unpack(read(0, _WORDS.size))
         text = read(_WORDS.size, min(max(0, words[_LENGTH]), _TEXT_BYTES))
         stacks = [
-            tuple(
-                CodePoint(str(path), int(line), str(name)) for path, line, name in json.loads(row)
+            without_await_helpers(
+                [CodePoint(str(path), int(line), str(name)) for path, line, name in json.loads(row)]
             )
             for row in (b"[]", *text.splitlines())
         ]

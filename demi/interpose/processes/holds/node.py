@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
+from demi.core.locations import CodePoint
 from demi.core.world import PlaceVisit
 from demi.interpose.processes.agent.demi_holds import kind_of
 from demi.interpose.processes.holds.model import (
@@ -50,12 +51,14 @@ class Survey:
         known: Places in machine code that need no breakpoint, since an earlier run has reached them.
         timeline: If it is given, it receives all visits in their order, also of lines that are no places.
         full_since: When the first place in machine code had all the visits that a survey follows.
+        stacks: If it is given with a timeline, it receives the stack of each Python line that it lacks.
     """
 
     visits: list[Visit] = field(default_factory=list)
     known: frozenset[Place] = frozenset()
     timeline: list[Moment] | None = None
     full_since: float | None = None
+    stacks: dict[CodePoint, Sequence[CodePoint]] | None = None
 
 
 class Announcement(NamedTuple):

@@ -14,6 +14,7 @@ import struct
 
 from msgspec.structs import replace
 
+from demi.core.locations import CodePoint
 from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, PREPARE, SEPARATOR
 from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
 from demi.interpose.processes.holds.node import SLICE_RANK, Announcement, NodeHolds, ToolStart
@@ -165,6 +166,10 @@ def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | 
     is_place = may_hold(path, int(line), function, has_gil="g" in flags)
     name = holds.prefix_of(thread.process) + name
     place = Place(portable_name(path, holds.project), int(line), function)
+    stacks = holds.survey.stacks if holds.survey else None
+    if stacks is not None and (point := CodePoint(path, int(line), function)) not in stacks:
+        runtime = runtime_of(thread.process)
+        stacks[point] = runtime.stack(thread) if runtime else ()
     if not is_place and holds.survey is not None and holds.survey.timeline is not None:
         holds.note_moment("runs", Visit(place, name, int(nth), int(overall), name, path))
         return thread.machine.answer(1)
