@@ -73,6 +73,14 @@ def locations_in(extra: Mapping[str, object]) -> list[Location]:
 
 def failed_connections(extra: Mapping[str, object]) -> list[Location]:
     """Return the connections that have failed at once in a step, also those whose line is unknown."""
+    stored = extra.get(LOCATIONS)
+    kinds = (
+        [one.get("kind") for one in stored if isinstance(one, dict)]
+        if isinstance(stored, list)
+        else ()
+    )
+    if UNREACHED not in kinds:  # Views ask this of every step, and converting costs more.
+        return []
     return [location for location in _read_locations(extra) if location.kind == UNREACHED]
 
 

@@ -355,6 +355,7 @@ _decode = msgspec.json.Decoder().decode
 HEADER_KEYS = tuple(f.name for f in fields(RunHeader) if f.name != "extra")
 
 ENTRY_KEYS = tuple(name for name in Entry.__struct_fields__ if name != "extra")
+_ENTRY_KEY_SET = frozenset(ENTRY_KEYS)
 
 FOOTER_KEYS = ("verdict", "reason", "steps", "violation")
 
@@ -506,7 +507,10 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
             where=where,
             remedy=_CORRUPT_REMEDY,
         )
-    known: dict[str, Any] = {key: data[key] for key in ENTRY_KEYS if key in data}
+    known: dict[str, Any] = {}
+    extra: dict[str, Any] = {}
+    for key, value in data.items():
+        (known if key in _ENTRY_KEY_SET else extra)[key] = value
     for key in ("out", "armed", "lost", "log"):
         if key in known:
             known[key] = tuple(known[key])
@@ -514,7 +518,7 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
         raise TraceError("'fail' must hold strings", where=where, remedy=_CORRUPT_REMEDY)
     _check_also(data.get(ALSO, {}), nodes, where)
     _check_drawn(data.get(DRAWN), where)
-    return Entry(**known, extra={k: v for k, v in data.items() if k not in ENTRY_KEYS})
+    return Entry(**known, extra=extra)
 
 
 def _check_also(also: object, nodes: frozenset[str], where: str) -> None:

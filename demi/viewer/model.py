@@ -7,6 +7,7 @@ a generator that the application advances between keys.
 
 from __future__ import annotations
 
+import gc
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 
@@ -49,7 +50,13 @@ def _read_trace(source: TraceFile) -> Trace:
     footer = source.footer
     most = 0 if footer is None else EXPLAINED_MAX if footer.violation else READ_MAX
     count = len(source) if len(source) <= most else 0
-    return Trace(source.header, tuple(map(source.entry, range(count))), footer)
+    was_collecting = gc.isenabled()
+    gc.disable()  # All these objects stay, so each collection would look through them in vain.
+    try:
+        return Trace(source.header, tuple(map(source.entry, range(count))), footer)
+    finally:
+        if was_collecting:
+            gc.enable()
 
 
 class ViewerModel:

@@ -213,6 +213,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self.palette = palette
         self.picture = Picture(model(), 80)
         self._in_sight: tuple[object, int, Size] | None = None
+        self._look = 0, Style.null()
 
     def on_mount(self) -> None:
         """Install the scroll bar that marks the violation."""
@@ -259,10 +260,15 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self.renew()
         self.post_message(self.Placed())
 
+    def render_lines(self, crop: Region) -> list[Strip]:
+        """Draw some lines, after asking Textual once for what it computes at each access."""
+        self._look = self.size.width, self.rich_style
+        return super().render_lines(crop)
+
     def render_line(self, y: int) -> Strip:
         """Render the line of the lanes that is visible at screen line `y`."""
         lit = self.picture.line(self.scroll_offset.y + y)
-        return self.palette().strip(lit, self.size.width, self.rich_style)
+        return self.palette().strip(lit, *self._look)
 
     def on_click(self, event: events.Click) -> None:
         """Tell the application which row was clicked."""
@@ -281,16 +287,18 @@ class Sheet(Widget):
         self._make = rows
         self.palette = palette
         self._rows: list[Row] = []
+        self._look = 0, Style.null()
 
     def render_lines(self, crop: Region) -> list[Strip]:
         """Generate the rows for the widget's current size, then draw them."""
         self._rows = self._make(self.size.width, self.size.height)
+        self._look = self.size.width, self.rich_style  # Textual computes both at each access.
         return super().render_lines(crop)
 
     def render_line(self, y: int) -> Strip:
         """Render the row at screen line `y`, or an empty line past the last row."""
         row = self._rows[y] if y < len(self._rows) else Row("")
-        return plain_strip(row, self.size.width, self.rich_style, self.palette())
+        return plain_strip(row, *self._look, self.palette())
 
 
 class Hints(Widget):
