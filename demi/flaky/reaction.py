@@ -132,9 +132,8 @@ def find_reaction(
             seen.update(dict.fromkeys(read_words_run(world.folder_of(NODE)), ()))
         else:
             for point, stack in (survey.stacks or {}).items():
-                own = [one for one in stack if not (is_of_harness(one) or is_standard_library(one))]
                 if not is_standard_library(point):
-                    seen[point, 0] = own[1:]
+                    seen[point, 0] = [one for one in stack[1:] if not is_of_harness(one)]
         return run
 
     with world.listing_node_lines() as is_node:

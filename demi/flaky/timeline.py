@@ -13,6 +13,7 @@ from itertools import pairwise
 
 from demi.core.locations import CodePoint
 from demi.flaky.line_names import DECLARATION, Use, alias_in, local_names, uses_in
+from demi.flaky.world import is_of_harness
 from demi.interpose.processes.holds.model import is_in_project
 from demi.interpose.processes.holds.node import Moment
 from demi.trace.locations import SourceFiles, SourceLine
@@ -118,9 +119,16 @@ class _Timeline:
     def callers(self, hold: int) -> tuple[SourceLine, ...]:
         """Return the lines that have called the function of a hold, the innermost first.
 
-        Visits have no stacks. A function counts as a caller if the thread has left it before the hold,
-        and goes on in it afterwards, at another line than that at which it had entered it.
+        Only a hold in Python has a stack. Otherwise a function counts as a caller if the thread has left
+        it before the hold, and goes on in it afterwards, at another line than the one it entered by.
         """
+        _, visit, _, known = self.moments[hold]
+        if known:
+            is_first = (
+                known[0].function == visit.place.function
+            )  # unless that is the standard library's
+            outer = [point for point in known[is_first:] if not is_of_harness(point)]
+            return tuple(map(self._files.source_line, outer[:CALLERS_MAX]))
         before, after = self._own_lines(hold)
         stack: dict[tuple[str, str], tuple[int, int]] = {}  # by function: its first and last moment
         for index in (*before, hold):
@@ -199,7 +207,7 @@ def select_lines(moments: Sequence[Moment], project: str) -> list[ThreadLine]:
             chosen[index] = chosen.get(index) or names
     lines, previous = [], -1
     for index in sorted(chosen):
-        action, visit, nanoseconds = timeline.moments[index]
+        action, visit, nanoseconds, _ = timeline.moments[index]
         seconds = round((nanoseconds - moments[0].nanoseconds) / 1e9, 6)
         shared = tuple(name.lstrip(".") for name in chosen[index])
         frame = timeline.frame(index)

@@ -1,4 +1,4 @@
-"""The view of a test that hangs or leaks without a hold opens at the wait, with its stack."""
+"""The view of a test opens at its hold, or else at the wait that hangs or leaks, with the stack."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import pytest
 from demi.render.cause import find_cause
 from demi.trace.codec import load
 from demi.trace.deciding import DecidingStep
+from demi.trace.model import THREADS, stored_in_footer
+from demi.trace.threads import ThreadLine
 
 from .conftest import Project
 
@@ -23,6 +25,23 @@ async def connect():
     async with lock:
         await release()
 asyncio.run(connect())
+"""
+ONCE = """\
+made = []
+def get(make):
+    if not made:
+        made.append(make())
+"""
+SESSIONS = """\
+import sys, threading
+sys.path.append("site-packages")
+import once
+def make():
+    return object()
+threads = [threading.Thread(target=once.get, args=[make]) for _ in range(2)]
+[thread.start() for thread in threads]
+[thread.join() for thread in threads]
+assert len(once.made) == 1
 """
 LEAKS = """\
 package leak
@@ -62,3 +81,14 @@ def test_a_leaked_goroutine_has_its_callers(project: Project) -> None:
     found = deciding_step(project)
     assert found.basis == "waits"
     assert [frame.text for frame in found.frames[:2]] == ["results <- 1", "send(make(chan int))"]
+
+
+def test_a_hold_in_a_callback_names_the_library_that_has_called_it(project: Project) -> None:
+    (library := project.folder / "site-packages").mkdir()
+    (library / "once.py").write_text(ONCE)
+    project.add("sessions.py", SESSIONS)
+    project.search(sys.executable, "sessions.py")
+    (file,) = project.folder.glob("traces/*.jsonl")
+    lines = stored_in_footer(load(file).footer, THREADS, list[ThreadLine]) or []
+    (hold,) = (line for line in lines if line.action == "held")
+    assert [frame.function for frame in (hold.frame, *hold.callers)] == ["make", "get"]

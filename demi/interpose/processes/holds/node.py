@@ -41,6 +41,8 @@ class Moment(NamedTuple):
     action: Literal["runs", "held", "resumes"]
     visit: Visit
     nanoseconds: int
+    stack: Sequence[CodePoint] = ()
+    """That of a Python thread which is held, innermost first."""
 
 
 @dataclass(slots=True)

@@ -168,8 +168,7 @@ def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | 
     place = Place(portable_name(path, holds.project), int(line), function)
     stacks = holds.survey.stacks if holds.survey else None
     if stacks is not None and (point := CodePoint(path, int(line), function)) not in stacks:
-        runtime = runtime_of(thread.process)
-        stacks[point] = runtime.stack(thread) if runtime else ()
+        stacks[point] = _stack_of(thread)
     if not is_place and holds.survey is not None and holds.survey.timeline is not None:
         holds.note_moment("runs", Visit(place, name, int(nth), int(overall), name, path))
         return thread.machine.answer(1)
@@ -184,7 +183,16 @@ def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | 
         taken = holds.visit(Visit(place, name, int(nth), int(overall), name, path, *facts))
     if taken is None:
         return thread.machine.answer(int(is_place))
+    if holds.survey and (timeline := holds.survey.timeline):
+        timeline[-1] = timeline[-1]._replace(stack=_stack_of(thread))
     return _hold(holds, thread, taken)
+
+
+def _stack_of(thread: Thread) -> list[CodePoint]:
+    """Return the frames of a Python thread that are not those of the standard library or of the agent."""
+    runtime = runtime_of(thread.process)
+    points = runtime.stack(thread) if runtime else ()
+    return [point for point in points if not is_standard_library(point)]
 
 
 def _hold(holds: NodeHolds, thread: Thread, taken: TakenHold) -> int | None:
