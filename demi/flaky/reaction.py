@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence, Set
 from enum import IntEnum
-from itertools import groupby
+from itertools import groupby, pairwise
 
 from demi.core.locations import CodePoint
 from demi.flaky.fault_world import FaultWorld
@@ -85,7 +85,7 @@ def select_reaction(stacks: Stacks, usual: Iterable[CodePoint] = ()) -> Reaction
         texts = {point: files.source_line(point).text for point in points}
         in_python = local_names(path, function, lambda owner: False)
         private = in_python or {*_DECLARED_IN_JAVASCRIPT.findall(" ".join(texts.values()))}
-        new = [point for point in points if point in stacks]
+        new = _without_unmatched([point for point in points if point in stacks], texts)
         for point in new:
             ranks[point] = weigh(texts[point], in_python is not None, private), turns[point]
         telling = sorted((point for point in new if ranks[point][0]), key=ranks.__getitem__)
@@ -106,6 +106,16 @@ def select_reaction(stacks: Stacks, usual: Iterable[CodePoint] = ()) -> Reaction
         for points in sorted(kept, key=lambda points: turns[points[-1]])
     ]
     return Reaction(tuple(functions), len(best) - len(functions))
+
+
+def _without_unmatched(
+    points: Sequence[CodePoint], texts: Mapping[CodePoint, str]
+) -> list[CodePoint]:
+    """Remove the `except` lines of a function that an error has only passed, so that no body follows."""
+    ordered = sorted(points)
+    handlers = {point for point in ordered if re.match(r"except\b.*:\s*(#.*)?$", texts[point])}
+    entered = {point for point, after in pairwise(ordered) if after not in handlers}
+    return [point for point in points if point not in handlers or point in entered]
 
 
 def _shorten(callers: Sequence[CodePoint]) -> list[CodePoint]:

@@ -76,6 +76,14 @@ def test_functions_that_do_less_are_counted_and_left_out(tmp_path: Path) -> None
     assert (found.omitted, leading_function(found)) == (1, found.functions[0])
 
 
+def test_a_handler_that_an_error_only_passes_has_not_reacted(tmp_path: Path) -> None:
+    text = "def {}():\n  try: read()\n  except KeyError:\n    a()\n  except OSError:\n    b()\n"
+    (path := tmp_path / "client.py").write_text(text.format("inner") + text.format("outer"))
+    lines = [(3, "inner"), (5, "inner"), (6, "inner"), (9, "outer"), (11, "outer")]
+    (found,) = select_reaction({CodePoint(str(path), *one): () for one in lines}).functions
+    assert [line.text for line in found.lines] == ["except OSError:", "b()"]
+
+
 def test_the_emulation_of_await_is_no_part_of_a_stack() -> None:
     frames = [(3, "adopt"), (7, "step"), (8, ""), (4, "__awaiter"), (40, "step"), (52, "")]
     stack = [CodePoint("/client.js", line, name) for line, name in frames]
