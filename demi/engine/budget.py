@@ -16,7 +16,7 @@ USED_SETTINGS = {
 """The settings that a command obeys. `demi fuzz` obeys all."""
 _INSTEAD = {
     ("races", "runs"): "--runs limits the runs of each request",
-    ("races", "workers"): "pytest-xdist runs tests side by side",
+    ("races", "workers"): "use --shard, or for pytest its plug-in xdist",
 }
 
 

@@ -25,8 +25,11 @@ RENAMED = {"keep_going": "max_violations", "min_deliveries": "min_events"}
 REPLACED = {
     "configurations": "--max-time limits the search now",
     "to": "reports are written as Markdown; demi export TRACE --to html writes a page",
+    "baseline": "demi test and demi races have --baseline; demi fuzz has --new-only",
+    "new-only": "demi fuzz has --new-only; demi test and demi races have --baseline",
+    "on": "--on is for demi fuzz and demi explore; demi test and demi races have --shard",
 }
-"""Advice for options of earlier releases that have no direct replacement."""
+"""Advice for options of other commands, and for those of earlier releases without a direct replacement."""
 
 RANDOM = -1  # as the seed: choose one at random
 AUTO = 0  # as many workers as physical cores
@@ -385,7 +388,7 @@ class _LineFinder:
 
 
 def renamed_option(option: str) -> str:
-    """Return advice for an option that was renamed or removed, or "" for any other."""
+    """Return advice for an option that is renamed, removed or of another command, or else ""."""
     old = option.removeprefix("--")
     new = RENAMED.get(old.replace("-", "_"))
     return f"it is called --{new.replace('_', '-')} now" if new else REPLACED.get(old, "")
