@@ -67,8 +67,8 @@ class FaultWorld(SuiteWorld):
 
         V8 must count from the start of the program, so the shared start is made anew.
         """
-        servers, is_node = self._servers, self._has_agent(0)
-        if not is_node:
+        servers, starts_early = self._servers, self._starts_early
+        if not self._has_agent(0):
             yield False
             return
         files = {**servers[0].files, LINES_AGENT_FILE: lines_agent_source()}
@@ -78,7 +78,7 @@ class FaultWorld(SuiteWorld):
             yield True
         finally:
             self._drop_checkpoint()
-            self._servers = servers
+            self._servers, self._starts_early = servers, starts_early
 
     def reset(self, seed: int) -> Step:
         step = super().reset(seed)

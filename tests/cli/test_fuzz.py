@@ -322,6 +322,7 @@ def test_an_old_name_of_an_option_or_setting_names_the_new_one(demi: Demi) -> No
     done = demi("check-history", "--configurations", 3, "history.edn")
     assert done.code == 2
     assert "--max-time limits the search now" in done.err
+    assert "--new-only" in demi("fuzz", "toy.py", "--baseline").err
     demi.write("pyproject.toml", "[tool.demi]\nmin_deliveries = 3\n")
     assert demi("fuzz", "toy.py", "--seed", 1, "-n", 5).code == 0
     assert re.search(r"min_events +3 ", demi("config").out)

@@ -5,6 +5,7 @@
 "use strict";
 const { appendFileSync, readFileSync } = require("fs"), { fileURLToPath } = require("url");
 const LIST = require("path").join(__dirname, ".demi-lines"), IDLE_TURNS = 32;
+if (!process.features.inspector) return;
 const session = new (require("inspector").Session)();
 session.connect();
 session.post("Profiler.enable");
