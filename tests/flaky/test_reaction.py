@@ -87,7 +87,7 @@ def test_a_handler_that_an_error_only_passes_has_not_reacted(tmp_path: Path) -> 
 def test_the_emulation_of_await_is_no_part_of_a_stack() -> None:
     frames = [(3, "adopt"), (7, "step"), (8, ""), (4, "__awaiter"), (40, "step"), (52, "")]
     stack = [CodePoint("/client.js", line, name) for line, name in frames]
-    assert without_await_helpers(stack) == (*stack[4:],)
+    assert without_await_helpers(stack) == without_await_helpers(stack[3:]) == (*stack[4:],)
 
 
 def explain(project: Project, program: str, name: str, runs: int) -> Explanation:

@@ -105,7 +105,7 @@ def without_await_helpers(stack: Sequence[CodePoint]) -> tuple[CodePoint, ...]:
     """
     entries = [
         point
-        for inner, point in pairwise(stack)
+        for inner, point in pairwise([*stack[:1], *stack])
         if point.function == "__awaiter"
         or (inner.function == "step" and point.function in ("fulfilled", "rejected"))
     ]
