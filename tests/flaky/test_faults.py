@@ -7,6 +7,9 @@ import sys
 import pytest
 
 from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
+from demi.render.cause import find_cause, with_deciding_step
+from demi.trace.codec import load
+from demi.trace.model import REACTION, with_footer_key
 
 from .conftest import Answer, Project
 from .test_deciding_wait import deciding_step
@@ -41,7 +44,12 @@ def test_a_failed_assertion_leads_to_the_line_that_handles_the_fault(project: Pr
     found = deciding_step(project)
     assert (found.basis, found.label) == ("reacts", "lead")
     assert found.frames[0].text == "except OSError:"
-    assert "while the response to INCR visits is awaited" in found.what
+    assert found.what.startswith("redis closes the connection, while the response to")
+    # Where the reaction is not known, as for Go, the request that the fault has hit stands in.
+    (file,) = project.folder.glob("traces/*.jsonl")
+    found = find_cause(with_deciding_step(with_footer_key(load(file), REACTION, None))).deciding
+    assert found is not None and found.basis == "disturbed"
+    assert found.frames[1].text == 'count = int(call("INCR visits")[1:])'
 
 
 def test_a_second_fault_hits_the_recovery(project: Project) -> None:

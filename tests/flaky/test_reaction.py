@@ -93,8 +93,9 @@ def test_the_emulation_of_await_is_no_part_of_a_stack() -> None:
 def explain(project: Project, program: str, name: str, runs: int) -> Explanation:
     answer = project.search(program, name, options=f"--with redis --faults -n {runs}")
     project.assert_replays(answer)
-    (file,) = project.folder.glob("traces/*.jsonl")
-    return Explanation(load(file))
+    traces = map(load, project.folder.glob("traces/*.jsonl"))
+    (failure,) = (one for one in traces if one.violation and not one.violation.detail.condition)
+    return Explanation(failure)
 
 
 @pytest.mark.slow
@@ -126,9 +127,7 @@ def test_a_fault_that_nothing_reacts_to_says_so(project: Project) -> None:
         "import socket\n"
         "server = socket.create_connection(('localhost', 6379))\n"
         "server.sendall(b'PING\\r\\n')\n"
-        "is_up = server.recv(100)\n"
-        "assert not is_up or (server.send(b'TIME\\r\\n') and server.recv(100))\n",
+        "assert server.recv(100)\n",
     )
-    explanation = explain(project, sys.executable, "deaf.py", 12)
+    explanation = explain(project, sys.executable, "deaf.py", 4)
     assert NO_REACTION in [fact.text for fact in explanation.summary]
-    assert explanation.deciding is not None and explanation.deciding.basis == "disturbed"
