@@ -441,6 +441,8 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
             Site(text, [SourceLine(file, line, function)])
             for file, line, function, text in trace.violation.detail.sites
         ]
+        if deciding is not None and deciding.basis == "reacts":  # The violation does not name it.
+            sites.append(Site(deciding.what, deciding.frames))
     elif any(site.statement for site in sites):
         sites = sorted(sites, key=lambda site: site.is_write)[::-1]
     found = []

@@ -10,6 +10,7 @@ import pytest
 from demi.core.locations import CodePoint
 from demi.flaky.reaction import FUNCTIONS_MAX, Weight, select_reaction, weigh
 from demi.interpose.processes.node_sites import without_await_helpers
+from demi.render.cause import project_lines
 from demi.render.explanation import Explanation
 from demi.render.reaction import NO_REACTION, leading_function
 from demi.trace.codec import load
@@ -113,10 +114,12 @@ def test_python_opens_at_the_last_change_that_the_fault_causes(project: Project)
 @pytest.mark.needs("ptrace", "redis", "node")
 def test_node_opens_at_the_handler_and_still_names_the_wait(project: Project) -> None:
     project.add("drops.mjs", CLIENT)
-    deciding = explain(project, "node", "drops.mjs", 10).deciding
+    explanation = explain(project, "node", "drops.mjs", 10)
+    deciding = explanation.deciding
     assert deciding is not None and deciding.line is not None
     assert (deciding.line.function, deciding.line.text) == ("closed", "this.waiting = null;")
     assert "waits for ever at drops.mjs:21" in deciding.sequel[0]
+    assert project_lines(explanation.trace)[0][0] == deciding.line  # where SARIF points
 
 
 @pytest.mark.slow
