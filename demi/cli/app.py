@@ -22,9 +22,10 @@ the failure to the few events that cause it.
 
 \b
 Start from what you have:
-  demi races -- COMMAND     a web application with tests
-  demi test -- COMMAND      concurrent code, or a flaky test
   demi fuzz TARGET          several servers, or a protocol
+  demi fuzz sdn --app FILE  an OpenFlow controller
+  demi test -- COMMAND      concurrent code, or a flaky test
+  demi races -- COMMAND     a web application with tests
 
 \b
 Then:
@@ -32,7 +33,7 @@ Then:
   demi debug                stop in a debugger where it fails
   demi again                check whether your fix works
 
-No application at hand? Try `demi demo` or `demi init`.
+No system at hand? Try `demi demo` or `demi fuzz raft --bug 45`.
 """
 
 EPILOG = (
@@ -46,12 +47,13 @@ ENTRY_POINT = ""
 
 GROUPS = {
     "Find a failure": {
-        "races": ("races:races", "Race the requests of your tests, in Python or over HTTP."),
-        "test": ("test:test", "Run your own tests under many schedules."),
         "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
         "explore": ("explore:explore", "Run every order of events within a bound."),
+        "test": ("test:test", "Run your own tests under many schedules."),
+        "races": ("races:races", "Race the requests of your tests, in Python or over HTTP."),
     },
     "Understand it": {
+        "minimize": ("minimize:minimize", "Remove every event that a violation does not need."),
         "view": ("view:view", "Show a trace, with a column for each node."),
         "debug": ("debug:debug", "Stop in pdb or gdb at any step of a trace."),
         "watch": ("watch:watch", "Print how values change during a trace."),
@@ -79,7 +81,6 @@ GROUPS = {
     },
     "Advanced": {
         "run": ("run:run", "Run a target once, and show the trace."),
-        "minimize": ("minimize:minimize", "Remove every event that a violation does not need."),
         "diff": ("export:diff", "Compare two traces event by event."),
         "check": ("check:check", "Check that a target is deterministic."),
         "check-history": ("check_history:check_history", "Check a client history for consistency."),
