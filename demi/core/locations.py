@@ -56,6 +56,8 @@ class Suspension(NamedTuple):
     task: str
     stack: tuple[CodePoint, ...]
     """The frames outside of demi and the standard library, innermost first."""
+    is_task: bool = False
+    """Whether it is one of the tasks of an event loop, which stand in place of the loop's thread."""
 
 
 @runtime_checkable

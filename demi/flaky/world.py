@@ -523,7 +523,7 @@ class SuiteWorld(ProcessWorld):
         stacks = self.outcome.stacks if self.outcome else ()
         if self.outcome and self.outcome.ending is Ending.HANG:
             waits = [wait for wait in super().locate_unfinished() if wait.node == 0]
-            if any(wait.task == "a task" for wait in waits):
+            if any(wait.is_task for wait in waits):
                 return waits
         return [Suspension(WAITING, 0, name, stack) for name, stack in stacks]
 

@@ -114,7 +114,11 @@ class SourceFiles:
         for suspension in map(self._without_plumbing, suspensions):
             is_failed_connection = suspension.kind == UNREACHED
             if suspension.stack or is_failed_connection:
-                anonymous = suspension if is_failed_connection else suspension._replace(task="")
+                anonymous = (
+                    suspension
+                    if is_failed_connection
+                    else suspension._replace(task="", is_task=False)
+                )
                 counts[anonymous] += 1
                 first_names.setdefault(anonymous, suspension.task)
         locations = [

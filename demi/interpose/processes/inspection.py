@@ -253,7 +253,7 @@ class ProcessInspection(ProcessLifecycle):
         elif _runs_event_loop(thread):
             stacks = [*read_tasks(thread.process).values()]
         tasks = _deepest_first(self._locate(WAITING, thread, stack, "a task") for stack in stacks)
-        return tasks or [self._locate(WAITING, thread)]
+        return [task._replace(is_task=True) for task in tasks] or [self._locate(WAITING, thread)]
 
     def _locate(
         self, kind: str, thread: Thread, points: Sequence[CodePoint] | None = None, task: str = ""
