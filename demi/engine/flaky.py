@@ -180,14 +180,23 @@ class SuiteSearch:
         if is_script and not _may_start_runner(Path(wrapper.folder), wrapper.words):
             return []
         seconds = min(LISTING_CPU_SECONDS, self.budget.seconds or LISTING_CPU_SECONDS)
-        outcome, announced, tools = self.suite.run_wrapper(self._config, seconds)
+        outcome, announced, tools, installers, remedy = self.suite.run_wrapper(
+            self._config, seconds
+        )
+        why = "; ".join(filter(None, [f"({outcome.summary})", remedy]))
         if not (announced or tools):
+            if installers and remedy:
+                raise TargetError(
+                    f"{wrapper.title} stops before its first test, while it installs packages",
+                    where=outcome.summary,
+                    remedy=remedy,
+                )
             if not is_script:
                 is_whole = outcome.ending is Ending.PASSED
                 self.notes.append(
                     f"{wrapper.title} has started none of pytest, unittest, go test and cargo test,"
                     " so it is searched as one test"
-                    + ("" if is_whole else f". It may have stopped before them: {outcome.summary}")
+                    + ("" if is_whole else f". It may have stopped before them {why}")
                 )
             return []
         for number, one in enumerate(announced, 1):
@@ -212,7 +221,7 @@ class SuiteSearch:
         )
         self._note_uncollected(announced)
         if outcome.ending is not Ending.PASSED:
-            reason = f"it has not ended well after its last known runner ({outcome.summary})"
+            reason = f"it has not ended well after its last known runner {why}"
             self._uncollected.append(
                 Result(f"the rest of {wrapper.title}", Status.UNTESTED, reason)
             )

@@ -27,6 +27,10 @@ _C_ASSERTION = re.compile(r"\S+: (\S+):(\d+): .*: (Assertion .* failed)\.")
 _C_TEST_FAILURE = re.compile(r"(\S+\.(?:c|cc|cpp|cxx|h|hpp)):(\d+): (?:Failure|FAILED|ERROR):?")
 _PYTHON_FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _EXCEPTION = re.compile(r"\b((?:\w+\.)*\w*(?:Error|Exception))\b(?: \[\w+\])?:? ?(.*)")
+NO_NETWORK = re.compile(
+    r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
+    r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
+)
 NO_SUBTEST = "it has no subtest that -run selects; check the pattern"
 
 

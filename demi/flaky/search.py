@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from itertools import islice, zip_longest
+from itertools import dropwhile, islice, zip_longest
 from math import inf
 from zlib import crc32
 
@@ -18,8 +18,9 @@ import msgspec
 from demi.core.formatting import plural
 from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
+from demi.flaky.commands import Harness
 from demi.flaky.natively import passes_natively
-from demi.flaky.outcomes import NO_SUBTEST, Ending, Outcome
+from demi.flaky.outcomes import NO_NETWORK, NO_SUBTEST, Ending, Outcome
 from demi.flaky.reduction import Reduction
 from demi.flaky.runs import HoldSchedule, Run, Runner
 from demi.flaky.sleeps import Sleep, find_sleeps
@@ -65,10 +66,6 @@ _SECOND_OPINIONS = 12
 _CHANCE_BITS = 31
 _HANG_CALLS = 20_000
 """A test that polls may make this many system calls before a hang is reported."""
-_NO_NETWORK = re.compile(
-    r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
-    r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
-)
 _NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
 _MEMORY_LIMITS = ("-d", resource.RLIMIT_DATA), ("-v", resource.RLIMIT_AS)
 
@@ -219,6 +216,11 @@ class HoldSearch:
         survey = Survey()
         first = self._run_default(survey)
         self._visits, outcome = survey.visits, first.outcome
+        if self._world.program.harness is Harness.RUST:
+            # The generated `main` only waits for the test's thread, which does not make a test concurrent.
+            self._visits = [
+                *dropwhile(lambda one: one.place.function.endswith("::main"), self._visits)
+            ]
         if outcome.ending is Ending.PASSED:
             self._search(first, survey, self._cpu_used() - cpu_of_fixtures)
         elif outcome.ending is Ending.SKIPPED:
@@ -300,7 +302,7 @@ class HoldSearch:
             return f"{outcome.message}{place}; if it only needs longer, raise --max-time"
         if outcome.ending is Ending.LEAK:
             return ""
-        if _NO_NETWORK.search(outcome.message):
+        if NO_NETWORK.search(outcome.message):
             return f"it looks up a host, but tests have no internet ({outcome.summary})"
         limits = [(most, flag) for flag, kind in _MEMORY_LIMITS if (most := hard_limit(kind))]
         if limits and _NO_MEMORY.search(outcome.summary):

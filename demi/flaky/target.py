@@ -15,7 +15,8 @@ from demi.core.invariant import Detail, Severity, StateInvariant, View
 from demi.core.target import Config, Profile, Target
 from demi.flaky.commands import Harness, Program, prepare_programs, prepare_tool
 from demi.flaky.fault_world import FaultWorld
-from demi.flaky.outcomes import Outcome
+from demi.flaky.installers import advise_installing
+from demi.flaky.outcomes import NO_NETWORK, Ending, Outcome
 from demi.flaky.runs import HoldSchedule, Runner
 from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, RunInput, SuiteWorld
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
@@ -42,11 +43,18 @@ _MAX_ROWS = 6
 
 
 class Wrapped(NamedTuple):
-    """What a wrapper starts: Python's runners, and the programs of each build tool."""
+    """What a wrapper starts: Python's runners, and the programs of each build tool.
+
+    Attributes:
+        installers: The names of the tools below it that install packages.
+        remedy: What to do if it has stopped for want of the internet, or else "".
+    """
 
     outcome: Outcome
     runners: Sequence[Announcement]
     tools: Sequence[Sequence[Program]]
+    installers: Sequence[str] = ()
+    remedy: str = ""
 
 
 @dataclass(frozen=True)
@@ -77,11 +85,17 @@ class Suite:
             with self.lister(wrapper.with_runner(0), config) as runner:
                 outcome = runner.run(RunInput(""), HoldSchedule(), cpu_seconds).outcome
                 runners, starts = runner.world.holds.runners, runner.world.holds.tools
+                installers = runner.world.holds.installers
+                is_offline = any(map(NO_NETWORK.search, runner.world.speech[0].lines))
+            # Making an environment can take all the time, before anything is downloaded.
+            is_offline |= bool(installers) and outcome.ending is Ending.UNFINISHED
+            is_stopped = is_offline and outcome.ending is not Ending.PASSED
+            remedy = advise_installing(self.words, installers) if is_stopped else ""
             tools = [
                 prepare_tool(wrapper, start, runner_prefix(number))
                 for number, start in enumerate(starts, len(runners) + 1)
             ]
-            self._wrapped.append(Wrapped(outcome, runners, tools))
+            self._wrapped.append(Wrapped(outcome, runners, tools, installers, remedy))
         return self._wrapped[0]
 
     def lister(self, listing: Program, config: Config) -> Runner:

@@ -9,6 +9,7 @@ import pytest
 
 from demi.flaky import go_names
 from demi.flaky.commands import Harness, Program
+from demi.flaky.installers import advise_installing
 
 from .conftest import CASES, Project
 
@@ -143,6 +144,44 @@ def test_cargo_gives_its_variables_and_runs_nothing_itself(project: Project) -> 
         f"/// ```\n/// {write}\n/// ```\npub fn f() {{}}\n#[test]\nfn version() {{ {write}\n"
         'assert_eq!(std::env::var("CARGO_PKG_VERSION").unwrap(), "1.2.3"); }\n',
     )
-    answer = project.search("cargo", "test", "--color", "never", "--jobs", "1", options="-n 1")
+    answer = project.search("cargo", "test", "--color", "never", "--jobs", "1", options="-n 20")
     assert answer.statuses == {"version": "passed"}
+    assert answer.of("test")[0]["runs"] == 1  # The harness's own thread is no rival.
     assert not (project.folder / "written").exists()
+
+
+@pytest.mark.parametrize(
+    ("words", "installer", "steps"),
+    [
+        (
+            "tox -e py -- -x",
+            "tox",
+            ["tox -e py --notest", "demi test -- tox -e py --skip-pkg-install -- -x"],
+        ),
+        (
+            "tox --skip-pkg-install",
+            "tox",
+            ["tox --skip-pkg-install --notest", "demi test -- tox --skip-pkg-install"],
+        ),
+        ("python -m nox", "nox", ["python -m nox --install-only", "demi test -- python -m nox -R"]),
+    ],
+)
+def test_the_advice_for_an_installer_has_whole_commands(
+    words: str, installer: str, steps: list[str]
+) -> None:
+    assert advise_installing(words.split(), [installer]).split("`")[1::2] == steps
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_an_installer_that_needs_the_internet_is_named_below_a_wrapper(project: Project) -> None:
+    (project.folder / "tox").mkdir()
+    project.add("tox/run.py", "import socket\n")
+    project.add(
+        "tox/__main__.py", "from tox.run import socket\nsocket.getaddrinfo('index.invalid', 443)\n"
+    )
+    project.add("all.sh", f"{PYTHON} -m tox\n")
+    answer = project.search("sh", "all.sh")
+    (error,) = answer.of("error")
+    assert (answer.code, answer.of("test")) == (2, [])
+    assert "--skip-pkg-install" in error["remedy"]

@@ -110,8 +110,16 @@ def for_tests() -> None:
 
         runner.TextTestRunner.run = run
 
+    def announce_installer(module: Any) -> None:
+        import demi_holds
+
+        if demi_holds.native_test is None:
+            demi_holds.request("installer", module.__name__.partition(".")[0])
+
     watch(
         {
+            "tox.run": announce_installer,
+            "nox.workflow": announce_installer,
             "_pytest.config": lambda config: before_pytest(config, name_plugin),
             "unittest.runner": hook_unittest,
         }

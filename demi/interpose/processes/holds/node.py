@@ -105,6 +105,7 @@ class NodeHolds:
         is_open: Whether programs may pass the gate; see `requests.py`.
         runners: The test runners that have announced themselves before the gate.
         tools: The build tools that have announced themselves instead of running their tests.
+        installers: The names of the tools that have started and install packages, such as tox.
         chosen_runner: The number of the runner that waits at the gate, counted from 1, or 0 if none does.
         with_fixtures: The tests that use a fixture of the project's whose scope is a module or more.
         is_preparing: Whether the test is to stop at the gate again, once it has those fixtures.
@@ -141,6 +142,7 @@ class NodeHolds:
         self.tests: list[str] | None = None
         self.runners: list[Announcement] = []
         self.tools: list[ToolStart] = []
+        self.installers: list[str] = []
         self.chosen_runner = 1
         self.with_fixtures: frozenset[str] = frozenset()
         self.is_preparing = False

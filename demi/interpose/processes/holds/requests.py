@@ -79,8 +79,8 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
         reply = _plan_of(holds, process)
     elif kind == "files":
         holds.loaded_files.update(dict.fromkeys(holds.locate(thread, path) for path in fields))
-    elif kind in ("runner", "tool"):
-        reply = (_answer_runner if kind == "runner" else _answer_tool)(holds, fields)
+    elif kind in _ANNOUNCEMENTS:
+        reply = _ANNOUNCEMENTS[kind](holds, fields)
     elif kind == "fixtures":
         holds.with_fixtures = frozenset(fields)
     elif kind in ("tests", "prepared"):
@@ -122,6 +122,14 @@ def _answer_tool(holds: NodeHolds, fields: list[str]) -> list[str]:
     variables = dict(one.partition("=")[::2] for one in rest[: int(count)])
     holds.tools.append(ToolStart(folder, tuple(rest[int(count) :]), variables))
     return []
+
+
+def _answer_installer(holds: NodeHolds, fields: list[str]) -> list[str]:
+    holds.installers += fields
+    return []
+
+
+_ANNOUNCEMENTS = {"runner": _answer_runner, "tool": _answer_tool, "installer": _answer_installer}
 
 
 def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
