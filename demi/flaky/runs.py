@@ -91,13 +91,15 @@ class _FollowSchedule:
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         assert isinstance(world, SuiteWorld)
-        self._world, world.holds.survey = world, self._survey
+        self._world = world
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if self._world.outcome is not None:
             return None
         if self._pending:
+            if len(self._pending) == 1:  # Earlier, each hold would set all its breakpoints anew.
+                self._world.holds.survey = self._survey
             return self._world.offer([self._pending.pop(0)])[0]
         deliveries = [event for event in enabled if event[0] == DELIVER]
         self.messages += bool(deliveries)

@@ -182,7 +182,8 @@ class FolderSnapshot:
                 touched[id(parent)] = parent
         for saved in touched.values():
             _restore_metadata(paths[id(saved)], saved)
-        _wait_for_next_time_stamp()
+        if touched:
+            _wait_for_next_time_stamp()
         files = self._files.values()
         return {saved.original_key: saved.key for saved in files if saved.key != saved.original_key}
 
