@@ -265,6 +265,7 @@ class SuiteWorld(ProcessWorld):
             has_lines = partial(_is_under_test, self.program, self.project)
             self.holds = self._host.holds = NodeHolds(self._host, self.project, has_lines)
             self.holds.is_in_target = False
+            self.holds.keeps_one_processor = not self.rules.tests_have_plain_machine
             is_listing = self.program.harness is Harness.LISTING
             self.holds.chosen_runner = 0 if is_listing else self.program.runner or 1
 

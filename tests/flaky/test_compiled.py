@@ -125,3 +125,13 @@ def test_node_gets_late_data(project: Project) -> None:
     project.add("two_clients.js")
     answer = project.search("node", "two_clients.js", options="-n 100")
     assert [hold["file"] for hold in answer.finding["holds"]] == ["<loopback>"]
+
+
+@pytest.mark.needs("go")
+def test_timers_fire_beside_a_held_goroutine_if_a_test_asks_for_more_processors(
+    project: Project,
+) -> None:
+    project.add("processors_test.go")
+    answer = project.search("go", "test", options="-n 30 --strict")
+    (test,) = answer.of("test")
+    assert (answer.code, test["status"], test["unfinished"]) == (0, "passed", 0)

@@ -61,6 +61,7 @@ class GoroutineTraps(ThreadTraps):
         self._interrupted: list[Any] | None = None
         self._idles = 0
         self._is_marked = False
+        self._processors = 1  # as the program has set them
         self.exit_time: int | None = None
         """When the tests were over, if the program is being watched for leaks since."""
 
@@ -72,6 +73,8 @@ class GoroutineTraps(ThreadTraps):
 
     def follow_plan(self) -> None:
         super().follow_plan()
+        if self.holds.keeps_one_processor and "runtime.GOMAXPROCS" in self.program.symbols:
+            self.plant([self._address("GOMAXPROCS")])
         is_test = self.program.symbols.keys() >= {"testing.tRunner", "os.Exit"}
         if self.holds.checks_leaks and is_test and self.process is self.holds.node.main:
             self.plant([self.program.symbols["os.Exit"]])
@@ -114,6 +117,8 @@ class GoroutineTraps(ThreadTraps):
         registers = thread.machine.regs
         if address == self._address("stealWork"):
             return self._answer_idle_scheduler(thread)
+        if address == self.program.symbols.get("runtime.GOMAXPROCS"):
+            return self._answer_processors(thread)
         self.lift(address)
         if address == self._address("goschedImpl"):
             registers[RIP] = self._address("park_m") + self.bias
@@ -122,6 +127,24 @@ class GoroutineTraps(ThreadTraps):
             self.exit_time = self.holds.node.time.now
             return self._park(thread, _Parked(0, 0, _NEVER, 0, None))
         return thread.machine.go_on(changed=True)
+
+    def _answer_processors(self, thread: Thread) -> int:
+        """Return from `runtime.GOMAXPROCS`, which only remembers its argument.
+
+        Since `stealWork` never runs, the timers and goroutines of a second processor would be stranded.
+        """
+        registers = thread.machine.regs
+        wanted, registers[RAX] = registers[RAX], self._processors
+        if 0 < wanted < _NEVER:  # A negative number only asks, too.
+            self._processors = wanted
+        self._return(thread)
+        return thread.machine.go_on(changed=True)
+
+    def _return(self, thread: Thread) -> None:
+        """Leave the function at whose first instruction a thread stands."""
+        registers = thread.machine.regs
+        registers[RIP] = self._word(registers[RSP])
+        registers[RSP] += 8
 
     def _call(self, thread: Thread, function: str, goroutine: int = 0) -> int:
         """Call a function of the runtime on the scheduler's stack. It returns to the same breakpoint."""
@@ -155,8 +178,7 @@ class GoroutineTraps(ThreadTraps):
                 until = min(until, self.exit_time + _DRAIN_NS // (1 if self._is_marked else 2))
         if not self._parked:
             self.lift(self._address("stealWork"))
-        registers[RIP] = self._word(registers[RSP])
-        registers[RSP] += 8
+        self._return(thread)
         # The results: no goroutine, its flag, the time that was passed in, when to poll until, new work.
         registers[RCX], registers[RAX], registers[RBX] = registers[RAX], 0, 0
         registers[RDI], registers[RSI] = until and until + node.offset(_MONOTONIC), has_new_work
