@@ -167,9 +167,11 @@ class Runner:
         while not self._is_closed.wait(_WATCH_SECONDS):
             with self._lock:
                 now = self.cpu_seconds()
+                # The time in which demi reads sources is no sign that a program spins.
+                of_programs = now - time.process_time()
                 if self._cpu_limit is None or calls != self.world.kernel.traps:
-                    calls, since = self.world.kernel.traps, now
-                self._is_silent = now - since > _SILENT_CPU_SECONDS
+                    calls, since = self.world.kernel.traps, of_programs
+                self._is_silent = of_programs - since > _SILENT_CPU_SECONDS
                 is_suspect = self._is_silent and self.looks_for_spin_loops
                 if self._cpu_limit is not None and (now > self._cpu_limit or is_suspect):
                     for host in self.world.kernel.hosts:

@@ -16,6 +16,8 @@ from typing import NamedTuple
 _CALLS = ast.Call, ast.Await, ast.Yield, ast.YieldFrom, ast.comprehension
 _BLOCKS_THAT_SWITCH = ast.With, ast.AsyncWith, ast.For, ast.AsyncFor, ast.While
 _DEFINITIONS = ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef
+_NOT_OWN = ast.stmt, ast.ExceptHandler, ast.match_case, ast.expr_context
+_LEAVES = frozenset({ast.Name, ast.Constant})
 
 
 class Statement(NamedTuple):
@@ -68,7 +70,7 @@ def _add_block(found: dict[int, Statement], block: list[ast.stmt], before: set[s
     `before` has the attributes that were used since the last switch, or is None right after one.
     """
     for statement in block:
-        parts = [*_own_expressions(statement)]
+        parts = _own_expressions(statement)
         attributes = {part.attr for part in parts if isinstance(part, ast.Attribute)}
         calls = isinstance(statement, _BLOCKS_THAT_SWITCH) or any(
             isinstance(part, _CALLS) for part in parts
@@ -92,11 +94,21 @@ def _add_block(found: dict[int, Statement], block: list[ast.stmt], before: set[s
             before = None
 
 
-def _own_expressions(statement: ast.stmt) -> Iterator[ast.AST]:
-    """Yield the nodes of a statement that are not in its blocks."""
-    for child in ast.iter_child_nodes(statement):
-        if not isinstance(child, ast.stmt | ast.ExceptHandler | ast.match_case):
-            yield from ast.walk(child)
+def _own_expressions(statement: ast.stmt) -> list[ast.AST]:
+    """Return the nodes of a statement that are not in its blocks, with the statement itself.
+
+    `ast.walk` is several times slower, which costs seconds for the modules of a large library.
+    """
+    nodes: list[ast.AST] = [statement]
+    for node in nodes:
+        if type(node) in _LEAVES:
+            continue
+        for name in node._fields:
+            value = getattr(node, name, None)
+            for child in value if type(value) is list else (value,):
+                if isinstance(child, ast.AST) and not isinstance(child, _NOT_OWN):
+                    nodes.append(child)
+    return nodes
 
 
 def _inner_blocks(statement: ast.stmt) -> Iterator[list[ast.stmt]]:
