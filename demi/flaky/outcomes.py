@@ -22,7 +22,8 @@ _SKIPPED = re.compile(r"--- SKIP|test .* \.\.\. ignored|\[  SKIPPED \]")
 _GO_FRAME = re.compile(r"\s+(/\S+\.go):(\d+)")
 _GO_ASSERTS = re.compile(r"\.(Error|Fatal|Fail)|assert|require|[mM]ust|[eE]xpect")
 _GO_CRASH = re.compile(r"(panic|fatal error): (.*)")
-_RUST_PANIC = re.compile(r"thread '.*'.* panicked at (\S+\.rs):(\d+):\d+:")
+_RUST_PANIC = re.compile(r"thread '(.*)'.* panicked at (\S+\.rs):(\d+):\d+:")
+_RUST_TEST = re.compile(r"test (\S+) .*?\.\.\. ")
 _C_ASSERTION = re.compile(r"\S+: (\S+):(\d+): .*: (Assertion .* failed)\.")
 _C_TEST_FAILURE = re.compile(r"(\S+\.(?:c|cc|cpp|cxx|h|hpp)):(\d+): (?:Failure|FAILED|ERROR):?")
 _PYTHON_FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
@@ -175,16 +176,28 @@ def _go_message(lines: Sequence[str]) -> str:
     return re.sub(r"Error Trace:.*?\sError:|\sTest:\s+\S+", "", text).strip()
 
 
+def _from_deciding_panic(lines: Sequence[str]) -> Sequence[str]:
+    """Skip the output before the last panic of a Rust test's own thread. Others may panic on purpose.
+
+    If that thread only passes on the panic of one that it has joined, the earlier one says more.
+    """
+    own = {"main", *(match[1] for line in lines if (match := _RUST_TEST.match(line)))}
+    for index in reversed(range(len(lines))):
+        if (match := _RUST_PANIC.search(lines[index])) and match[1] in own:
+            return lines if "Any { .. }" in "".join(lines[index : index + 2]) else lines[index:]
+    return lines
+
+
 def _parse_other(
     lines: Sequence[str], project: str, program: ProgramLines | None
 ) -> _Parsed | None:
     """Find a failed assertion of C, C++ or Rust, or an uncaught exception."""
-    for index, line in enumerate(lines):
+    for index, line in enumerate(lines := _from_deciding_panic(lines)):
         following = " ".join(lines[index + 1 : index + 4]).partition("note: run with")[0]
         if match := _C_ASSERTION.fullmatch(line):
             return "SIGABRT", match[3], _find_source(match[1], match[2], program)
         if match := _RUST_PANIC.search(line):
-            return "panic", following, _find_source(match[1], match[2], program)
+            return "panic", following, _find_source(match[2], match[3], program)
         if match := _C_TEST_FAILURE.match(line):
             return "FAIL", following, _find_source(match[1], match[2], program)
     frames = [match for line in lines if (match := _PYTHON_FRAME.fullmatch(line))]

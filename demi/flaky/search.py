@@ -582,7 +582,8 @@ class HoldSearch:
         discovery = {"seed": self._budget.seed, "runs": found_in}
         header = replace(run.trace.header, extra={**run.trace.header.extra, DISCOVERY: discovery})
         run = replace(run, trace=self._with_threads(run, replace(run.trace, header=header)))
-        sleeps = [] if severity is Severity.NOTE else find_sleeps(run, self._run)
+        has_check = run.taken and severity is not Severity.NOTE
+        sleeps = find_sleeps(run, self._run, self._planner.places) if has_check else []
         self._result.findings.append(
             Finding(run, severity, condition, found_in, sleeps, is_minimal)
         )

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
+from demi.flaky.insertion import can_insert_before
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.runs import HoldSchedule, Run
-from demi.interpose.processes.holds.model import EVERY_VISIT, MAX_REPEATS, Hold, TakenHold
+from demi.interpose.processes.holds.model import (
+    EVERY_VISIT,
+    MAX_REPEATS,
+    Hold,
+    Place,
+    TakenHold,
+    Visit,
+)
 from demi.interpose.processes.holds.statements import statements_of
 
 _SLEEP_SECONDS = 0.05, 0.005
 """The longer one outlasts what others do on a busy machine; the shorter one stays below short timeouts."""
+_ATTEMPTS = 3
 
 
 class Sleep(NamedTuple):
@@ -23,14 +33,20 @@ class Sleep(NamedTuple):
     code: str
 
 
-def find_sleeps(failure: Run, run: Callable[[HoldSchedule], Run]) -> list[Sleep]:
-    """Return sleeps that make the test fail in the same way in the simulation, or nothing if none do."""
+def find_sleeps(
+    failure: Run, run: Callable[[HoldSchedule], Run], places: Collection[Place] = ()
+) -> list[Sleep]:
+    """Return sleeps that make the test fail in the same way in the simulation, or nothing if none do.
+
+    If no statement can stand before a held line, the nearest of `places` in its function are tried.
+    """
     if not failure.taken or not all(taken.visit.place.is_line for taken in failure.taken):
         return []
     # No sleep makes a test fail for a leak, or chooses its random numbers.
     if failure.outcome.ending is Ending.LEAK or failure.schedule.chance:
         return []
-    for holds in _candidates(failure):
+    choices = zip(*(_places_for(taken.visit, places) for taken in failure.taken), strict=False)
+    for holds in (one for chosen in dict.fromkeys(choices) for one in _candidates(failure, chosen)):
         tried = run(failure.schedule._replace(holds=holds, since=0.0))
         # A sleep in the source would also take effect at the visits that no hold reaches.
         if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
@@ -39,13 +55,23 @@ def find_sleeps(failure: Run, run: Callable[[HoldSchedule], Run]) -> list[Sleep]
     return []
 
 
+def _places_for(visit: Visit, places: Collection[Place]) -> list[Place]:
+    """Return where a sleep may stand for a hold, for each attempt."""
+    held = visit.place
+    if visit.path.endswith((".py", ">")) or can_insert_before(visit.path, held):
+        return [held] * _ATTEMPTS
+    near = [one for one in places if (one.file, one.function) == (held.file, held.function)]
+    near.sort(key=lambda one: (abs(one.line - held.line), -one.line, one.part))
+    return [*islice((one for one in near if can_insert_before(visit.path, one)), _ATTEMPTS)]
+
+
 def _is_same(one: Outcome, other: Outcome) -> bool:
     """Return whether two runs fail at one place and for one reason. Addresses and times may differ."""
     first, second = (re.sub(r"0x[0-9a-f]+|\d+\.\d+", "", each.message) for each in (one, other))
     return one.key == other.key and (first == second or one.ending is Ending.HANG)
 
 
-def _candidates(failure: Run) -> Iterator[tuple[Hold, ...]]:
+def _candidates(failure: Run, places: Sequence[Place]) -> Iterator[tuple[Hold, ...]]:
     """Yield holds that act like sleeps: of any thread, at every visit or else at a counted one."""
     # Held threads resume in the order of their ranks, and sleeping ones in that of their sleeps.
     order = sorted(range(len(failure.taken)), key=lambda index: failure.taken[index].rank)
@@ -57,7 +83,7 @@ def _candidates(failure: Run) -> Iterator[tuple[Hold, ...]]:
         for is_counted in (False, True) if can_count else (False,):
             yield tuple(
                 Hold(
-                    *taken.visit.place,
+                    *places[index],
                     visit=taken.visit.overall if is_counted else EVERY_VISIT,
                     seconds=round(taken.seconds + seconds * (1 + order.index(index)), 6),
                 )

@@ -1,0 +1,91 @@
+"""What a finding in compiled code says: where a sleep can go, and which panic has failed the test."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from demi.flaky.insertion import can_insert_before
+from demi.flaky.outcomes import parse_output
+from demi.interpose.processes.holds.model import Place
+
+# A statement can be inserted before the lines that end with `// yes`.
+SOURCES = {
+    "a.go": """func (p *pool) read() error {
+    text := "}" // yes
+    select { // yes
+    case <-p.done:
+        p.count++ // yes
+    } // yes
+    use(text, // yes
+        other())
+    item := Item{ // yes
+        Name: name(),
+    }
+    if item.ok { // yes
+        go func() {
+            p.work() // yes
+        }() // yes
+    } else if p.late() {
+        return nil // yes
+    }
+    return nil // yes
+}""",
+    "a.rs": """impl Clone for Pool {
+    fn clone(&self) -> Pool {
+        let jobs = self // yes
+            .jobs();
+        spawn(move || {
+            work(); // yes
+        }); // yes
+        match jobs { // yes
+            None => wait(),
+        };
+        Pool { // yes
+            jobs: jobs.clone(),
+        }
+    }
+}""",
+    "a.c": """void *work(void *argument)
+{
+    if (ready) // yes
+        count++;
+    else
+        count--;
+    *total = 1; // yes
+} // yes""",
+}
+
+
+@pytest.mark.parametrize("name", SOURCES)
+def test_a_sleep_goes_only_before_a_statement(name: str, tmp_path: Path) -> None:
+    (path := tmp_path / name).write_text(SOURCES[name])
+    lines = SOURCES[name].splitlines()
+    function = {"a.go": "read.func1", "a.rs": "clone::{closure}", "a.c": "work"}[name]
+    assert [
+        line
+        for number, line in enumerate(lines, 1)
+        if can_insert_before(str(path), Place(name, number, function))
+    ] == [line for line in lines if line.endswith("// yes")]
+
+
+@pytest.mark.parametrize(
+    ("message", "line"),
+    [
+        ("assertion failed: done", 20),
+        ("called `Result::unwrap()` on an `Err` value: Any { .. }", 7),
+    ],
+)
+def test_the_panic_of_a_worker_counts_only_if_the_test_passes_it_on(
+    message: str, line: int
+) -> None:
+    output = [
+        "test pool::recovers ... ",
+        "thread '<unnamed>' (102) panicked at src/lib.rs:7:9:",
+        "on purpose",
+        "thread 'pool::recovers' (101) panicked at src/lib.rs:20:5:",
+        message,
+    ]
+    point = parse_output("exit 101", output, "/project", None).point
+    assert point is not None and point.line == line
