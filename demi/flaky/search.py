@@ -511,7 +511,8 @@ class HoldSearch:
         The usual limit comes from a run that has passed, but describing a failure can cost much more.
         """
         usual = self._cpu_limit
-        if usual >= FIRST_RUN_CPU_SECONDS or self._lacks_time():
+        has_used_its_calls = unfinished.calls > self._limits.calls
+        if usual >= FIRST_RUN_CPU_SECONDS or has_used_its_calls or self._lacks_time():
             return unfinished
         self._cpu_limit = FIRST_RUN_CPU_SECONDS
         run = self._run(unfinished.schedule)
