@@ -47,3 +47,20 @@ def can_insert_before(path: str, place: Place) -> bool:
         is_value = path.endswith(".rs") and not last.endswith(";")
         return follows_statement and not (is_value or _LEAVES_BLOCK.match(last))
     return follows_statement and not _NO_STATEMENT.match(line)
+
+
+def start_of_statement(path: str, place: Place) -> Place:
+    """Return the place that a sleep before a line comes just before.
+
+    Go calls the operands of a `select`, such as `time.After`, before it reaches the code of that line.
+    """
+    lines = linecache.getlines(path)[place.line - 1 :]
+    select = re.match(r"(\s*)select \{", lines[0]) if lines and path.endswith(".go") else None
+    if select is None:
+        return place
+    for distance, line in enumerate(lines):
+        if line.startswith(select[1] + "}"):
+            break
+        if line.startswith(select[1] + "case ") and "(" in line:
+            return place._replace(line=place.line + distance)
+    return place

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from demi.flaky.insertion import can_insert_before
+from demi.flaky.insertion import can_insert_before, start_of_statement
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import (
@@ -46,12 +46,12 @@ def find_sleeps(
     if failure.outcome.ending is Ending.LEAK or failure.schedule.chance:
         return []
     choices = zip(*(_places_for(taken.visit, places) for taken in failure.taken), strict=False)
-    for holds in (one for chosen in dict.fromkeys(choices) for one in _candidates(failure, chosen)):
-        tried = run(failure.schedule._replace(holds=holds, since=0.0))
-        # A sleep in the source would also take effect at the visits that no hold reaches.
-        if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
-            pairs = zip(failure.taken, holds, strict=True)
-            return [*dict.fromkeys(_sleep_for(taken, hold) for taken, hold in pairs)]
+    for chosen in dict.fromkeys(choices):
+        for holds in _candidates(failure, chosen):
+            tried = run(failure.schedule._replace(holds=holds, since=0.0))
+            # A sleep in the source would also take effect at the visits that no hold reaches.
+            if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
+                return [*dict.fromkeys(map(_sleep_for, failure.taken, holds, chosen))]
     return []
 
 
@@ -83,7 +83,7 @@ def _candidates(failure: Run, places: Sequence[Place]) -> Iterator[tuple[Hold, .
         for is_counted in (False, True) if can_count else (False,):
             yield tuple(
                 Hold(
-                    *places[index],
+                    *start_of_statement(taken.visit.path, places[index]),
                     visit=taken.visit.overall if is_counted else EVERY_VISIT,
                     seconds=round(taken.seconds + seconds * (1 + order.index(index)), 6),
                 )
@@ -91,9 +91,9 @@ def _candidates(failure: Run, places: Sequence[Place]) -> Iterator[tuple[Hold, .
             )
 
 
-def _sleep_for(taken: TakenHold, hold: Hold) -> Sleep:
+def _sleep_for(taken: TakenHold, hold: Hold, place: Place) -> Sleep:
     """Write a hold as a statement in the language of its file."""
-    path, line, nth = taken.visit.path, hold.line, hold.visit
+    path, line, nth = taken.visit.path, place.line, hold.visit
     counter, milliseconds = f"visits{line}_{nth}", round(hold.seconds * 1000)
     if path.endswith(".go"):
         code = f"time.Sleep({milliseconds} * time.Millisecond)"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.flaky.insertion import can_insert_before
+from demi.flaky.insertion import can_insert_before, start_of_statement
 from demi.flaky.outcomes import parse_output
 from demi.interpose.processes.holds.model import Place
 
@@ -89,3 +89,9 @@ def test_the_panic_of_a_worker_counts_only_if_the_test_passes_it_on(
     ]
     point = parse_output("exit 101", output, "/project", None).point
     assert point is not None and point.line == line
+
+
+def test_a_sleep_before_a_select_is_tried_before_its_first_call(tmp_path: Path) -> None:
+    source = "\tselect {\n\tcase <-done:\n\t\tuse()\n\tcase <-time.After(wait):\n\t}\n"
+    (path := tmp_path / "a.go").write_text(source)
+    assert [start_of_statement(str(path), Place("a.go", line)).line for line in (1, 3)] == [4, 3]
