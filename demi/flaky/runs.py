@@ -91,13 +91,15 @@ class _FollowSchedule:
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         assert isinstance(world, SuiteWorld)
-        self._world, world.holds.survey = world, self._survey
+        self._world = world
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if self._world.outcome is not None:
             return None
         if self._pending:
+            if len(self._pending) == 1:  # Earlier, each hold would set all its breakpoints anew.
+                self._world.holds.survey = self._survey
             return self._world.offer([self._pending.pop(0)])[0]
         deliveries = [event for event in enabled if event[0] == DELIVER]
         self.messages += bool(deliveries)
@@ -165,9 +167,11 @@ class Runner:
         while not self._is_closed.wait(_WATCH_SECONDS):
             with self._lock:
                 now = self.cpu_seconds()
+                # The time in which demi reads sources is no sign that a program spins.
+                of_programs = now - time.process_time()
                 if self._cpu_limit is None or calls != self.world.kernel.traps:
-                    calls, since = self.world.kernel.traps, now
-                self._is_silent = now - since > _SILENT_CPU_SECONDS
+                    calls, since = self.world.kernel.traps, of_programs
+                self._is_silent = of_programs - since > _SILENT_CPU_SECONDS
                 is_suspect = self._is_silent and self.looks_for_spin_loops
                 if self._cpu_limit is not None and (now > self._cpu_limit or is_suspect):
                     for host in self.world.kernel.hosts:

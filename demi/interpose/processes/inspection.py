@@ -259,7 +259,8 @@ class ProcessInspection(ProcessLifecycle):
                 stacks = [*read_tasks(process).values()]
                 has_shown_tasks = bool(stacks)
             tasks = (self._locate(WAITING, thread, stack, "a task") for stack in stacks)
-            yield from _deepest_first(tasks) or [self._locate(WAITING, thread)]
+            marked = [task._replace(is_task=True) for task in _deepest_first(tasks)]
+            yield from marked or [self._locate(WAITING, thread)]
 
     def _locate(
         self, kind: str, thread: Thread, points: Sequence[CodePoint] | None = None, task: str = ""

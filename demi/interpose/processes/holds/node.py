@@ -102,6 +102,7 @@ class NodeHolds:
         locate: Returns the original of a Python file, of which the node's folder may have a copy.
         has_agents: Whether the node's Python programs start an agent that listens for holds.
         is_in_target: False under `demi test`. A target counts no hang while a hold lasts.
+        keeps_one_processor: Whether a Go program stays on one processor if it asks for more.
         unresolved: The holds at Python lines that a user has named, and no thread has reached yet.
         listeners: The agents' threads that wait for a change of the plan.
         spin_loops: A place in each loop that never waits.
@@ -110,6 +111,7 @@ class NodeHolds:
         is_open: Whether programs may pass the gate; see `requests.py`.
         runners: The test runners that have announced themselves before the gate.
         tools: The build tools that have announced themselves instead of running their tests.
+        installers: The names of the tools that have started and install packages, such as tox.
         chosen_runner: The number of the runner that waits at the gate, counted from 1, or 0 if none does.
         with_fixtures: The tests that use a fixture of the project's whose scope is a module or more.
         is_preparing: Whether the test is to stop at the gate again, once it has those fixtures.
@@ -126,6 +128,7 @@ class NodeHolds:
         self.node, self.project, self.has_lines = node, project, has_lines
         self.locate: Callable[[Thread, str], str] = _as_it_is
         self.has_agents, self.is_in_target = False, True
+        self.keeps_one_processor = False
         self.unresolved: list[Hold] = []
         self.loaded_files: dict[str, None] = {}
         self.listeners: list[Thread] = []
@@ -146,6 +149,7 @@ class NodeHolds:
         self.tests: list[str] | None = None
         self.runners: list[Announcement] = []
         self.tools: list[ToolStart] = []
+        self.installers: list[str] = []
         self.chosen_runner = 1
         self.with_fixtures: frozenset[str] = frozenset()
         self.is_preparing = False
