@@ -15,7 +15,7 @@ RACE_ARGUMENTS: dict[str, dict[str, Any]] = {
     },
     "--demi-races-max-time": {
         "metavar": "TIME",
-        "help": "Race no further request after 30s, 2m or 1h.",
+        "help": "The most time that racing adds to the tests: 30s, 2m or 1h.",
     },
     "--demi-races-shard": {
         "metavar": "I/N",

@@ -6,12 +6,13 @@ import shlex
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 from demi.core.errors import UsageError
-from demi.core.exercise import Exercise
-from demi.core.formatting import plural
+from demi.core.exercise import Exercise, Inconclusive
+from demi.core.formatting import clock, plural
 from demi.core.identity import identify
 from demi.core.invariant import Severity, Violation
 from demi.core.secrets import Masker
@@ -28,6 +29,7 @@ from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport
+from demi.webapp.scenes.racing_time import OUT_OF_TIME
 
 COMMAND = "pytest"
 CLIENTS = "Django's test client, Flask's, Falcon's, Starlette's TestClient, httpx's ASGITransport or WebTest"
@@ -118,8 +120,24 @@ def conclude_races(
         tests_fail=tests_fail,
         is_nothing_selected=is_left_out and not exercise.writers,
     )
+    if decision.gap and OUT_OF_TIME in decision.gap.why:
+        decision = decision._replace(gap=_explain_lack_of_time(decision.gap, report))
     warnings = [*ledger.warnings, *warnings]
     return RaceResult(report, races, ledger, warnings, exercise, decision, added)
+
+
+def _explain_lack_of_time(gap: Inconclusive, report: SceneReport) -> Inconclusive:
+    """Return a gap that says how much `--max-time` has left out, and how much time all would take."""
+    late = {skip.operation for skip in report.skips if skip.reason.startswith(OUT_OF_TIME)}
+    unraced = late - report.raced - report.faulted
+    parts = {"not raced": len(unraced), "checked in part": len(late - unraced)}
+    left_out = " and ".join(f"{plural(n, 'operation')} {how}" for how, n in parts.items() if n)
+    remedy = "raise --max-time, or divide the work with --shard or --since"
+    if done := len(report.raced - late):
+        needed = report.seconds * (done + len(late)) / (done + len(late - unraced) / 2)
+        remedy += f"; at this pace, all would take about {ceil(needed / 60)}m"
+    why = f"{OUT_OF_TIME} after {clock(report.seconds)}, which leaves {left_out}"
+    return gap._replace(why=why, remedy=remedy)
 
 
 def _keep_races(ledger: Ledger, settings: Settings, races: list[Race]) -> list[KeptRace]:

@@ -65,7 +65,10 @@ def races(
     ] = None,
     max_time: Annotated[
         str | None,
-        _option(metavar="TIME", help="Race no further request after 30s, 2m or 1h [no limit]."),
+        _option(
+            metavar="TIME",
+            help="The most time that racing adds to the tests: 30s, 2m or 1h [no limit].",
+        ),
     ] = None,
     shard: ShardOption = "",
     exhaustive: Annotated[

@@ -79,9 +79,9 @@ class SceneBackend:
         """Return the findings of a concurrent run."""
         return self.checker.findings(scenario, run)
 
-    def explore(self, max_runs: int) -> tuple[list[Schedule], bool]:
+    def explore(self, max_runs: int, seconds: float = 0.0) -> tuple[list[Schedule], bool]:
         """Try every order of conflicting statements. Return a schedule for each violation, and whether the
-        budget sufficed.
+        budget sufficed. With `seconds`, that includes a limit in time.
         """
         from demi.dpor.explore import explore
 
@@ -92,6 +92,7 @@ class SceneBackend:
                 Program(),
                 algorithm="source",
                 max_executions=max_runs,
+                seconds=seconds,
                 keep=0,
                 verify=False,
             )

@@ -10,7 +10,7 @@ from demi.webapp.scenes.fault_runs import FaultRuns, FaultTrial
 from demi.webapp.scenes.fault_world import record_fault
 from demi.webapp.scenes.increments import IncrementTrial
 from demi.webapp.scenes.jobs import EarlyJobTrial, SecondDeliveryTrial
-from demi.webapp.scenes.messages import CLIENTS, FAULTS, TASKS
+from demi.webapp.scenes.messages import CLIENTS, FAULTS, OPTIONAL_CHECKS, TASKS
 from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.retries import RetryTrial
 from demi.webapp.scenes.scene_work import SceneWork
@@ -24,6 +24,8 @@ class FaultChecks:
 
     def inject(self, work: SceneWork, own: Pair, reached: set[str]) -> None:
         """Check request A of a pair. `reached` are the tables that its repetition has written too."""
+        if any(map(work.checks, OPTIONAL_CHECKS)) and work.is_out_of_time():
+            return
         runs, request = FaultRuns(own), own.requests[0]
         trials: list[FaultTrial] = []
         with work.skipping("it got no faults"):
@@ -44,6 +46,8 @@ class FaultChecks:
                     work.skip("only the likeliest of its points of failure were tried")
             for trial in trials:
                 for fault in trial.plan():
+                    if work.is_out_of_time():
+                        return
                     with work.skipping(f"one fault ({fault.kind}) was not checked"):
                         self._try_fault(work, runs, trial, fault)
 

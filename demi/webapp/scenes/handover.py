@@ -29,6 +29,12 @@ def has_receiver() -> bool:
     return os.path.isdir(os.environ.get(VARIABLE, ""))
 
 
+def seconds_spent() -> float:
+    """Return for how long the earlier runners of the same command have raced."""
+    earlier = receive(Path(os.environ[VARIABLE])) if has_receiver() else None
+    return earlier.report.seconds if earlier else 0.0
+
+
 def hand_over(report: RunnerReport) -> bool:
     """Leave a report for `demi races`. Return False if the runner has to print it itself."""
     if not has_receiver():

@@ -178,7 +178,9 @@ class RaceOptions(Struct):
     django_settings: str = ""
     """The module that the runner's `--settings` or `--ds` names."""
     max_time: float = 0.0
-    """The seconds after which no further scene is raced, or 0 for no limit."""
+    """The seconds that racing may add to the tests, or 0 for no limit."""
+    seconds_spent: float = 0.0
+    """What earlier runners of the same command have used of them."""
     shard: Shard = Shard()
     prefix: str = "--demi-races-"
     """What the names of these options begin with in the command that the user has typed."""
@@ -319,6 +321,8 @@ class SceneReport(Struct, tag=True):
     """Why `--since` has selected every request, if it has."""
     elsewhere: set[str] = set()
     """The operations that belong to other shards."""
+    seconds: float = 0.0
+    """The time that racing has taken."""
     is_out_of_time: bool = False
     races: list[Race] = []
     skips: set[Skip] = set()
@@ -341,6 +345,7 @@ class SceneReport(Struct, tag=True):
         self.skips |= other.skips
         self.pairs += other.pairs
         self.runs += other.runs
+        self.seconds += other.seconds
         self.faults += other.faults
         self.faulted |= other.faulted
         self.unchanged |= other.unchanged

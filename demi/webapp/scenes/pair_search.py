@@ -62,20 +62,16 @@ class PairSearch:
         budget = max(0, min(self.runs_left, self._share))
         schedules, rest = schedules[:budget], schedules[budget:]
         self.runs_left -= len(schedules)
+        has_run = self._run(search, schedules)
         if self._work.options.exhaustive:
-            failing, is_complete = backend.explore(self._work.options.runs)
-            schedules += failing
-            if not is_complete:
-                self._work.skip(self._budget_ended)
+            has_run |= self._explore(backend, search)
         elif rest:
             self._unfinished.append(_Unfinished(pair, backend, search, rest))
-        for schedule in schedules:
-            search.run(schedule)
         if pair.checker.is_unsteady(pair.scenario):
             self._work.skip(
                 "equal sequential runs are answered differently, so there is nothing to compare with"
             )
-        elif schedules or self._work.options.exhaustive:
+        elif has_run:
             self._work.report.pairs += 1
             self._work.report.pair_names.add(
                 (pair.requests[0].operation, pair.requests[1].operation)
@@ -86,6 +82,26 @@ class PairSearch:
         self._report_suspects(backend, pair, search.suspects)
         return {table for suspect in search.suspects for table in suspect.finding.tables}
 
+    def _run(self, search: RaceSearch, schedules: Sequence[Schedule]) -> bool:
+        """Run schedules while there is time, and return whether any was run."""
+        for done, schedule in enumerate(schedules):
+            if self._work.is_out_of_time():
+                return done > 0
+            search.run(schedule)
+        return bool(schedules)
+
+    def _explore(self, backend: SceneBackend, search: RaceSearch) -> bool:
+        """Try every order of conflicting statements, and return whether there was time to begin."""
+        left = self._work.time.seconds_left()
+        if self._work.is_out_of_time():
+            return False
+        failing, is_complete = backend.explore(self._work.options.runs, left or 0.0)
+        if not is_complete and not self._work.is_out_of_time():
+            self._work.skip(self._budget_ended)
+        for schedule in failing:
+            search.run(schedule)
+        return True
+
     def use_remaining_runs(self) -> None:
         """Give the runs that are left to the pairs with untried schedules, those with the fewest first."""
         waiting = sorted(self._unfinished, key=lambda entry: len(entry.schedules))
@@ -93,9 +109,8 @@ class PairSearch:
             if pair.checker.is_unsteady(pair.scenario):
                 continue
             budget, known = max(0, -(-self.runs_left // (len(waiting) - index))), search.suspects
-            for schedule in schedules[:budget]:
-                self.runs_left -= 1
-                search.run(schedule)
+            self.runs_left -= len(schedules[:budget])
+            self._run(search, schedules[:budget])
             if schedules[budget:]:
                 self._work.skip(self._budget_ended)
             self._report_suspects(backend, pair, search.suspects, known)

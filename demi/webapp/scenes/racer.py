@@ -12,7 +12,6 @@ whose processes turn out to remember earlier requests gets new ones for every ru
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -30,6 +29,7 @@ from demi.webapp.scenes.messages import (
     CLIENTS,
     FIRST_REFUSAL_STATUS,
     FUNCTION,
+    Observation,
     RaceOptions,
     SceneReport,
     Skip,
@@ -47,6 +47,7 @@ from demi.webapp.scenes.partners import (
 )
 from demi.webapp.scenes.race_log import RaceLog
 from demi.webapp.scenes.racing_request import Access, check_repetition
+from demi.webapp.scenes.racing_time import RacingTime
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.scene_work import SceneWork
 from demi.webapp.scenes.second_client import build_second_client, kinds_of_client
@@ -74,15 +75,24 @@ class Racer:
         self._donors: list[Donor] = []
         self._paired: set[frozenset[str]] = set()
         self._log = RaceLog(options)
-        self._began = time.monotonic()
+        self.time = RacingTime(options)
         self._faults = FaultChecks()
         self._racy_inserts: set[tuple[str, str]] = set()
         """The table and the source line of each lazily created row whose race has been found."""
 
+    def has_time_for(self, observed: Observation, report: SceneReport) -> bool:
+        """Return whether there is time to make the scene of a request. If not, report that."""
+        operation = observed.request.operation
+        if self._options.shard.has(operation):
+            return not self.time.cuts_off(operation, report, has_begun=False)
+        left = self.time.seconds_left()
+        report.elsewhere.add(operation)
+        return left is None or left > 0
+
     def race(self, scene: Scene, report: SceneReport) -> None:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
         self._scene, self._report = scene, report
-        self._work = SceneWork(scene, report, self._options, self._accepted, self._log)
+        self._work = SceneWork(scene, report, self._options, self._accepted, self._log, self.time)
         if not self._is_selected():
             return None
         before = report.pairs, report.faults
@@ -104,7 +114,7 @@ class Racer:
         return self._race_scene()
 
     def _is_selected(self) -> bool:
-        """Return whether the scene belongs to this shard and to the time limit. If not, report that."""
+        """Return whether the scene belongs to this shard. If not, report that."""
         options = self._options
         observed = self._scene.observed
         operation = observed.request.operation
@@ -113,11 +123,6 @@ class Racer:
             # This shard races its own operations against it.
             if observed.writes and not observed.is_refused_write:
                 self._donors.append(make_donor(self._scene))
-            return False
-        if 0 < options.max_time < time.monotonic() - self._began:
-            reason = f"the time ran out before it; raise {options.prefix}max-time"
-            self._report.skips.add(Skip(reason, operation, is_partial=True, is_failure=True))
-            self._report.is_out_of_time = True
             return False
         return True
 
@@ -156,7 +161,7 @@ class Racer:
             self._donors.append(make_donor(scene))
             return
         self._pairs.use_remaining_runs()
-        if not report.raced:
+        if not (report.raced or report.is_out_of_time):
             reason = "it only creates a row whose race is reported for another operation"
             report.skips.add(Skip(reason, scene.observed.request.operation))
 
@@ -207,7 +212,7 @@ class Racer:
         copies of it for the last allowed use.
         """
         twice = pair.sequential((0, 1))
-        if not _may_have_limit(twice) or not _succeeds(twice, 1):
+        if not _may_have_limit(twice) or not _succeeds(twice, 1) or self._work.is_out_of_time():
             return
         requests = [pair.requests[0]] * (MAX_REPEATS + 1)
         with closing(Execution(self._scene, pair.start, requests, (), "repeat")) as execution:
@@ -263,6 +268,8 @@ class Racer:
         if _succeeds(twice, 1) and twice.writes_of(1) >= own_writes and not locks:
             return
         for kinds in kinds_of_client(self._scene, own.start):
+            if self._work.is_out_of_time():
+                return
             with self._work.skipping("it was not raced against a second client"):
                 if pair := self._second_client(own, kinds):
                     self._pairs.grant_share()
@@ -311,6 +318,8 @@ class Racer:
         pair = self._work.pair(partner, own.config, like=own)
         if pair.is_symmetric:
             return True
+        if self._work.is_out_of_time():
+            return False
         is_reader = not partner.donor.observed.writes
         if is_reader:
             self._pairs.grant_share()

@@ -15,6 +15,7 @@ from demi.webapp.scenes.messages import RaceOptions, SceneReport, Skip, StaleWor
 from demi.webapp.scenes.pair import Pair, PairConfig, build_start_state
 from demi.webapp.scenes.partners import Partner
 from demi.webapp.scenes.race_log import RaceLog
+from demi.webapp.scenes.racing_time import RacingTime
 from demi.webapp.scenes.scene import Scene
 
 
@@ -27,6 +28,12 @@ class SceneWork:
     options: RaceOptions
     accepted: AcceptedList
     log: RaceLog
+    time: RacingTime
+
+    def is_out_of_time(self) -> bool:
+        """Return whether the work that would come next must be left out. If so, report that."""
+        operation = self.scene.observed.request.operation
+        return self.time.cuts_off(operation, self.report, has_begun=True)
 
     def checks(self, name: str) -> bool:
         """Return whether to make one of the optional checks, all of which need forks of the test."""

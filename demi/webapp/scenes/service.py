@@ -61,19 +61,24 @@ def serve(descriptor: str, options_json: str) -> None:
 
     channel = Channel(int(descriptor))
     racer = Racer(msgspec.json.decode(options_json, type=RaceOptions))
+
+    def race(offer: SceneOffer, fork: Channel, report: SceneReport) -> None:
+        with racer.time.running(report), closing(Scene(offer, fork, copies)) as scene:
+            try:
+                racer.race(scene, report)
+            finally:
+                report.runs = scene.runs
+
     with suppress(KeyboardInterrupt, BrokenPipeError), closing(Copies()) as copies:
         while isinstance(offer := channel.receive(), SceneOffer):
             report, reason = SceneReport(), ""
             is_failure = False
             try:
-                with (
-                    closing(Channel(channel.descriptors[0])) as fork,
-                    closing(Scene(offer, fork, copies)) as scene,
-                ):
-                    try:
-                        racer.race(scene, report)
-                    finally:
-                        report.runs = scene.runs
+                with closing(Channel(channel.descriptors[0])) as fork:
+                    if racer.has_time_for(offer.observed, report):
+                        race(offer, fork, report)
+                    else:
+                        fork.hang_up()
             except DemiError as error:
                 reason = str(error)
             except Exception as error:  # One scene must not end the session.

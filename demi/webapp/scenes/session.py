@@ -20,7 +20,7 @@ from demi.webapp.scenes.capture.effects import hook_mail
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.task_queues import QueueHooks
 from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
-from demi.webapp.scenes.handover import has_receiver
+from demi.webapp.scenes.handover import has_receiver, seconds_spent
 from demi.webapp.scenes.kept_databases import CREATION_MODULE, protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
@@ -69,6 +69,7 @@ class RaceSession:
         self._options = options
         if has_receiver():
             options.prefix = "--"
+            options.seconds_spent = seconds_spent() if options.max_time else 0.0
         load_rules(Path(options.root))
         load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
         self.baseline = Baseline.load(Path(options.root))

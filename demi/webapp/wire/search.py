@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from dataclasses import replace
 
 import msgspec
@@ -150,7 +150,11 @@ class CommandSearch:
             self._fruitless[operation] += 1
             return False
         self._shapes[operation].add(shape)
-        return True
+        return self._racer.has_time_for(observed, report)
+
+    def racing(self) -> AbstractContextManager[None]:
+        """Return the context in which a request is repeated, whose time counts for `--max-time`."""
+        return self._racer.time.running(self.report)
 
     def skip(self, observed: Observation, error: SceneError) -> None:
         """List a request that cannot be raced. A later one of its operation may do better."""

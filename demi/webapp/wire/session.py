@@ -11,7 +11,7 @@ import os
 import shutil
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Protocol
 
@@ -65,6 +65,9 @@ class Selection(Protocol):
 
     def takes(self, observed: Observation, has_snapshot: bool) -> bool:
         """Take note of any request that has been answered, and return whether to race it."""
+
+    def racing(self) -> AbstractContextManager[None]:
+        """Return the context in which a request that was taken is repeated."""
 
     def skip(self, observed: Observation, error: SceneError) -> None:
         """Take note that a request which was taken cannot be raced."""
@@ -223,8 +226,9 @@ class CommandRun:
             observed.test = f"request {observed.number} to {operation} in {self._options.title}"
         if selection.takes(observed, bool(sent.before or sent.problem)):
             try:
-                self._check_state(sent)
-                yield from self._race(sent)
+                with selection.racing():
+                    self._check_state(sent)
+                    yield from self._race(sent)
             except SceneError as error:
                 selection.skip(observed, error)
             if wait_readable([exchange.client], 0):
