@@ -78,14 +78,18 @@ def _race(given: Mapping[str, Any], run_tests: Callable[[], Any]) -> Any:
         race_options = read_race_options(os.getcwd(), given)
         race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
         session = RaceSession(race_options)
+        session.start_scheduler()
     except DemiError as error:
         raise import_module("django.core.management").CommandError(f"demi: {error}") from None
     session.hook_unittest()
-    session.start_scheduler()
     real_run = unittest.TestCase.run
 
     def run(case: unittest.TestCase, result: Any = None) -> Any:
         """Run one test case while recording its requests."""
+        if type(case).__name__ == "_FailedTest":  # unittest's stand-in for what it cannot find
+            session.recorder.report.errors.add(
+                f"Django's runner cannot load {case._testMethodName}"
+            )
         module = sys.modules.get(type(case).__module__)
         session.recorder.begin_test(case.id(), getattr(module, "__file__", "") or "")
         try:

@@ -56,6 +56,18 @@ class RacePlugin:
             config.option.tx = []
         yield
 
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_collection(self) -> Generator[None, Any, None]:
+        """Report the names of tests that do not exist."""
+        outcome = yield
+        if outcome.excinfo and isinstance(error := outcome.excinfo[1], pytest.UsageError):
+            self._report.errors.update(f"pytest: {text}".partition("\n")[0] for text in error.args)
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        """Report a module that cannot be collected."""
+        if report.failed:
+            self._report.errors.add(f"pytest cannot collect {report.nodeid}")
+
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         """Keep only the tests that a replay needs."""
         if self._session.is_replay:
@@ -69,7 +81,11 @@ class RacePlugin:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self) -> None:
         """Start the race scheduler before the first test runs."""
-        self._session.start_scheduler(getattr(self._config, "workerinput", {}).get(PLUGIN_NAME, ""))
+        spool = getattr(self._config, "workerinput", {}).get(PLUGIN_NAME, "")
+        try:
+            self._session.start_scheduler(spool)
+        except DemiError as error:
+            pytest.exit(str(error), pytest.ExitCode.INTERNAL_ERROR)
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, None]:

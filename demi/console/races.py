@@ -44,11 +44,15 @@ def report_in_runner(runner: RunnerReport) -> tuple[list[str], ExitCode]:
 def report_lines(result: RaceResult, verbose: bool) -> list[str]:
     """Return the reports of the new races, and the summary of the session."""
     report = result.report
-    is_interrupted = result.decision.verdict is HuntVerdict.INTERRUPTED
     gap = result.decision.gap
     counted = [kept for kept in result.races if not kept.is_known]
     new = [kept for kept in counted if kept.violation.severity is not Severity.ACCEPTED]
     lines = [*_describe_findings(new, verbose), *_describe_skips(report, verbose)]
+    errors = sorted(report.errors)
+    for text in errors if verbose else errors[:MAX_REASONS]:
+        lines += _labelled("error", text)
+    if not verbose and errors[MAX_REASONS:]:
+        lines += _labelled("error", f"{len(errors) - MAX_REASONS} more, which -v lists")
     for warning in result.warnings:
         lines += _labelled("warning", warning)
     faults = f"; {plural(report.faults, 'fault')} injected" if report.faults else ""
@@ -74,14 +78,23 @@ def report_lines(result: RaceResult, verbose: bool) -> list[str]:
         lines += _labelled("found", found or nothing)
     for line in baseline_lines(result.ledger, result.added):
         lines += layout(line)
-    if is_interrupted:
-        lines += _labelled("result", "interrupted, so the later tests were not raced.")
-    elif result.decision.verdict is HuntVerdict.ERRORS and not report.requests:
-        lines += _labelled("result", "the error above came before any test had sent a request.")
+    return [*lines, *_describe_result(result)]
+
+
+def _describe_result(result: RaceResult) -> Iterator[str]:
+    """Yield the closing lines of a session that has not done all of its work."""
+    report, (verdict, gap) = result.report, result.decision
+    if verdict is HuntVerdict.FAILED and report.tests:
+        yield from _labelled("tests", "the command has failed; its output above says why")
+    if verdict is HuntVerdict.INTERRUPTED:
+        yield from _labelled("result", "interrupted, so the later tests were not raced.")
+    elif verdict is HuntVerdict.ERRORS and not report.requests:
+        yield from _labelled("result", "the error above came before any test had sent a request.")
+    elif report.errors:
+        yield from _labelled("result", "incomplete: the error above has kept tests from running.")
     elif gap is not None:
-        lines += _labelled("result", f"inconclusive: {gap.why}.")
-        lines += _labelled("remedy", gap.remedy)
-    return lines
+        yield from _labelled("result", f"inconclusive: {gap.why}.")
+        yield from _labelled("remedy", gap.remedy)
 
 
 def race_data(kept: KeptRace) -> Message:
@@ -105,6 +118,7 @@ def summary_message(result: RaceResult, lines: Sequence[Line] = (), **data: obje
         writing=sorted(report.writing),
         raced=sorted(report.raced),
         skipped=result.exercise.left_out,
+        errors=sorted(report.errors),
         runs=report.runs,
         why=gap.why if gap else "",
         remedy=gap.remedy if gap else "",

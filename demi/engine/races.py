@@ -28,7 +28,8 @@ from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport
+from demi.webapp.scenes.exhaustion import name_exhausted
+from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport, Skip
 from demi.webapp.scenes.racing_time import OUT_OF_TIME
 
 COMMAND = "pytest"
@@ -90,6 +91,8 @@ def conclude_races(
 
     Raises UsageError for a malformed file of the project.
     """
+    _name_limits(report)
+    has_errors |= bool(report.errors)
     ledger = Ledger(project, settings)
     races = _keep_races(ledger, settings, report.races)
     warnings = load_accepted(Path.cwd()).describe_unused(entry.violation.detail for entry in races)
@@ -124,6 +127,17 @@ def conclude_races(
         decision = decision._replace(gap=_explain_lack_of_time(decision.gap, report))
     warnings = [*ledger.warnings, *warnings]
     return RaceResult(report, races, ledger, warnings, exercise, decision, added)
+
+
+def _name_limits(report: SceneReport) -> None:
+    """Add to each failure the limit that has caused it. What it has left out makes a session inconclusive."""
+    for skip in [*report.skips]:
+        if limit := name_exhausted(skip.reason):
+            report.skips.remove(skip)
+            report.skips.add(Skip(f"{skip.reason}; {limit}", skip.operation, True, is_failure=True))
+    report.errors = {
+        "; ".join(filter(None, (text, name_exhausted(text)))) for text in report.errors
+    }
 
 
 def _explain_lack_of_time(gap: Inconclusive, report: SceneReport) -> Inconclusive:
@@ -200,6 +214,8 @@ def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
     known: tuple[str, str] = getattr(report, "no_pair", ("", ""))  # as for a command behind proxies
     if known[0]:
         return known
+    if not (report.requests or report.tests):
+        return "no test has run", "correct the names or patterns that select the tests"
     if not report.requests:
         return (
             f"no test sent a request with {CLIENTS}, and none used the fixture demi_race",

@@ -294,6 +294,8 @@ def _wait_for_runner(
     session: CommandSession, words: Sequence[str], environment: Mapping[str, str]
 ) -> ExitCode:
     """Run a test runner to its end, and return demi's exit code for that."""
+    from demi.webapp.scenes import handover
+
     try:
         process = subprocess.Popen(words, stdout=_output_of(session), env=environment)
     except OSError as error:
@@ -310,7 +312,8 @@ def _wait_for_runner(
                 process.send_signal(signal.SIGINT)
             process.wait()
         return ExitCode.INTERRUPTED
-    if code == PYTEST_USAGE_ERROR and "--demi-races" in words:
+    has_report = any(Path(environment[handover.VARIABLE]).iterdir())
+    if code == PYTEST_USAGE_ERROR and "--demi-races" in words and not has_report:
         raise UsageError(
             "pytest has refused its arguments",
             remedy="correct what its output says; if it does not know --demi-races, install demi into the"

@@ -330,6 +330,10 @@ class SceneReport(Struct, tag=True):
     """The value of `--skip`."""
     skip_matches: int = 0
     """The number of requests that it has matched."""
+    tests: int = 0
+    """The number of tests that a Python runner has begun."""
+    errors: set[str] = set()
+    """What has kept a runner from some of its tests, such as a module that it cannot import."""
 
     def add(self, other: SceneReport) -> None:
         """Add another report, keeping the first of equal races unless a later one shows more."""
@@ -346,6 +350,8 @@ class SceneReport(Struct, tag=True):
         self.pairs += other.pairs
         self.runs += other.runs
         self.seconds += other.seconds
+        self.tests += other.tests
+        self.errors |= other.errors
         self.faults += other.faults
         self.faulted |= other.faulted
         self.unchanged |= other.unchanged

@@ -13,6 +13,7 @@ from demi.databases.model import SceneError
 from demi.databases.sqlite import SqliteCopy
 from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.sqlite import SqliteLink
+from demi.webapp.scenes.exhaustion import name_exhausted
 from demi.webapp.scenes.messages import (
     DatabaseCall,
     OutsideEffect,
@@ -189,6 +190,8 @@ class RacingRequest:
                     self.response = Response(0)
                 else:
                     self._channel.send(permission)
+            case Response(error=error) if error and name_exhausted(error, is_of_request=True):
+                raise SceneError(f"a request has failed with {error}")
             case Response() as response:
                 self.response = response
             case WorkerFailure(reason):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, EnvironmentFailure
 from demi.webapp.scenes.messages import (
     Channel,
     RaceOptions,
@@ -32,7 +32,16 @@ class SchedulerProcess:
     """
 
     def __init__(self, options: RaceOptions) -> None:
-        """Start the scheduler in a new interpreter, connected to this process by `channel`."""
+        """Start the scheduler in a new interpreter, connected to this process by `channel`.
+
+        Raises EnvironmentFailure.
+        """
+        try:
+            self._start(options)
+        except OSError as error:
+            raise EnvironmentFailure.from_os_error("start its scheduling process", error) from None
+
+    def _start(self, options: RaceOptions) -> None:
         self.channel, theirs = Channel.pair()
         arguments = [
             str(_PACKAGE_FOLDER),

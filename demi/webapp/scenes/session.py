@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
+from demi.core.errors import EnvironmentFailure
 from demi.databases.sql_parser import load_parser
 from demi.store.baseline import Baseline
 from demi.webapp.accepted import load_accepted
@@ -100,11 +101,17 @@ class RaceSession:
         """Start the scheduler process. Call this before the first test, whose mocks could interfere.
 
         `spool` is the `spool_folder` of the session that reports the races, if that is another one.
+        Raises EnvironmentFailure, which the report then names too.
         """
-        if self.recorder.scheduler is None:
+        if self.recorder.scheduler is not None:
+            return
+        try:
             self._options.spool = spool or self.spool_folder()
             self._scheduler = SchedulerProcess(self._options)
-            self.recorder.scheduler = self._scheduler.channel
+        except EnvironmentFailure as error:
+            self.recorder.report.errors.add(error.what)
+            raise
+        self.recorder.scheduler = self._scheduler.channel
 
     def hook_unittest(self) -> None:
         """Race the scenes of a `TestCase` right after its test method, before `tearDown` removes files."""

@@ -15,6 +15,7 @@ from typing import Any
 
 from demi.confinement.child import confine
 from demi.confinement.policy import Policy
+from demi.core.errors import DemiError
 
 NOT_STARTED = 125
 """The exit code if the command was never run."""
@@ -42,7 +43,12 @@ def main(text: str) -> int:
 
         endpoints = tuple(("127.0.0.1", port) for port in plan["ports"])
         policy = Policy((), endpoints, restrict_files=False, route=route, only_routes=plan["open"])
-        if not confine(policy).supervised and not plan["open"]:
+        try:
+            is_supervised = confine(policy).supervised
+        except DemiError as error:
+            sys.stderr.write(f"{error}\n")
+            return NOT_STARTED
+        if not is_supervised and not plan["open"]:
             sys.stderr.write("demi: this system does not let demi confine the command\n")
             return NOT_STARTED
     if plan["start"]:

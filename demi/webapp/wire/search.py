@@ -27,6 +27,7 @@ PASSES_MAX = 3
 ATTEMPTS = 3
 """After so many of its requests could not be raced, an operation is given up."""
 ADDRESSES_SHOWN = 4
+NO_RUNNER = "demi saw neither pytest nor Django's runner in it, so it ran behind the proxies"
 
 
 class CommandReport(SceneReport):
@@ -246,6 +247,9 @@ class CommandSearch:
             )
         else:
             report.no_pair = "", ""
+        if self._options.command and not (report.requests or self.runners):
+            why, remedy = report.no_pair
+            report.no_pair = f"{why} ({NO_RUNNER})", remedy
 
 
 def _some(names: Sequence[str]) -> str:

@@ -1,13 +1,15 @@
 """`demi races` with little time, with mistakes in its command, and under the limits of a process."""
 
 import json
+import resource
 import sys
 
 import pytest
-from test_races import Project
+from test_races import Project, library
 
 from demi.core.errors import ExitCode
 from demi.webapp.scenes import handover, racing_time
+from demi.webapp.scenes.exhaustion import name_exhausted
 from demi.webapp.scenes.messages import RaceOptions, SceneReport
 
 PYTEST = sys.executable, "-m", "pytest"
@@ -56,3 +58,69 @@ def test_what_the_time_leaves_out_is_counted_and_the_tests_go_on(tmp_path):
     assert "2 operations not raced" in summary["why"]
     assert "--max-time" in summary["remedy"]
     assert "2 passed" in done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("first", "named"),
+    [
+        ("check_broken.py", "cannot collect check_broken.py"),
+        ("check_dor.py", "not found: check_dor.py"),
+    ],
+)
+def test_a_wrapper_cannot_swallow_tests_that_did_not_run(tmp_path, first, named):
+    project = Project("door", tmp_path, FIXED="1")
+    project.environment.pop("PYTEST_ADDOPTS")
+    (project.folder / "check_broken.py").write_text("import no_such_module\n")
+    runner = " ".join(PYTEST)
+    script = f"{runner} {first}; {runner} --ignore check_broken.py -k pin"
+    done = project.demi("--json", "races", "--", "sh", "-c", script)
+    summary = summary_of(done)
+    assert (done.returncode, summary["raced"]) == (ExitCode.USAGE, ["POST /open"])
+    assert [named in error for error in summary["errors"]] == [True]
+
+
+@pytest.mark.slow
+def test_a_mistyped_name_is_an_error_under_djangos_runner(tmp_path):
+    command = sys.executable, "manage.py", "test", "library.check_veiws"
+    done = library(tmp_path).demi("--json", "races", "--", *command)
+    assert (done.returncode, summary_of(done)["errors"]) == (
+        ExitCode.USAGE,
+        ["Django's runner cannot load check_veiws"],
+    )
+
+
+@pytest.mark.parametrize(
+    ("error", "is_of_request", "named"),
+    [
+        ("OSError: [Errno 24] Too many open files", True, "`ulimit -n` is 2048"),
+        ("OperationalError: disk I/O error", True, "`ulimit -f` is 2"),
+        ("MemoryError: ", True, "`ulimit -v` is 2"),
+        ("BlockingIOError(11, 'Resource temporarily unavailable')", False, "`ulimit -u` is 2048"),
+        ("BlockingIOError: [Errno 11] Resource temporarily unavailable", True, ""),
+        ("IntegrityError: UNIQUE constraint failed", True, ""),
+    ],
+)
+def test_the_limit_behind_an_error_is_named(monkeypatch, error, is_of_request, named):
+    def limit(kind):
+        return (resource.RLIM_INFINITY if kind == resource.RLIMIT_DATA else 2048,) * 2
+
+    monkeypatch.setattr(resource, "getrlimit", limit)
+    assert name_exhausted(error, is_of_request) == named
+
+
+@pytest.mark.slow
+def test_a_request_that_runs_into_a_limit_is_neither_a_finding_nor_passed(tmp_path):
+    project = Project("door", tmp_path, FIXED="1")
+    (file,) = project.folder.glob("check_*.py")
+    # Only a repetition sees the words that it is about to write.
+    leak = """    while sql("select words from sign") == [(request.json["words"],)]:
+        OPEN.extend(open(os.devnull) for _ in range(1000))
+"""
+    project.edit(file.name, "def replace_sign():\n", f"def replace_sign():\n{leak}")
+    project.edit(file.name, "app = Flask", "OPEN = []\napp = Flask")
+    command = "-m", "demi", "--json", "races", "--", *PYTEST
+    done = project.run(*command, wrap=lambda words: ["sh", "-c", 'ulimit -n 200; "$@"', "", *words])
+    summary = summary_of(done)
+    assert (done.returncode, summary["raced"]) == (ExitCode.NOTHING, ["POST /open"])
+    assert "`ulimit -n` is 200" in summary["skipped"]["PUT /sign"]

@@ -33,7 +33,12 @@ class SceneFork:
     def __init__(self, send: Sender, root: str) -> None:
         """Fork the test process. The child starts workers on demand, and never returns from this call."""
         self.channel, theirs = Channel.pair()
-        self._pid = _fork()
+        try:
+            self._pid = _fork()
+        except OSError:
+            self.channel.close()
+            theirs.close()
+            raise
         if self._pid == 0:
             try:
                 _serve(theirs, send, root)

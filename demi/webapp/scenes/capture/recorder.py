@@ -106,6 +106,7 @@ class Recorder:
         """Begin to observe the requests of a test, which is defined in `file`."""
         self._test, self._observations = test, []
         self._test_file = os.path.relpath(file or ".", self._options.root)
+        self.report.tests += 1
         self.before_test()
 
     def end_test(self, has_passed: bool) -> None:
@@ -182,7 +183,10 @@ class Recorder:
             self._latest_client = send
         if not problem and not request.matches(self._options.skip) and self._wants_scene(request):
             sender = partial(_send, send or self._latest_client, contextvars.copy_context())
-            scene = _Scene(observed, SceneFork(sender, self._options.root))
+            try:
+                scene = _Scene(observed, SceneFork(sender, self._options.root))
+            except OSError as error:  # The test must go on as it would without demi.
+                problem = f"the test process cannot be forked: {error.strerror}"
         self._observations.append(observed)
         if self.changes is not None:
             TRACKER.files = set()
