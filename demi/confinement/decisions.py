@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from demi.confinement.blocked import BlockedConnection
-from demi.confinement.policy import Endpoint, Router, is_inside
+from demi.confinement.policy import NAME_LOOKUP, Endpoint, Router, is_inside
 from demi.confinement.seccomp import METADATA_CALLS, SERVER_CALLS, SIGNAL_CALLS
 
 _AF_NETLINK = 16
@@ -193,7 +193,10 @@ class Referee:
         """
         descriptor = f"/proc/{call.thread}/fd/{call.signed(0)}"
         if call.name != "connect" and os.readlink(descriptor) in self._name_lookups:
-            return Decision(errno.EACCES, BlockedConnection(_queried_name(call)))
+            name = _queried_name(call)
+            if self._route is not None:
+                self._route(name, NAME_LOOKUP, False)
+            return Decision(errno.EACCES, BlockedConnection(name))
         for raw in _addresses(call):
             (family,) = struct.unpack_from("H", raw)
             if family == _AF_NETLINK or (family == socket.AF_UNSPEC and call.name == "connect"):

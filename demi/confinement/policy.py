@@ -12,6 +12,8 @@ Router = Callable[[str, int, bool], int]
 """Gets the host and port of a TCP connection, and whether a confined process listens there. Returns the
 loopback port to which the connection goes instead, or 0. It is called in the supervisor.
 """
+NAME_LOOKUP = 0
+"""With this port, a router is told of a host name that a process was not allowed to look up."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,7 +109,7 @@ def make_runnable(words: Sequence[str]) -> tuple[list[str], str]:
 
 
 def check_wrapped_runners(
-    words: Sequence[str], runners: Sequence[Runner], has_report: bool
+    words: Sequence[str], runners: Sequence[Runner], has_report: bool, has_failed: bool = False
 ) -> None:
     """Raise UsageError if a wrapper has started no runner, or one that could not race."""
     for runner in runners:
@@ -119,8 +119,8 @@ def check_wrapped_runners(
         started = runners[0].runner if runners else "neither pytest nor Django's runner"
         ending = ", which has ended before its tests" if runners else ""
         remedy = "correct what its output says"
-        if not runners:
-            remedy = "leave out --since, which serves only these runners"
+        if not (runners or has_failed):
+            remedy = "leave out --since, which serves only these runners; for other tests, pass --proxies"
         raise UsageError(f"{shlex.join(words)} has started {started}{ending}", remedy=remedy)
 
 

@@ -26,6 +26,7 @@ from demi.engine.python_runners import (
     with_races,
 )
 from demi.engine.verdict import decide
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 from demi.interpose.python.sandbox import allowed
 from demi.store.baseline import Baseline
 
@@ -236,11 +237,14 @@ def _run_python(
         variables = {**os.environ, handover.VARIABLE: str(folder)}
         if is_wrapper:
             variables |= runners.agent_variables(variables, folder, wrapped_options)
-        code = _wait_for_runner(session, words, variables)
+        admitted = admit_agents(words, variables) if is_wrapper else None
+        code = _wait_for_runner(session, *admitted or (words, variables))
         runner = handover.receive(folder)
         announced = runners.announced_runners(folder)
     if is_wrapper and code is not ExitCode.INTERRUPTED:
-        check_wrapped_runners(words, announced, has_report=runner is not None)
+        check_wrapped_runners(
+            words, announced, has_report=runner is not None, has_failed=bool(code)
+        )
         # make ends with 2 whatever has failed.
         code = ExitCode.VIOLATION if code else code
     # It has ended early, or it runs in a container and has printed its own report.
@@ -367,12 +371,11 @@ def _run_behind_proxies(
         search.run(_output_of(session))
     except KeyboardInterrupt:
         is_interrupted = bool(options.command)  # Without a command, that is the regular end.
-    in_process = [runner.runner for runner in search.runners if runner.has_application]
-    if runner_options is not None and in_process and not (is_interrupted or search.report.requests):
+    if runner_options is not None and not is_interrupted and (why := search.why_in_process()):
         notify(
             "again",
-            f"{options.title} starts {' and '.join(dict.fromkeys(in_process))} and sends no real HTTP"
-            " request, so it runs again, without the proxies, and is raced inside its own process.",
+            f"{options.title} {why}, so it runs again, without the proxies, and its Python tests are"
+            " raced inside their own process.",
         )
         return _run_python(session, options.command, settings, runner_options)
     if search.report.races:

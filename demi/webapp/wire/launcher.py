@@ -6,6 +6,7 @@ This is a process of its own, because a confinement begins with a fork, which de
 from __future__ import annotations
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from typing import Any
 from demi.confinement.child import confine
 from demi.confinement.policy import Policy
 from demi.core.errors import DemiError
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 
 NOT_STARTED = 125
 """The exit code if the command was never run."""
@@ -63,7 +65,8 @@ def main(text: str) -> int:
         if not plan["command"]:
             return server.wait()
     try:
-        return subprocess.call(plan["command"])
+        words, variables = admit_agents(plan["command"], os.environ) or (plan["command"], None)
+        return subprocess.call(words, env=variables)
     except OSError as error:
         sys.stderr.write(f"demi: cannot run {plan['command'][0]}: {error.strerror}\n")
         return NOT_STARTED

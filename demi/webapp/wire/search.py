@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, closing
 from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 
@@ -27,6 +28,7 @@ PASSES_MAX = 3
 ATTEMPTS = 3
 """After so many of its requests could not be raced, an operation is given up."""
 ADDRESSES_SHOWN = 4
+_PYTHON_FILES = "pyproject.toml", "setup.py", "tox.ini", "noxfile.py", "Pipfile", "requirements.txt"
 NO_RUNNER = "demi saw neither pytest nor Django's runner in it, so it ran behind the proxies"
 
 
@@ -67,6 +69,7 @@ class CommandSearch:
         self.report = CommandReport(skip_pattern=options.skip)
         self.runners: list[Runner] = []
         """The Python runners that the command has started."""
+        self._has_sought_internet = False
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._fruitless, self._attempts = Counter[str](), Counter[str]()
 
@@ -84,7 +87,7 @@ class CommandSearch:
                             self._race(scene)
                 finally:
                     self._conclude(run)
-            if run.missing_server and not any(one.has_application for one in self.runners):
+            if run.missing_server and not self.why_in_process():
                 raise run.missing_server
             if (
                 not (run.exit_code and run.has_repeated)
@@ -99,6 +102,17 @@ class CommandSearch:
                 f"the command has ended with {run.exit_code}. Racing may have disturbed its tests, so it"
                 " runs again without the races that are done.",
             )
+
+    def why_in_process(self) -> str:
+        """Return why the command should rather be raced inside its Python runners, or "" if it should not."""
+        if self.report.requests:
+            return ""
+        if names := dict.fromkeys(one.runner for one in self.runners if one.has_application):
+            return f"starts {' and '.join(names)} and sends no real HTTP request"
+        is_python = any(Path(self._options.folder, name).is_file() for name in _PYTHON_FILES)
+        if is_python and self.report.exit_code and self._has_sought_internet and not self.runners:
+            return "has failed before its tests, and needs the internet, as to install packages"
+        return ""
 
     def _announce(self, run: CommandRun) -> None:
         """Say at which addresses a server and its clients reach demi."""
@@ -203,6 +217,7 @@ class CommandSearch:
         report = self.report
         report.exit_code = run.exit_code
         self.runners = announced_runners(run.scratch)
+        self._has_sought_internet = run.has_sought_internet
         report.skips |= {Skip(reason, operation) for operation, reason in run.passed_on.items()}
         notes = [*run.traffic.problems][:ADDRESSES_SHOWN]
         if run.impatient:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 from demi.confinement.child import available_enforcement
+from demi.confinement.policy import NAME_LOOKUP
 from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import TargetError, UsageError
 from demi.databases.links import wait_readable
@@ -42,7 +43,12 @@ from demi.webapp.wire.scene import ServerScene
 from demi.webapp.wire.sources import Preload
 from demi.webapp.wire.stores import LOOPBACK, Store, parse_copy, parse_servers
 from demi.webapp.wire.traffic import Traffic
-from demi.webapp.wire.variables import guess_sql_server, make_variables, project_variables
+from demi.webapp.wire.variables import (
+    guess_sql_server,
+    make_variables,
+    project_ports,
+    project_variables,
+)
 
 IDLE_SECONDS = 0.05
 
@@ -97,7 +103,9 @@ class CommandRun:
         self.has_repeated = False
         """Whether the application has got any request more often than the tests sent it."""
         self.blocked: dict[str, None] = {}
-        """The addresses that the command could not reach."""
+        """The addresses and host names that the command could not reach."""
+        self.has_sought_internet = False
+        """Whether one of them is another machine."""
         self.impatient: set[str] = set()
         """The operations whose client hung up while they were raced."""
         self._writes: Counter[str] = Counter()
@@ -128,6 +136,7 @@ class CommandRun:
         self._front = self._cleanup.enter_context(closing(front))
         self.proxy = f"http://{LOOPBACK}:{front.port}"
         self.variables = make_variables(self.stores, self.proxy, known, options.variables)
+        self._project_ports = project_ports(self.stores, known)
         for store in self.stores:
             if store.kind.name in is_named:
                 try:
@@ -179,6 +188,10 @@ class CommandRun:
     def _route(self, host: str, port: int, is_inside: bool) -> int:
         """Return the port of demi's to which a connection of the command goes, or 0."""
         front, server = self._front, self._options.server_address
+        self.has_sought_internet |= not (is_local(host) or self._options.allows_outside)
+        if port == NAME_LOOKUP:
+            self.blocked[host] = None
+            return 0
         if is_local(host):
             # A C library may use the address again that the supervisor has rewritten.
             if port in (listener.getsockname()[1] for listener in front.listeners):
@@ -188,6 +201,8 @@ class CommandRun:
             for store in self.stores:
                 if port in (store.port, store.expected_port):
                     return store.port
+            if port in self._project_ports:
+                return self._project_ports[port].port
             if port in SMTP_PORTS and not self._options.allows_outside:
                 return front.mail_port
         if not self._options.allows_outside and not (server and port == server[1]):

@@ -22,6 +22,7 @@ _MANIFESTS = (
 )
 _PREFIXES = {POSTGRES: ("PG", "POSTGRES_"), MYSQL: ("MYSQL_",), REDIS: ("REDIS_",)}
 _URL = re.compile(r"((?:jdbc:)?[\w+]+://)([^/?]*@)?[^/?@]*(/[^?]*)?(\?.*)?")
+_SQL_PORT = re.compile(r"(?!.*(MONGO|REDIS))(.*_)?(DB|DATABASE|PG|POSTGRES|MYSQL)_?PORT")
 _TLS_OPTION = re.compile(r"\b(sslmode)=[\w-]+")
 
 
@@ -73,11 +74,9 @@ def make_variables(
             variables["TEST_DATABASE_URL"] = store.url
         if store.engine == POSTGRES:
             variables["PGSSLMODE"] = "disable"
-    by_engine = {store.kind.port: store for store in reversed(stores)}
     for name, value in known.items():
         url, address = _URL.fullmatch(value), DatabaseAddress.of(value)
-        ports = {"postgres": 5432, "mariadb": 3306}
-        if url and address and (target := by_engine.get(ports.get(address.kind, 6379))):
+        if url and address and (target := _store_for(address, stores)):
             variables[name] = _redirected(url, target)
     fields = {"url": main.url, "host": LOOPBACK, "port": str(main.port), "user": main.user}
     fields |= {"password": main.password, "database": main.name, "proxy": proxy}
@@ -85,6 +84,27 @@ def make_variables(
         if store.engine == REDIS:
             fields |= {"redis_url": store.url, "redis_port": str(store.port)}
     return variables | dict(_fill(text, fields) for text in named)
+
+
+def _store_for(address: DatabaseAddress, stores: Sequence[Store]) -> Store | None:
+    """Return the first store of the kind that an address names."""
+    port = {"postgres": 5432, "mariadb": 3306}.get(address.kind, 6379)
+    return next((store for store in stores if store.kind.port == port), None)
+
+
+def project_ports(stores: Sequence[Store], known: Mapping[str, str]) -> dict[int, Store]:
+    """Return the ports at which a project's variables expect its databases, each with its stand-in.
+
+    A tool such as a migrator may take the port from a variable that demi does not replace.
+    """
+    ports: dict[int, Store] = {}
+    for name, value in sorted(known.items()):
+        address = DatabaseAddress.of(value)
+        if address and address.port and (store := _store_for(address, stores)):
+            ports[address.port] = store
+        elif _SQL_PORT.fullmatch(name) and value.isdecimal() and stores[0].engine != REDIS:
+            ports.setdefault(int(value), stores[0])
+    return ports
 
 
 def _login_variables(prefix: str, store: Store, known: Mapping[str, str]) -> dict[str, str]:

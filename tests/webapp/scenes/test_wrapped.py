@@ -7,6 +7,7 @@ from test_races import Project, library
 
 from demi.core.errors import ExitCode
 from demi.core.invariant import Severity
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 from demi.racing.generated import decode_json
 from demi.trace.codec import load
 
@@ -79,3 +80,39 @@ def test_a_module_that_cannot_be_collected_is_an_error(tmp_path):
     (project.folder / "check_broken.py").write_text("import no_such_module\n")
     done = project.demi("races", "--", sys.executable, "-m", "pytest", "check_broken.py")
     assert (done.returncode, "the error above" in done.stdout) == (ExitCode.USAGE, True)
+
+
+@pytest.mark.parametrize(
+    ("command", "admitted"),
+    [
+        (
+            "python -Wonce::ImportWarning -Im coverage -I",
+            "python -Wonce::ImportWarning -sm coverage -I",
+        ),
+        ("/bin/python3.12 -X dev -E -u a.py -E", "/bin/python3.12 -X dev -u a.py -E"),
+        ("python -m pytest -I", None),
+        ("python -W I a.py -I", None),
+        ("python -IS a.py", None),
+        ("gcc -I include", None),
+    ],
+)
+def test_only_the_flags_that_would_hide_the_agent_are_changed(command, admitted):
+    changed = admit_agents(command.split(), {})
+    assert (changed and " ".join(changed[0])) == admitted
+
+
+@pytest.mark.slow
+def test_an_isolated_interpreter_is_raced_and_stays_isolated(tmp_path):
+    project = Project("door", tmp_path, PYTHONOPTIMIZE="1")
+    project.environment.pop("PYTEST_ADDOPTS")
+    (project.folder / "conftest.py").write_text(
+        "import os, sys\n"
+        "seen = sys.flags.optimize, os.environ['PYTHONOPTIMIZE'], os.environ.get('PYTHONSAFEPATH')\n"
+        "if seen != (0, '1', None) or not sys.flags.safe_path:\n    os._exit(9)\n"
+    )
+    (project.folder / "tool.py").write_text(
+        "import subprocess, sys\n"
+        "sys.exit(subprocess.call([sys.executable, '-Im', 'pytest', '-k', 'pin']))\n"
+    )
+    done = project.demi("races", "--", sys.executable, "-I", "tool.py")
+    assert (done.returncode, "in open_door" in done.stdout) == (ExitCode.VIOLATION, True)

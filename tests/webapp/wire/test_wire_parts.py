@@ -8,19 +8,22 @@ from types import SimpleNamespace
 
 import pytest
 
+from demi.confinement.policy import NAME_LOOKUP
 from demi.core.errors import TargetError, UsageError
 from demi.engine.python_runners import DJANGO_RUNNER, with_races
 from demi.servers.databases import database_kind
 from demi.webapp.outside.stub import Stub
-from demi.webapp.scenes.messages import Request
+from demi.webapp.scenes.messages import RaceOptions, Request
 from demi.webapp.wire import http
 from demi.webapp.wire.front import HttpFront
 from demi.webapp.wire.options import CommandOptions
 from demi.webapp.wire.scene import IDLE_LOOKS, ServerRequest
+from demi.webapp.wire.search import CommandSearch
+from demi.webapp.wire.session import CommandRun
 from demi.webapp.wire.sources import frames_in_comment
 from demi.webapp.wire.stores import Store, parse_copy, parse_servers
 from demi.webapp.wire.traffic import Sender
-from demi.webapp.wire.variables import guess_sql_server, make_variables
+from demi.webapp.wire.variables import guess_sql_server, make_variables, project_ports
 
 
 @pytest.mark.parametrize(
@@ -87,6 +90,45 @@ def test_the_urls_of_a_project_lead_to_demi():
     assert made["CACHE"] == f"redis://127.0.0.1:{redis}/2"
     assert (made["URL"], made["DSN"]) == (made["DATABASE_URL"], f"postgres@tcp(127.0.0.1:{sql})")
     assert made["DB_PORT"] == str(sql) and "DB_NAME" not in made
+
+
+def test_the_ports_that_a_project_names_lead_to_demi():
+    known = {
+        "MIGRATION_DB_PORT": "5433",
+        "TEST_URL": "postgres://localhost:5434/a",
+        "CACHE": "redis://localhost:6380",
+        "MONGO_DB_PORT": "27017",
+        "PORT": "3000",
+    }
+    with ExitStack() as stack:
+        sql, redis = (
+            stack.enter_context(closing(Store(database_kind(name), 0, False)))
+            for name in ("postgres", "redis")
+        )
+        assert project_ports([sql, redis], known) == {5433: sql, 5434: sql, 6380: redis}
+
+
+@pytest.mark.needs("redis")
+@pytest.mark.parametrize(
+    ("file", "host", "code", "runs_again"),
+    [
+        ("tox.ini", "index.invalid", 1, True),
+        ("tox.ini", "index.invalid", 0, False),
+        ("tox.ini", "localhost", 1, False),
+        ("package.json", "index.invalid", 1, False),
+    ],
+)
+@pytest.mark.slow
+def test_a_python_wrapper_that_cannot_install_runs_again(tmp_path, file, host, code, runs_again):
+    (tmp_path / file).touch()
+    options = CommandOptions(("true",), ("redis",), folder=str(tmp_path))
+    search = CommandSearch(options, RaceOptions(str(tmp_path)), print, print)
+    with closing(CommandRun(options)) as run:  # The command is not started, so nothing is sent.
+        assert run._route(host, NAME_LOOKUP, False) == 0
+        run.exit_code = code
+        search._conclude(run)
+    assert bool(search.why_in_process()) == runs_again
+    assert host in search.report.notes[0]
 
 
 def test_the_server_follows_the_dependencies(tmp_path):

@@ -13,6 +13,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any
+if not __package__:  # As an agent, this finds its neighbours only while the interpreter starts.
+    import demi_isolated
 
 _FOLDER = os.path.dirname(__file__)
 _passed_on: dict[str, str] = {}
@@ -46,6 +48,7 @@ class _AfterImport:
 
 def watch(hooks: Mapping[str, Callable[[Any], object]]) -> None:
     """Call each function with its module once that is imported, here and in the processes below."""
+    demi_isolated.restore_variables()
     _passed_on.update(item for item in os.environ.items() if item[0].startswith("DEMI_"))
     waiting = {**hooks, "subprocess": _pass_variables_on}
     for name in [name for name in waiting if name in sys.modules]:
@@ -63,6 +66,10 @@ def _pass_variables_on(subprocess: Any) -> None:
             folders = [_FOLDER, *given.get("PYTHONPATH", "").split(os.pathsep)]
             path = os.pathsep.join(dict.fromkeys(filter(None, folders)))
             options["env"] = {**given, **_passed_on, "PYTHONPATH": path}
+        if _passed_on and arguments and isinstance(arguments[0], (list, tuple)):
+            words = [*map(os.fsdecode, arguments[0])]
+            if admitted := demi_isolated.admit_agents(words, options.get("env") or os.environ):
+                arguments, options["env"] = (admitted[0], *arguments[1:]), admitted[1]
         start(self, *arguments, **options)
 
     subprocess.Popen.__init__ = with_agents
