@@ -39,7 +39,7 @@ _READ_VALUE = {
 
 
 def connect_redis(address: Address) -> Any:
-    """Connect with redis-py, which the application itself uses."""
+    """Connect with redis-py, which is imported only now because that is slow."""
     place: dict[str, object] = {"host": address.host, "port": address.port}
     if address.host.startswith("/"):
         place = {"unix_socket_path": address.host}

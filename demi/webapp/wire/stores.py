@@ -11,7 +11,6 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from getpass import getuser
-from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
@@ -69,10 +68,6 @@ class Store:
     def open(self) -> ServerCopy:
         """Return the database through which clients log in. Raises TargetError."""
         if self._database is None:
-            if self.engine == REDIS and not find_spec("redis"):
-                raise TargetError(
-                    "demi needs the package redis to restore Redis", remedy="pip install redis"
-                )
             self._database = self._start()
             self._cleanup.callback(self._database.close)
         return self._database
