@@ -109,10 +109,13 @@ class CommandSearch:
             return ""
         if names := dict.fromkeys(one.runner for one in self.runners if one.has_application):
             return f"starts {' and '.join(names)} and sends no real HTTP request"
-        is_python = any(Path(self._options.folder, name).is_file() for name in _PYTHON_FILES)
-        if is_python and self.report.exit_code and self._has_sought_internet and not self.runners:
+        has_stopped = self.report.exit_code and self._has_sought_internet
+        if has_stopped and self._is_python_project() and not self.runners:
             return "has failed before its tests, and needs the internet, as to install packages"
         return ""
+
+    def _is_python_project(self) -> bool:
+        return any(Path(self._options.folder, name).is_file() for name in _PYTHON_FILES)
 
     def _announce(self, run: CommandRun) -> None:
         """Say at which addresses a server and its clients reach demi."""
@@ -264,6 +267,10 @@ class CommandSearch:
             report.no_pair = "", ""
         if self._options.command and not (report.requests or self.runners):
             why, remedy = report.no_pair
+            if self._is_python_project() and not run.exit_code:
+                remedy = (
+                    f"run Python tests with pytest, which also runs those of unittest; or {remedy}"
+                )
             report.no_pair = f"{why} ({NO_RUNNER})", remedy
 
 

@@ -142,6 +142,14 @@ def test_a_command_that_crashes_at_its_start_is_told_so(tmp_path):
     assert "exit code 7" in summary["why"] and "HTTP_PROXY" not in summary["remedy"]
 
 
+@pytest.mark.needs("redis")
+def test_a_wrapper_without_a_known_runner_is_told_so(tmp_path):
+    (tmp_path / "pyproject.toml").touch()
+    summary, _, _ = demi(tmp_path, "races", "--with", "redis", "--", "sh", "-c", "true")
+    assert (summary["exit"], "neither pytest nor Django" in summary["why"]) == (5, True)
+    assert "with pytest" in summary["remedy"]
+
+
 @pytest.mark.needs("mariadb")
 def test_a_mysql_database_exists_when_it_is_selected_after_the_login(tmp_path):
     client = (
