@@ -69,6 +69,13 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
     text = whole_traceback(error)
     frame = find_user_frame(text)
     if frame is None:
+        from demi.core.exhaustion import name_exhausted
+
+        if isinstance(error, OSError | RuntimeError) and (
+            limit := name_exhausted(str(error), may_be_lock=True)
+        ):
+            what = f"demi has reached a limit, since {limit}: {error}"[:200]
+            return explain(EnvironmentFailure(what, remedy="raise that limit"), session)
         return _explain_internal_error(error, text, session)
     name, message = name_and_message(error)
     where = line_of(frame.path, frame.line)

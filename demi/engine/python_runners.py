@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from demi.core.errors import UsageError
+from demi.core.exhaustion import name_exhausted
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.runners import Runner
@@ -131,9 +132,10 @@ def check_unreported_failure(words: Sequence[str]) -> None:
     """
     index = _find_runner(words)
     if index is not None and _interpreter_of(words[: index + 1]):
+        limit = name_exhausted("MemoryError")
         raise UsageError(
             f"{shlex.join(words[: index + 1])} has failed before demi could report on its tests",
-            remedy="correct what its output says",
+            remedy="correct what its output says" + (limit and f"; if it lacks memory, {limit}"),
         )
 
 

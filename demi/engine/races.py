@@ -12,6 +12,7 @@ from typing import Any
 
 from demi.core.errors import UsageError
 from demi.core.exercise import Exercise, Inconclusive
+from demi.core.exhaustion import name_exhausted
 from demi.core.formatting import clock, plural
 from demi.core.identity import identify
 from demi.core.invariant import Severity, Violation
@@ -28,7 +29,6 @@ from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-from demi.webapp.scenes.exhaustion import name_exhausted
 from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport, Skip
 from demi.webapp.scenes.racing_time import OUT_OF_TIME
 
@@ -140,9 +140,14 @@ def _name_limits(report: SceneReport) -> None:
     }
 
 
+def _late_operations(report: SceneReport) -> set[str]:
+    """Return the operations of which `--max-time` has left something out."""
+    return {skip.operation for skip in report.skips if skip.reason.startswith(OUT_OF_TIME)}
+
+
 def _explain_lack_of_time(gap: Inconclusive, report: SceneReport) -> Inconclusive:
     """Return a gap that says how much `--max-time` has left out, and how much time all would take."""
-    late = {skip.operation for skip in report.skips if skip.reason.startswith(OUT_OF_TIME)}
+    late = _late_operations(report)
     unraced = late - report.raced - report.faulted
     parts = {"not raced": len(unraced), "checked in part": len(late - unraced)}
     left_out = " and ".join(f"{plural(n, 'operation')} {how}" for how, n in parts.items() if n)
@@ -195,7 +200,7 @@ def exercise_of(report: SceneReport) -> Exercise:
         if skip.is_partial or skip.operation not in report.raced
     ]
     confirmed = {race.fingerprint for race in report.races}
-    writers = (report.writing | report.raced) - report.elsewhere
+    writers = (report.writing | report.raced | _late_operations(report)) - report.elsewhere
     return Exercise(
         races_requests=True,
         writers=writers,

@@ -8,12 +8,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
+from demi.core.exhaustion import name_exhausted
 from demi.databases.links import Link, ProxyLink, wait_readable
 from demi.databases.model import SceneError
 from demi.databases.sqlite import SqliteCopy
 from demi.databases.statements import Statement
 from demi.webapp.scenes.databases.sqlite import SqliteLink
-from demi.webapp.scenes.exhaustion import name_exhausted
 from demi.webapp.scenes.messages import (
     DatabaseCall,
     OutsideEffect,
@@ -190,7 +190,7 @@ class RacingRequest:
                     self.response = Response(0)
                 else:
                     self._channel.send(permission)
-            case Response(error=error) if error and name_exhausted(error, is_of_request=True):
+            case Response(error=error) if error and name_exhausted(error, may_be_lock=True):
                 raise SceneError(f"a request has failed with {error}")
             case Response() as response:
                 self.response = response

@@ -8,8 +8,8 @@ import pytest
 from test_races import Project, library
 
 from demi.core.errors import ExitCode
+from demi.core.exhaustion import name_exhausted
 from demi.webapp.scenes import handover, racing_time
-from demi.webapp.scenes.exhaustion import name_exhausted
 from demi.webapp.scenes.messages import RaceOptions, SceneReport
 
 PYTEST = sys.executable, "-m", "pytest"
@@ -91,7 +91,7 @@ def test_a_mistyped_name_is_an_error_under_djangos_runner(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("error", "is_of_request", "named"),
+    ("error", "may_be_lock", "named"),
     [
         ("OSError: [Errno 24] Too many open files", True, "`ulimit -n` is 2048"),
         ("OperationalError: disk I/O error", True, "`ulimit -f` is 2"),
@@ -101,12 +101,12 @@ def test_a_mistyped_name_is_an_error_under_djangos_runner(tmp_path):
         ("IntegrityError: UNIQUE constraint failed", True, ""),
     ],
 )
-def test_the_limit_behind_an_error_is_named(monkeypatch, error, is_of_request, named):
+def test_the_limit_behind_an_error_is_named(monkeypatch, error, may_be_lock, named):
     def limit(kind):
         return (resource.RLIM_INFINITY if kind == resource.RLIMIT_DATA else 2048,) * 2
 
     monkeypatch.setattr(resource, "getrlimit", limit)
-    assert name_exhausted(error, is_of_request) == named
+    assert name_exhausted(error, may_be_lock) == named
 
 
 @pytest.mark.slow
@@ -124,3 +124,13 @@ def test_a_request_that_runs_into_a_limit_is_neither_a_finding_nor_passed(tmp_pa
     summary = summary_of(done)
     assert (done.returncode, summary["raced"]) == (ExitCode.NOTHING, ["POST /open"])
     assert "`ulimit -n` is 200" in summary["skipped"]["PUT /sign"]
+
+
+@pytest.mark.slow
+@pytest.mark.needs("redis")
+def test_a_limit_that_stops_the_proxies_is_no_internal_error(tmp_path):
+    command = "-m", "demi", "races", "--with", "redis", "--", "true"
+    done = Project("door", tmp_path).run(
+        *command, wrap=lambda words: ["sh", "-c", 'ulimit -n 10; "$@"', "", *words]
+    )
+    assert (done.returncode, "ulimit -" in done.stdout + done.stderr) == (ExitCode.USAGE, True)

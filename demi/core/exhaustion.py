@@ -30,13 +30,13 @@ _BUSY = _LIMITS[-1]._replace(errors="Resource temporarily unavailable")
 """A failed fork says this. So does a file lock that is taken, which in a request may be a race."""
 
 
-def name_exhausted(error: str, is_of_request: bool = False) -> str:
+def name_exhausted(error: str, may_be_lock: bool = False) -> str:
     """Return the limits that can have caused an error, as in "`ulimit -n` is 20", or "" if there is none."""
     if reports_full_disk(error):
         return "the disk is full"
     limits = (
         f"`ulimit -{limit.flag}` is {most // limit.unit}"
-        for limit in (_LIMITS if is_of_request else (*_LIMITS, _BUSY))
+        for limit in (_LIMITS if may_be_lock else (*_LIMITS, _BUSY))
         if (most := resource.getrlimit(limit.kind)[0]) != resource.RLIM_INFINITY
         and re.search(limit.errors, error)
     )
