@@ -121,7 +121,7 @@ def check_wrapped_runners(
         ending = ", which has ended before its tests" if runners else ""
         remedy = "correct what its output says"
         if not (runners or has_failed):
-            remedy = "leave out --since, which serves only these runners; for other tests, pass --proxies"
+            remedy = "leave out --since and --no-proxies, which serve only these runners"
         raise UsageError(f"{shlex.join(words)} has started {started}{ending}", remedy=remedy)
 
 

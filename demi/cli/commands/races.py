@@ -136,9 +136,13 @@ def races(
     ] = "",
     port: Annotated[int, _option(metavar="N", help="The port of demi's HTTP proxy [any].")] = 0,
     proxies: Annotated[
-        bool,
-        typer.Option("--proxies", help="Treat pytest or Django's runner like any other command."),
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--proxies/--no-proxies",
+            help="Run even pytest or Django's runner behind the proxies, or not even a wrapper.",
+            show_default=False,
+        ),
+    ] = None,
 ) -> int:
     """Race the writing requests of your own tests: in Python, or with real HTTP.
 
@@ -187,8 +191,13 @@ def races(
             if text:
                 session.writer.emit(notice("note", text, "warn"))
             return _run_python(session, words, chosen_settings)
-        if since and command:
+        if command and (since or proxies is False):
             return _run_python(session, command, chosen_settings, options)
+    if proxies is False:
+        raise UsageError(
+            "--no-proxies needs a command, and excludes the options of the proxies",
+            remedy="leave out either",
+        )
     if since:
         raise UsageError(
             "--since works only for pytest and Django's runner",
@@ -375,7 +384,7 @@ def _run_behind_proxies(
         notify(
             "again",
             f"{options.title} {why}, so it runs again, without the proxies, and its Python tests are"
-            " raced inside their own process.",
+            " raced inside their own process. Only that run counts; --no-proxies begins with it.",
         )
         return _run_python(session, options.command, settings, runner_options)
     if search.report.races:

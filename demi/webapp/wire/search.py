@@ -105,11 +105,13 @@ class CommandSearch:
 
     def why_in_process(self) -> str:
         """Return why the command should rather be raced inside its Python runners, or "" if it should not."""
-        if self.report.requests:
+        if self.report.database_requests:
             return ""
         if names := dict.fromkeys(one.runner for one in self.runners if one.has_application):
-            return f"starts {' and '.join(names)} and sends no real HTTP request"
-        has_stopped = self.report.exit_code and self._has_sought_internet
+            return f"starts {' and '.join(names)} and sends no real HTTP request that uses demi's database"
+        has_stopped = (
+            self.report.exit_code and self._has_sought_internet and not self.report.requests
+        )
         if has_stopped and self._is_python_project() and not self.runners:
             return "has failed before its tests, and needs the internet, as to install packages"
         return ""

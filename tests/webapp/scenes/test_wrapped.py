@@ -116,3 +116,25 @@ def test_an_isolated_interpreter_is_raced_and_stays_isolated(tmp_path):
     )
     done = project.demi("races", "--", sys.executable, "-I", "tool.py")
     assert (done.returncode, "in open_door" in done.stdout) == (ExitCode.VIOLATION, True)
+
+
+@pytest.mark.slow
+def test_no_proxies_runs_a_wrapper_once(tmp_path):
+    project = Project("door", tmp_path)
+    project.environment.pop("PYTEST_ADDOPTS")
+    done = project.demi("races", "--no-proxies", *wrap(project, "-m pytest -k pin")[1:])
+    assert (done.returncode, done.stdout.count("1 passed")) == (ExitCode.VIOLATION, 1)
+    assert project.demi("races", "--no-proxies", "--with", "redis", "--", "true").returncode == 2
+
+
+@pytest.mark.slow
+def test_a_tracer_of_the_tests_does_not_run_in_a_raced_request(tmp_path):
+    project = Project("door", tmp_path, FIXED="1")
+    (project.folder / "conftest.py").write_text(
+        "import threading\n"
+        "def save(frame, event, argument):\n"
+        "    if frame.f_code.co_name == 'open_door':\n"
+        "        open('.coverage', 'w').close()\n"
+        "threading.settrace(save)\n"
+    )
+    assert project.race("-k", "pin").returncode == ExitCode.OK

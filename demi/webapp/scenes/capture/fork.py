@@ -9,6 +9,7 @@ import os
 import signal
 import stat
 import sys
+import threading
 import warnings
 from contextlib import suppress
 from os import fork, kill, waitpid
@@ -69,7 +70,7 @@ def _fork() -> int:
 def _serve(channel: Channel, send: Sender, root: str) -> None:
     """Run the main loop of a scene's fork: start and stop workers as the scheduler requests."""
     gc.disable()
-    sys.settrace(None)
+    _stop_tracing()
     TRACKER.is_paused, TRACKER.observation = True, None
     inherited = keep_inherited_connections()
     _detach_descriptors(keep=channel.fileno())
@@ -101,6 +102,15 @@ def _serve(channel: Channel, send: Sender, root: str) -> None:
     for pid in workers:
         _stop(pid)
     del inherited
+
+
+def _stop_tracing() -> None:
+    """Switch off a tool such as coverage.py, which would slow the workers down and write its files."""
+    sys.settrace(None)
+    threading.settrace(None)  # type: ignore[arg-type]
+    monitoring = getattr(sys, "monitoring", None)  # from Python 3.12 on
+    if monitoring and monitoring.get_tool(monitoring.COVERAGE_ID):
+        monitoring.set_events(monitoring.COVERAGE_ID, 0)
 
 
 def _stop(pid: int) -> None:
