@@ -7,6 +7,7 @@ import os
 import re
 import tempfile
 from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 from itertools import islice
 from pathlib import Path
 
@@ -76,6 +77,10 @@ class PausedCommand:
             and observed.number >= self._config.request
         )
         return has_snapshot and (is_own or observed.test == self._config.partner_test)
+
+    def racing(self) -> AbstractContextManager[None]:
+        """Return a context that counts nothing, since a replay has no limit in time."""
+        return nullcontext()
 
     def skip(self, observed: Observation, error: SceneError) -> None:
         """Keep the reason for the error message."""

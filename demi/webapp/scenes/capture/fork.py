@@ -107,7 +107,7 @@ def _serve(channel: Channel, send: Sender, root: str) -> None:
 def _stop_tracing() -> None:
     """Switch off a tool such as coverage.py, which would slow the workers down and write its files."""
     sys.settrace(None)
-    threading.settrace(None)  # type: ignore[arg-type]
+    threading.settrace(None)
     monitoring = getattr(sys, "monitoring", None)  # from Python 3.12 on
     if monitoring and monitoring.get_tool(monitoring.COVERAGE_ID):
         monitoring.set_events(monitoring.COVERAGE_ID, 0)
