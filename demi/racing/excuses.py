@@ -13,13 +13,14 @@ from dataclasses import dataclass, replace
 
 from demi.history.serial import LOG_FILES, MEMORY
 from demi.racing.anomaly import Difference, Grade
-from demi.racing.rules import COMMON_RULES
+from demi.racing.rules import COMMON_RULES, REFUSAL_RULES
 
 DURATION_FIELD = re.compile(r"elapsed|latency|^took|duration_[mu]s|(response|process\w*)_time")
 BOOKKEEPING_VARIABLE = re.compile(
     r"(?<![a-z])(\w*cache[sd]?|memo|locks?|pools?|metrics?|\w*flight|waiters|logs?)(?![a-z])", re.I
 )
 _DELETION = re.compile(r"^DELETE |(?<![a-z])(delete|remove|destroy)(?![a-z])", re.I)
+_LOGOUT = re.compile(r"(?<![a-z])(log|sign)[-_]?out", re.I)
 _HISTORY_TABLE = re.compile(
     r"(.*_)?(historical\w+|(audit|history|version|revision|(audit)?log(entry)?)s?)"
 )
@@ -66,6 +67,13 @@ def _is_double_deletion(difference: Difference, evidence: Evidence) -> bool:
     if difference.grade is not Grade.SUCCESSES or difference.request is None:
         return False
     return _DELETION.search(evidence.operations[difference.request]) is not None
+
+
+def _is_double_logout(difference: Difference, evidence: Evidence) -> bool:
+    """Return whether the extra success is that of a logout."""
+    if difference.grade is not Grade.SUCCESSES or difference.request is None:
+        return False
+    return _LOGOUT.search(evidence.operations[difference.request]) is not None
 
 
 def _is_turned_away(difference: Difference, evidence: Evidence) -> bool:
@@ -146,10 +154,15 @@ EXCUSES = (
     Excuse("duration", "the number looks like a measured time", _is_duration, shows_in_reads=True),
     Excuse("bookkeeping", "it is named like a cache, lock or log", _is_bookkeeping),
 )
+LOGOUT = Excuse(
+    "logout", "whoever is logged out twice is logged out all the same", _is_double_logout
+)
 
 
 def excuses_under(rules: int, in_tests: bool = False) -> Sequence[Excuse]:
     """Return the excuses of a version of the rules. Earlier ones differed under `pytest --demi-races`."""
+    if rules >= REFUSAL_RULES:
+        return (*EXCUSES, LOGOUT)
     if rules >= COMMON_RULES:
         return EXCUSES
     return (DELETION, replace(HISTORY, applies=_has_history_name)) if in_tests else (DELETION,)

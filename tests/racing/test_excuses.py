@@ -10,9 +10,9 @@ from dataclasses import replace
 import pytest
 
 from demi.history.serial import HttpResult, Statement
-from demi.racing.anomaly import Grade
-from demi.racing.excuses import EXCUSES, excuses_under
-from demi.racing.rules import GRADED_RULES
+from demi.racing.anomaly import Difference, Grade
+from demi.racing.excuses import EXCUSES, Evidence, excuses_under, find_excuse
+from demi.racing.rules import COMMON_RULES, GRADED_RULES, REFUSAL_RULES
 from demi.racing.signed_values import signed_payload
 
 from .test_grading import Service, once, optimistic
@@ -180,3 +180,19 @@ def test_signed_values_are_compared_by_their_payload():
 
     assert signs(loses=False).anomalies() == []
     assert signs(loses=True).anomalies()[0].places == ["table main.data"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "grade", "rules", "is_excused"),
+    [
+        ("POST /auth/token/logout/", Grade.SUCCESSES, REFUSAL_RULES, True),
+        ("POST /users/sign_out", Grade.SUCCESSES, REFUSAL_RULES, True),
+        ("POST /logout", Grade.STATE, REFUSAL_RULES, False),
+        ("POST /catalog-outlet", Grade.SUCCESSES, REFUSAL_RULES, False),
+        ("POST /logout", Grade.SUCCESSES, COMMON_RULES, False),
+    ],
+)
+def test_only_the_status_of_a_double_logout_is_excused(operation, grade, rules, is_excused):
+    difference = Difference(grade, f"status of {operation}", "", request=1)
+    excuse = find_excuse(difference, Evidence([operation] * 2, False, None), excuses_under(rules))
+    assert (excuse is not None) == is_excused
