@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from demi.core.errors import UsageError
+from demi.core.exhaustion import name_exhausted
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.runners import Runner
@@ -109,7 +110,7 @@ def make_runnable(words: Sequence[str]) -> tuple[list[str], str]:
 
 
 def check_wrapped_runners(
-    words: Sequence[str], runners: Sequence[Runner], has_report: bool
+    words: Sequence[str], runners: Sequence[Runner], has_report: bool, has_failed: bool = False
 ) -> None:
     """Raise UsageError if a wrapper has started no runner, or one that could not race."""
     for runner in runners:
@@ -119,8 +120,8 @@ def check_wrapped_runners(
         started = runners[0].runner if runners else "neither pytest nor Django's runner"
         ending = ", which has ended before its tests" if runners else ""
         remedy = "correct what its output says"
-        if not runners:
-            remedy = "leave out --since, which serves only these runners"
+        if not (runners or has_failed):
+            remedy = "leave out --since and --no-proxies, which serve only these runners"
         raise UsageError(f"{shlex.join(words)} has started {started}{ending}", remedy=remedy)
 
 
@@ -131,9 +132,10 @@ def check_unreported_failure(words: Sequence[str]) -> None:
     """
     index = _find_runner(words)
     if index is not None and _interpreter_of(words[: index + 1]):
+        limit = name_exhausted("MemoryError")
         raise UsageError(
             f"{shlex.join(words[: index + 1])} has failed before demi could report on its tests",
-            remedy="correct what its output says",
+            remedy="correct what its output says" + (limit and f"; if it lacks memory, {limit}"),
         )
 
 

@@ -6,12 +6,14 @@ import shlex
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 from demi.core.errors import UsageError
-from demi.core.exercise import Exercise
-from demi.core.formatting import plural
+from demi.core.exercise import Exercise, Inconclusive
+from demi.core.exhaustion import name_exhausted
+from demi.core.formatting import clock, plural
 from demi.core.identity import identify
 from demi.core.invariant import Severity, Violation
 from demi.core.secrets import Masker
@@ -27,7 +29,8 @@ from demi.trace.codec import digest, loads
 from demi.trace.masking import mask_violation
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport
+from demi.webapp.scenes.messages import Race, RaceOptions, SceneReport, Skip
+from demi.webapp.scenes.racing_time import OUT_OF_TIME
 
 COMMAND = "pytest"
 CLIENTS = "Django's test client, Flask's, Falcon's, Starlette's TestClient, httpx's ASGITransport or WebTest"
@@ -88,6 +91,8 @@ def conclude_races(
 
     Raises UsageError for a malformed file of the project.
     """
+    _name_limits(report)
+    has_errors |= bool(report.errors)
     ledger = Ledger(project, settings)
     races = _keep_races(ledger, settings, report.races)
     warnings = load_accepted(Path.cwd()).describe_unused(entry.violation.detail for entry in races)
@@ -118,8 +123,40 @@ def conclude_races(
         tests_fail=tests_fail,
         is_nothing_selected=is_left_out and not exercise.writers,
     )
+    if decision.gap and OUT_OF_TIME in decision.gap.why:
+        decision = decision._replace(gap=_explain_lack_of_time(decision.gap, report))
     warnings = [*ledger.warnings, *warnings]
     return RaceResult(report, races, ledger, warnings, exercise, decision, added)
+
+
+def _name_limits(report: SceneReport) -> None:
+    """Add to each failure the limit that has caused it. What it has left out makes a session inconclusive."""
+    for skip in [*report.skips]:
+        if limit := name_exhausted(skip.reason):
+            report.skips.remove(skip)
+            report.skips.add(Skip(f"{skip.reason}; {limit}", skip.operation, True, is_failure=True))
+    report.errors = {
+        "; ".join(filter(None, (text, name_exhausted(text)))) for text in report.errors
+    }
+
+
+def _late_operations(report: SceneReport) -> set[str]:
+    """Return the operations of which `--max-time` has left something out."""
+    return {skip.operation for skip in report.skips if skip.reason.startswith(OUT_OF_TIME)}
+
+
+def _explain_lack_of_time(gap: Inconclusive, report: SceneReport) -> Inconclusive:
+    """Return a gap that says how much `--max-time` has left out, and how much time all would take."""
+    late = _late_operations(report)
+    unraced = late - report.raced - report.faulted
+    parts = {"not raced": len(unraced), "checked in part": len(late - unraced)}
+    left_out = " and ".join(f"{plural(n, 'operation')} {how}" for how, n in parts.items() if n)
+    remedy = "raise --max-time, or divide the work with --shard or --since"
+    if done := len(report.raced - late):
+        needed = report.seconds * (done + len(late)) / (done + len(late - unraced) / 2)
+        remedy += f"; at this pace, all would take about {ceil(needed / 60)}m"
+    why = f"{OUT_OF_TIME} after {clock(report.seconds)}, which leaves {left_out}"
+    return gap._replace(why=why, remedy=remedy)
 
 
 def _keep_races(ledger: Ledger, settings: Settings, races: list[Race]) -> list[KeptRace]:
@@ -163,7 +200,7 @@ def exercise_of(report: SceneReport) -> Exercise:
         if skip.is_partial or skip.operation not in report.raced
     ]
     confirmed = {race.fingerprint for race in report.races}
-    writers = (report.writing | report.raced) - report.elsewhere
+    writers = (report.writing | report.raced | _late_operations(report)) - report.elsewhere
     return Exercise(
         races_requests=True,
         writers=writers,
@@ -182,6 +219,8 @@ def _why_nothing_was_raced(report: SceneReport) -> tuple[str, str]:
     known: tuple[str, str] = getattr(report, "no_pair", ("", ""))  # as for a command behind proxies
     if known[0]:
         return known
+    if not (report.requests or report.tests):
+        return "no test has run", "correct the names or patterns that select the tests"
     if not report.requests:
         return (
             f"no test sent a request with {CLIENTS}, and none used the fixture demi_race",

@@ -26,6 +26,7 @@ from demi.engine.python_runners import (
     with_races,
 )
 from demi.engine.verdict import decide
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 from demi.interpose.python.sandbox import allowed
 from demi.store.baseline import Baseline
 
@@ -65,7 +66,10 @@ def races(
     ] = None,
     max_time: Annotated[
         str | None,
-        _option(metavar="TIME", help="Race no further request after 30s, 2m or 1h [no limit]."),
+        _option(
+            metavar="TIME",
+            help="The most time that racing adds to the tests: 30s, 2m or 1h [no limit].",
+        ),
     ] = None,
     shard: ShardOption = "",
     exhaustive: Annotated[
@@ -132,9 +136,13 @@ def races(
     ] = "",
     port: Annotated[int, _option(metavar="N", help="The port of demi's HTTP proxy [any].")] = 0,
     proxies: Annotated[
-        bool,
-        typer.Option("--proxies", help="Treat pytest or Django's runner like any other command."),
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--proxies/--no-proxies",
+            help="Run even pytest or Django's runner behind the proxies, or not even a wrapper.",
+            show_default=False,
+        ),
+    ] = None,
 ) -> int:
     """Race the writing requests of your own tests: in Python, or with real HTTP.
 
@@ -183,8 +191,13 @@ def races(
             if text:
                 session.writer.emit(notice("note", text, "warn"))
             return _run_python(session, words, chosen_settings)
-        if since and command:
+        if command and (since or proxies is False):
             return _run_python(session, command, chosen_settings, options)
+    if proxies is False:
+        raise UsageError(
+            "--no-proxies needs a command, and excludes the options of the proxies",
+            remedy="leave out either",
+        )
     if since:
         raise UsageError(
             "--since works only for pytest and Django's runner",
@@ -233,11 +246,14 @@ def _run_python(
         variables = {**os.environ, handover.VARIABLE: str(folder)}
         if is_wrapper:
             variables |= runners.agent_variables(variables, folder, wrapped_options)
-        code = _wait_for_runner(session, words, variables)
+        admitted = admit_agents(words, variables) if is_wrapper else None
+        code = _wait_for_runner(session, *admitted or (words, variables))
         runner = handover.receive(folder)
         announced = runners.announced_runners(folder)
     if is_wrapper and code is not ExitCode.INTERRUPTED:
-        check_wrapped_runners(words, announced, has_report=runner is not None)
+        check_wrapped_runners(
+            words, announced, has_report=runner is not None, has_failed=bool(code)
+        )
         # make ends with 2 whatever has failed.
         code = ExitCode.VIOLATION if code else code
     # It has ended early, or it runs in a container and has printed its own report.
@@ -291,6 +307,8 @@ def _wait_for_runner(
     session: CommandSession, words: Sequence[str], environment: Mapping[str, str]
 ) -> ExitCode:
     """Run a test runner to its end, and return demi's exit code for that."""
+    from demi.webapp.scenes import handover
+
     try:
         process = subprocess.Popen(words, stdout=_output_of(session), env=environment)
     except OSError as error:
@@ -307,7 +325,8 @@ def _wait_for_runner(
                 process.send_signal(signal.SIGINT)
             process.wait()
         return ExitCode.INTERRUPTED
-    if code == PYTEST_USAGE_ERROR and "--demi-races" in words:
+    has_report = any(Path(environment[handover.VARIABLE]).iterdir())
+    if code == PYTEST_USAGE_ERROR and "--demi-races" in words and not has_report:
         raise UsageError(
             "pytest has refused its arguments",
             remedy="correct what its output says; if it does not know --demi-races, install demi into the"
@@ -361,12 +380,11 @@ def _run_behind_proxies(
         search.run(_output_of(session))
     except KeyboardInterrupt:
         is_interrupted = bool(options.command)  # Without a command, that is the regular end.
-    in_process = [runner.runner for runner in search.runners if runner.has_application]
-    if runner_options is not None and in_process and not (is_interrupted or search.report.requests):
+    if runner_options is not None and not is_interrupted and (why := search.why_in_process()):
         notify(
             "again",
-            f"{options.title} starts {' and '.join(dict.fromkeys(in_process))} and sends no real HTTP"
-            " request, so it runs again, without the proxies, and is raced inside its own process.",
+            f"{options.title} {why}, so it runs again, without the proxies, and its Python tests are"
+            " raced inside their own process. Only that run counts; --no-proxies begins with it.",
         )
         return _run_python(session, options.command, settings, runner_options)
     if search.report.races:

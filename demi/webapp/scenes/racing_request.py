@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
+from demi.core.exhaustion import name_exhausted
 from demi.databases.links import Link, ProxyLink, wait_readable
 from demi.databases.model import SceneError
 from demi.databases.sqlite import SqliteCopy
@@ -189,6 +190,8 @@ class RacingRequest:
                     self.response = Response(0)
                 else:
                     self._channel.send(permission)
+            case Response(error=error) if error and name_exhausted(error, may_be_lock=True):
+                raise SceneError(f"a request has failed with {error}")
             case Response() as response:
                 self.response = response
             case WorkerFailure(reason):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, EnvironmentFailure
 from demi.webapp.scenes.messages import (
     Channel,
     RaceOptions,
@@ -32,7 +32,16 @@ class SchedulerProcess:
     """
 
     def __init__(self, options: RaceOptions) -> None:
-        """Start the scheduler in a new interpreter, connected to this process by `channel`."""
+        """Start the scheduler in a new interpreter, connected to this process by `channel`.
+
+        Raises EnvironmentFailure.
+        """
+        try:
+            self._start(options)
+        except OSError as error:
+            raise EnvironmentFailure.from_os_error("start its scheduling process", error) from None
+
+    def _start(self, options: RaceOptions) -> None:
         self.channel, theirs = Channel.pair()
         arguments = [
             str(_PACKAGE_FOLDER),
@@ -61,19 +70,24 @@ def serve(descriptor: str, options_json: str) -> None:
 
     channel = Channel(int(descriptor))
     racer = Racer(msgspec.json.decode(options_json, type=RaceOptions))
+
+    def race(offer: SceneOffer, fork: Channel, report: SceneReport) -> None:
+        with racer.time.running(report), closing(Scene(offer, fork, copies)) as scene:
+            try:
+                racer.race(scene, report)
+            finally:
+                report.runs = scene.runs
+
     with suppress(KeyboardInterrupt, BrokenPipeError), closing(Copies()) as copies:
         while isinstance(offer := channel.receive(), SceneOffer):
             report, reason = SceneReport(), ""
             is_failure = False
             try:
-                with (
-                    closing(Channel(channel.descriptors[0])) as fork,
-                    closing(Scene(offer, fork, copies)) as scene,
-                ):
-                    try:
-                        racer.race(scene, report)
-                    finally:
-                        report.runs = scene.runs
+                with closing(Channel(channel.descriptors[0])) as fork:
+                    if racer.has_time_for(offer.observed, report):
+                        race(offer, fork, report)
+                    else:
+                        fork.hang_up()
             except DemiError as error:
                 reason = str(error)
             except Exception as error:  # One scene must not end the session.

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
+from demi.core.errors import EnvironmentFailure
 from demi.databases.sql_parser import load_parser
 from demi.store.baseline import Baseline
 from demi.webapp.accepted import load_accepted
@@ -20,7 +21,7 @@ from demi.webapp.scenes.capture.effects import hook_mail
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.task_queues import QueueHooks
 from demi.webapp.scenes.capture.tracking import TRACKER, ImportHooks
-from demi.webapp.scenes.handover import has_receiver
+from demi.webapp.scenes.handover import has_receiver, seconds_spent
 from demi.webapp.scenes.kept_databases import CREATION_MODULE, protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
@@ -69,6 +70,7 @@ class RaceSession:
         self._options = options
         if has_receiver():
             options.prefix = "--"
+            options.seconds_spent = seconds_spent() if options.max_time else 0.0
         load_rules(Path(options.root))
         load_accepted(Path(options.root))  # A malformed entry is reported before any test runs.
         self.baseline = Baseline.load(Path(options.root))
@@ -99,11 +101,17 @@ class RaceSession:
         """Start the scheduler process. Call this before the first test, whose mocks could interfere.
 
         `spool` is the `spool_folder` of the session that reports the races, if that is another one.
+        Raises EnvironmentFailure, which the report then names too.
         """
-        if self.recorder.scheduler is None:
+        if self.recorder.scheduler is not None:
+            return
+        try:
             self._options.spool = spool or self.spool_folder()
             self._scheduler = SchedulerProcess(self._options)
-            self.recorder.scheduler = self._scheduler.channel
+        except EnvironmentFailure as error:
+            self.recorder.report.errors.add(error.what)
+            raise
+        self.recorder.scheduler = self._scheduler.channel
 
     def hook_unittest(self) -> None:
         """Race the scenes of a `TestCase` right after its test method, before `tearDown` removes files."""

@@ -6,6 +6,7 @@ This is a process of its own, because a confinement begins with a fork, which de
 from __future__ import annotations
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -15,6 +16,8 @@ from typing import Any
 
 from demi.confinement.child import confine
 from demi.confinement.policy import Policy
+from demi.core.errors import DemiError
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 
 NOT_STARTED = 125
 """The exit code if the command was never run."""
@@ -42,7 +45,12 @@ def main(text: str) -> int:
 
         endpoints = tuple(("127.0.0.1", port) for port in plan["ports"])
         policy = Policy((), endpoints, restrict_files=False, route=route, only_routes=plan["open"])
-        if not confine(policy).supervised and not plan["open"]:
+        try:
+            is_supervised = confine(policy).supervised
+        except DemiError as error:
+            sys.stderr.write(f"{error}\n")
+            return NOT_STARTED
+        if not is_supervised and not plan["open"]:
             sys.stderr.write("demi: this system does not let demi confine the command\n")
             return NOT_STARTED
     if plan["start"]:
@@ -57,7 +65,8 @@ def main(text: str) -> int:
         if not plan["command"]:
             return server.wait()
     try:
-        return subprocess.call(plan["command"])
+        words, variables = admit_agents(plan["command"], os.environ) or (plan["command"], None)
+        return subprocess.call(words, env=variables)
     except OSError as error:
         sys.stderr.write(f"demi: cannot run {plan['command'][0]}: {error.strerror}\n")
         return NOT_STARTED

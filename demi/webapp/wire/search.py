@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 
@@ -27,6 +28,8 @@ PASSES_MAX = 3
 ATTEMPTS = 3
 """After so many of its requests could not be raced, an operation is given up."""
 ADDRESSES_SHOWN = 4
+_PYTHON_FILES = "pyproject.toml", "setup.py", "tox.ini", "noxfile.py", "Pipfile", "requirements.txt"
+NO_RUNNER = "demi saw neither pytest nor Django's runner in it, so it ran behind the proxies"
 
 
 class CommandReport(SceneReport):
@@ -66,6 +69,7 @@ class CommandSearch:
         self.report = CommandReport(skip_pattern=options.skip)
         self.runners: list[Runner] = []
         """The Python runners that the command has started."""
+        self._has_sought_internet = False
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._fruitless, self._attempts = Counter[str](), Counter[str]()
 
@@ -83,7 +87,7 @@ class CommandSearch:
                             self._race(scene)
                 finally:
                     self._conclude(run)
-            if run.missing_server and not any(one.has_application for one in self.runners):
+            if run.missing_server and not self.why_in_process():
                 raise run.missing_server
             if (
                 not (run.exit_code and run.has_repeated)
@@ -98,6 +102,22 @@ class CommandSearch:
                 f"the command has ended with {run.exit_code}. Racing may have disturbed its tests, so it"
                 " runs again without the races that are done.",
             )
+
+    def why_in_process(self) -> str:
+        """Return why the command should rather be raced inside its Python runners, or "" if it should not."""
+        if self.report.database_requests:
+            return ""
+        if names := dict.fromkeys(one.runner for one in self.runners if one.has_application):
+            return f"starts {' and '.join(names)} and sends no real HTTP request that uses demi's database"
+        has_stopped = (
+            self.report.exit_code and self._has_sought_internet and not self.report.requests
+        )
+        if has_stopped and self._is_python_project() and not self.runners:
+            return "has failed before its tests, and needs the internet, as to install packages"
+        return ""
+
+    def _is_python_project(self) -> bool:
+        return any(Path(self._options.folder, name).is_file() for name in _PYTHON_FILES)
 
     def _announce(self, run: CommandRun) -> None:
         """Say at which addresses a server and its clients reach demi."""
@@ -150,7 +170,11 @@ class CommandSearch:
             self._fruitless[operation] += 1
             return False
         self._shapes[operation].add(shape)
-        return True
+        return self._racer.has_time_for(observed, report)
+
+    def racing(self) -> AbstractContextManager[None]:
+        """Return the context in which a request is repeated, whose time counts for `--max-time`."""
+        return self._racer.time.running(self.report)
 
     def skip(self, observed: Observation, error: SceneError) -> None:
         """List a request that cannot be raced. A later one of its operation may do better."""
@@ -198,6 +222,7 @@ class CommandSearch:
         report = self.report
         report.exit_code = run.exit_code
         self.runners = announced_runners(run.scratch)
+        self._has_sought_internet = run.has_sought_internet
         report.skips |= {Skip(reason, operation) for operation, reason in run.passed_on.items()}
         notes = [*run.traffic.problems][:ADDRESSES_SHOWN]
         if run.impatient:
@@ -242,6 +267,13 @@ class CommandSearch:
             )
         else:
             report.no_pair = "", ""
+        if self._options.command and not (report.requests or self.runners):
+            why, remedy = report.no_pair
+            if self._is_python_project() and not run.exit_code:
+                remedy = (
+                    f"run Python tests with pytest, which also runs those of unittest; or {remedy}"
+                )
+            report.no_pair = f"{why} ({NO_RUNNER})", remedy
 
 
 def _some(names: Sequence[str]) -> str:
