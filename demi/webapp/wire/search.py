@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, closing
@@ -69,7 +70,6 @@ class CommandSearch:
         self.report = CommandReport(skip_pattern=options.skip)
         self.runners: list[Runner] = []
         """The Python runners that the command has started."""
-        self._has_sought_internet = False
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
         self._fruitless, self._attempts = Counter[str](), Counter[str]()
 
@@ -109,11 +109,6 @@ class CommandSearch:
             return ""
         if names := dict.fromkeys(one.runner for one in self.runners if one.has_application):
             return f"starts {' and '.join(names)} and sends no real HTTP request that uses demi's database"
-        has_stopped = (
-            self.report.exit_code and self._has_sought_internet and not self.report.requests
-        )
-        if has_stopped and self._is_python_project() and not self.runners:
-            return "has failed before its tests, and needs the internet, as to install packages"
         return ""
 
     def _is_python_project(self) -> bool:
@@ -222,7 +217,6 @@ class CommandSearch:
         report = self.report
         report.exit_code = run.exit_code
         self.runners = announced_runners(run.scratch)
-        self._has_sought_internet = run.has_sought_internet
         report.skips |= {Skip(reason, operation) for operation, reason in run.passed_on.items()}
         notes = [*run.traffic.problems][:ADDRESSES_SHOWN]
         if run.impatient:
@@ -272,6 +266,13 @@ class CommandSearch:
             if self._is_python_project() and not run.exit_code:
                 remedy = (
                     f"run Python tests with pytest, which also runs those of unittest; or {remedy}"
+                )
+            elif self._is_python_project() and run.has_sought_internet:
+                # What was blocked may as well be a real database, so only the user may lift that.
+                remedy = (
+                    "if it installs packages before its Python tests, as tox and nox do, run"
+                    f" `demi races --no-proxies -- {shlex.join(self._options.command)}`, which lets"
+                    f" it reach any machine; otherwise {remedy}"
                 )
             report.no_pair = f"{why} ({NO_RUNNER})", remedy
 

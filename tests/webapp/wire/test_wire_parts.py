@@ -110,7 +110,7 @@ def test_the_ports_that_a_project_names_lead_to_demi():
 
 @pytest.mark.needs("redis")
 @pytest.mark.parametrize(
-    ("file", "host", "code", "runs_again"),
+    ("file", "host", "code", "is_advised"),
     [
         ("tox.ini", "index.invalid", 1, True),
         ("tox.ini", "index.invalid", 0, False),
@@ -119,7 +119,9 @@ def test_the_ports_that_a_project_names_lead_to_demi():
     ],
 )
 @pytest.mark.slow
-def test_a_python_wrapper_that_cannot_install_runs_again(tmp_path, file, host, code, runs_again):
+def test_a_python_wrapper_that_cannot_install_is_not_let_out(
+    tmp_path, file, host, code, is_advised
+):
     (tmp_path / file).touch()
     options = CommandOptions(("true",), ("redis",), folder=str(tmp_path))
     search = CommandSearch(options, RaceOptions(str(tmp_path)), print, print)
@@ -127,7 +129,8 @@ def test_a_python_wrapper_that_cannot_install_runs_again(tmp_path, file, host, c
         assert run._route(host, NAME_LOOKUP, False) == 0
         run.exit_code = code
         search._conclude(run)
-    assert bool(search.why_in_process()) == runs_again
+    assert not search.why_in_process()
+    assert ("demi races --no-proxies -- true" in search.report.no_pair[1]) == is_advised
     assert host in search.report.notes[0]
 
 
