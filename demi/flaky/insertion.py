@@ -21,13 +21,19 @@ _CLOSURE = re.compile(r"\.func\d|\{closure\}")
 _BEGINS_CLOSURE = re.compile(r"\bfunc\s*\(|(\bmove|[(=,])\s*\|")
 
 
+def _blank(found: re.Match[str]) -> str:
+    """Replace a comment by nothing and a literal by a number, and keep their line breaks."""
+    line_breaks = "\n" * found[0].count("\n")
+    if found[0].startswith("/"):
+        return line_breaks
+    return "0" + line_breaks
+
+
 def can_insert_before(path: str, place: Place) -> bool:
     """Return whether a statement before the line of a place would run just before that place."""
     source = "".join(linecache.getlines(path))
     # Literals and comments may contain braces.
-    code = _NO_CODE.sub(
-        lambda found: "0" * (found[0][0] != "/") + "\n" * found[0].count("\n"), source
-    )
+    code = _NO_CODE.sub(_blank, source)
     lines = [line.strip() for line in code.split("\n")[: place.line]]
     if place.part or len(lines) < place.line:
         return False

@@ -68,7 +68,7 @@ def weigh(text: str, is_python: bool, private: Set[str]) -> Weight:
 
 
 def select_reaction(stacks: Stacks, usual: Iterable[CodePoint] = ()) -> Reaction:
-    """Return the functions that do most in some lines. Among equals, the later lines count.
+    """Group the given lines by function, and keep the functions whose lines have the highest `Weight`.
 
     The `usual` lines, which run without a fault too, show which variables a JavaScript function declares.
     """

@@ -121,7 +121,7 @@ def find_cause(trace: Trace) -> Cause:
 
 
 def find_sites_and_step(trace: Trace) -> Cause:
-    """The same for a view that states the deciding step itself, and so needs no site for it."""
+    """Like `find_cause`, but add no source site for the deciding step, which the caller shows itself."""
     pattern, sites, _ = find_sites(trace)
     deciding = stored_deciding_step(trace)
     if deciding is None and trace.violation is not None and len(trace):

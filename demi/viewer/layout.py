@@ -16,7 +16,7 @@ LOWER_ROWS_MIN = 6
 THREE_ROWS_MIN, TWO_ROWS_MIN = 20, 11
 """The heights from which the lower panes, and the cause, are shown beside the steps."""
 OTHER_ROWS_MIN = 20
-"""The facts of the cause leave so many rows to the other panes."""
+"""The pane of the cause leaves at least this many rows of the terminal to the other panes."""
 _SHARES = {SOURCE: 8, NETWORK: 6, DETAILS: 5}
 
 

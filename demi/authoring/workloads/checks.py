@@ -22,7 +22,7 @@ from demi.history.models import Register
 
 _EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
 READ_THEN_LOST = "read, then lost"
-"""All servers answer, and none has a value that one of them had. So no server can catch up from another."""
+"""The key of a value that a read has returned, and that all servers now lack. Waiting cannot restore it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ _READ_VALUE = {
 
 
 def connect_redis(address: Address) -> Any:
-    """Connect with redis-py, which is imported only now because that is slow."""
+    """Connect to Redis. redis-py is slow to import, so that is put off until here."""
     place: dict[str, object] = {"host": address.host, "port": address.port}
     if address.host.startswith("/"):
         place = {"unix_socket_path": address.host}

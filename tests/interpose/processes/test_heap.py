@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the module needs Linux")
 
 
 def test_only_whole_and_aligned_patterns_are_found(monkeypatch):

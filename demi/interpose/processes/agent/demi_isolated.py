@@ -18,7 +18,7 @@ _HIDDEN = "DEMI_HIDDEN_"
 def admit_agents(
     command: Sequence[str], environment: Mapping[str, str]
 ) -> tuple[list[str], dict[str, str]] | None:
-    """Return a command and an environment that mean the same, or None if the agents start anyway."""
+    """Rewrite a Python command without `-I` and `-E`, so that demi's agents load; None if they do anyway."""
     if not (command and os.path.basename(command[0]).startswith("python")):
         return None
     words, flags, index = [*command], "", 1
