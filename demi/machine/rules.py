@@ -40,7 +40,8 @@ class Rules:
     """What Python and C's stdio print to standard output stays in their buffers, as it does for a pipe."""
     tests_have_plain_machine: bool = False
     """Tests see one processor, the files that they write all have the run's start date, and two looks of
-    Python at the clock can give the same microsecond. `runtime.GOMAXPROCS` takes effect in Go."""
+    Python at the clock can give the same microsecond. `runtime.GOMAXPROCS` takes effect in a Go program
+    that has holds."""
     renames_across_mounts: bool = False
     """A rename between a node's own folders and its private copy of other files fails with EXDEV."""
     jvm_waits_at_exit: bool = False

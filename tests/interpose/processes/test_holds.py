@@ -47,8 +47,9 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder / "two"
 
 
-def printed(program: Path, *holds: External) -> str:
+def printed(program: Path, *holds: External, held_nodes: tuple[str, ...] = ()) -> str:
     world = ProcessWorld({"n": Server("./two", ends=True)}, beside=program.parent)
+    world.held_nodes = held_nodes
     try:
         world.reset(1)
         for hold in holds:
@@ -180,3 +181,48 @@ def test_a_target_decides_about_holds(tmp_path: Path, monkeypatch: pytest.Monkey
         demi.processes("bank", nodes, holds=True), runs=12, minimize=False
     ).violations
     assert found.violation.severity is Severity.FAILURE
+
+
+TICKERS = """package main
+
+import (
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+)
+
+func main() {
+	runtime.GOMAXPROCS(4)
+	var done sync.WaitGroup
+	go func() {
+		time.Sleep(100 * time.Millisecond)
+		fmt.Println("held")
+	}()
+	for i := 1; i <= 8; i++ {
+		done.Add(1)
+		go func(period time.Duration) {
+			for round := 0; round < 5; round++ {
+				time.Sleep(period)
+			}
+			done.Done()
+		}(time.Duration(i) * 30 * time.Millisecond)
+	}
+	done.Wait()
+	fmt.Println("ticked")
+	time.Sleep(time.Minute)
+}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_timers_fire_beside_a_hold_in_a_server_that_asks_for_more_processors(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "two.go").write_text(TICKERS)
+    subprocess.run(["go", "build", "two.go"], cwd=tmp_path, check=True, timeout=300)
+    hold = demi.hold("n", "two.go:15", seconds=5)
+    assert printed(tmp_path / "two", hold, held_nodes=("n",)) == "ticked held"
+    with pytest.raises(TargetError, match="has raised GOMAXPROCS"):
+        printed(tmp_path / "two", hold)

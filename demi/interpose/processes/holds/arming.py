@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from demi.core.errors import TargetError
 from demi.interpose.processes.function_traps import stall_function
+from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Hold
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.programs import attach, follow_plan
@@ -27,6 +28,7 @@ def arm(holds: NodeHolds, hold: Hold, settle: Callable[[], object]) -> None:
         holds.has_lines = bool
         for process in holds.node.processes:
             attach(holds, process)
+    _require_one_processor(holds)
     is_exact = hold.function or not hold.line
     if not is_exact and hold.file.endswith(".py"):
         _arm_python_line(holds, hold, settle)
@@ -36,6 +38,20 @@ def arm(holds: NodeHolds, hold: Hold, settle: Callable[[], object]) -> None:
     follow_plan(holds)
     if holds.node.queue:
         settle()
+
+
+def _require_one_processor(holds: NodeHolds) -> None:
+    """Raise TargetError if a Go program got further processors before its node had holds.
+
+    A held goroutine would stop their timers, and the program would seem to hang.
+    """
+    traps = [process.hold_traps for process in holds.node.processes]
+    counts = [one.count_processors() for one in traps if isinstance(one, GoroutineTraps)]
+    if holds.keeps_one_processor and max(counts, default=0) > 1:
+        raise TargetError(
+            f"a Go program of {holds.node.name} has raised GOMAXPROCS, so no goroutine can be held",
+            remedy="pass holds=True to demi.processes, or --set holds=true",
+        )
 
 
 def _no_such_line(holds: NodeHolds, hold: Hold, lines: set[int], remedy: str) -> TargetError:

@@ -79,6 +79,10 @@ class GoroutineTraps(ThreadTraps):
         if self.holds.checks_leaks and is_test and self.process is self.holds.node.main:
             self.plant([self.program.symbols["os.Exit"]])
 
+    def count_processors(self) -> int:
+        """Return how many processors the runtime uses. It has none until it has started."""
+        return self.process.word(self._address("gomaxprocs") + self.bias)
+
     def reseed(self, seed: int) -> None:
         """Change the random numbers by which `select` chooses and maps are ordered."""
         offsets, stream = self.program.offsets, Stream(seed)

@@ -19,7 +19,7 @@ from demi.interpose.processes.holds.model import Place, portable_name
 OLDEST_GO, NEWEST_GO = 19, 26
 """The minor releases whose runtimes demi has been checked against."""
 _GO_FUNCTIONS = "asyncPreempt goschedImpl park_m ready stealWork netpollGenericInit"
-_GO_VARIABLES = "allm allgs netpollInited"
+_GO_VARIABLES = "allm allgs gomaxprocs netpollInited"
 _GO_FIELDS = {
     "g": ("sched", "atomicstatus", "goid", "waitsince"),
     "gobuf": ("pc", "bp"),
