@@ -47,7 +47,8 @@ def find_sleeps(
         return []
     choices = zip(*(_places_for(taken.visit, places) for taken in failure.taken), strict=False)
     for chosen in dict.fromkeys(choices):
-        for holds in _candidates(failure, chosen):
+        has_copies = any(_has_copies(place, places) for place in chosen)
+        for holds in _candidates(failure, chosen, has_copies):
             tried = run(failure.schedule._replace(holds=holds, since=0.0))
             # A sleep in the source would also take effect at the visits that no hold reaches.
             if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
@@ -65,18 +66,27 @@ def _places_for(visit: Visit, places: Collection[Place]) -> list[Place]:
     return [*islice((one for one in near if can_insert_before(visit.path, one)), _ATTEMPTS)]
 
 
+def _has_copies(place: Place, places: Collection[Place]) -> bool:
+    """Return whether a line also runs as other machine code, since it is inlined or generic."""
+    others = [one for one in places if one[:2] == place[:2] and one != place]
+    return any(one.function != place.function or "[" in one.function for one in others)
+
+
 def _is_same(one: Outcome, other: Outcome) -> bool:
     """Return whether two runs fail at one place and for one reason. Addresses and times may differ."""
     first, second = (re.sub(r"0x[0-9a-f]+|\d+\.\d+", "", each.message) for each in (one, other))
     return one.key == other.key and (first == second or one.ending is Ending.HANG)
 
 
-def _candidates(failure: Run, places: Sequence[Place]) -> Iterator[tuple[Hold, ...]]:
+def _candidates(
+    failure: Run, places: Sequence[Place], has_copies: bool
+) -> Iterator[tuple[Hold, ...]]:
     """Yield holds that act like sleeps: of any thread, at every visit or else at a counted one."""
     # Held threads resume in the order of their ranks, and sleeping ones in that of their sleeps.
     order = sorted(range(len(failure.taken)), key=lambda index: failure.taken[index].rank)
     # A counter in the source starts with the program, and anew in each process.
-    can_count = not any(
+    # It also counts the visits of all copies of its line, whereas a hold counts those of one.
+    can_count = not has_copies and not any(
         taken.visit.since or taken.visit.who.startswith("process ") for taken in failure.taken
     )
     for seconds in _SLEEP_SECONDS:

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from demi.flaky.insertion import can_insert_before, start_of_statement
-from demi.flaky.outcomes import parse_output
-from demi.interpose.processes.holds.model import Place
+from demi.flaky.outcomes import Ending, Outcome, parse_output
+from demi.flaky.runs import HoldSchedule, Run
+from demi.flaky.sleeps import find_sleeps
+from demi.interpose.processes.holds.model import Place, TakenHold, Visit
 
 # A statement can be inserted before the lines that end with `// yes`.
 SOURCES = {
@@ -68,6 +70,26 @@ def test_a_sleep_goes_only_before_a_statement(name: str, tmp_path: Path) -> None
         for number, line in enumerate(lines, 1)
         if can_insert_before(str(path), Place(name, number, function))
     ] == [line for line in lines if line.endswith("// yes")]
+
+
+@pytest.mark.parametrize(
+    ("held", "other", "checks"),
+    [("read", "read", 1), ("read", "caller", 0), ("read[...]", "read[...]", 0)],
+)
+def test_a_counted_sleep_needs_a_line_that_has_no_other_copy(
+    held: str, other: str, checks: int, tmp_path: Path
+) -> None:
+    (path := tmp_path / "a.go").write_text(SOURCES["a.go"])
+    place = Place("a.go", 2, held)
+    taken = TakenHold(Visit(place, "", 2, 2, "goroutine 7", str(path)), 0, 0)
+
+    def run(schedule: HoldSchedule) -> Run:
+        fails = all(hold.visit == 2 for hold in schedule.holds)
+        outcome = Outcome(Ending.FAILED, "FAIL") if fails else Outcome(Ending.PASSED)
+        return Run(schedule, outcome, (taken,), 0, 0, 0, 0)
+
+    visited = [place, Place("a.go", 2, other, part=int(other == held))]
+    assert len(find_sleeps(run(HoldSchedule()), run, visited)) == checks
 
 
 @pytest.mark.parametrize(
