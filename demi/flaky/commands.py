@@ -22,6 +22,7 @@ from demi.flaky import go_names
 from demi.flaky.captured import read_captured, write_recorder
 from demi.flaky.stand_ins import with_stand_ins
 from demi.interpose.processes.agent import loading
+from demi.interpose.processes.agent.demi_isolated import admit_agents
 from demi.interpose.processes.holds.node import ToolStart
 from demi.interpose.processes.holds.program_lines import read_program
 from demi.interpose.processes.program import command_of, search_path
@@ -90,12 +91,15 @@ class Program:
 
     def with_runner(self, number: int, prefix: str = "") -> Program:
         """Return the program for one of a wrapper's runners. With 0, all only list their tests."""
+        words = self.wrapper or self.words
+        environment = with_stand_ins(loading.with_agent(self.environment, loading.RUNNERS))
+        started, environment = admit_agents(words, environment) or (words, environment)
         return Program(
             Harness.PYTHON if number else Harness.LISTING,
-            self.wrapper or self.words,
+            (*started,),
             self.folder,
             self.title,
-            with_stand_ins(loading.with_agent(self.environment, loading.RUNNERS)),
+            environment,
             prefix=prefix,
             runner=number,
         )

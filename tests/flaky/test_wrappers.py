@@ -94,6 +94,17 @@ def test_each_runner_below_a_wrapper_is_searched(project: Project) -> None:
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
+def test_a_runner_is_found_in_an_isolated_interpreter(project: Project) -> None:
+    project.add("test_stop.py", (CASES / "lost_stop.py").read_text())
+    answer = project.search(PYTHON, "-Im", "pytest")
+    assert [(one["test"], one["status"]) for one in answer.of("test")] == [
+        ("test_stop.py::test_stops", "flaky")
+    ]
+    project.assert_replays(answer)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
 def test_a_module_that_cannot_be_collected_is_untested(project: Project) -> None:
     project.add("test_good.py", "def test_nothing(): pass\n")
     project.add("test_broken.py", "import no_such_module\n")
