@@ -9,9 +9,12 @@ is put in code spans, so it cannot become markup, a mention or a link.
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
+from demi.core.invariant import Severity
 from demi.core.quoting import longest_fence, markdown, markup, visible_lines
 from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, reversals, steps
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
@@ -29,6 +32,13 @@ CELLS = 100  # columns of the picture: what a ticket shows without scrolling
 PICTURE_MAX = 40  # steps of the picture: one screen
 
 STEPS_MAX = 200  # rows of the table; a longer trace wants minimizing, not reading
+
+_NOUNS = {
+    Severity.FAILURE: "violation",
+    Severity.POSSIBLE: "possible violation",
+    Severity.NOTE: "note",
+    Severity.ACCEPTED: "accepted violation",
+}
 
 
 def report(sources: Sequence[Source], target: str = "") -> str:
@@ -56,11 +66,15 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
     if not bad:
         text = f"demi: no {'new ' if known else ''}violation was recorded. This is not a proof.\n"
         return visible_lines(f"{text}\n{_items(known)}\n") if known else text
-    told = [f"### demi: {len(bad)} violation{'' if len(bad) == 1 else 's'}"]
+    counts = Counter(one.trace.violation.severity for one in bad if one.trace.violation)
+    counted = [plural(counts[grade], noun) for grade, noun in _NOUNS.items() if counts[grade]]
+    told = [f"### demi: {', '.join(counted)}"]
     for source in bad:
         trace, found = source.trace, source.trace.violation
         assert found is not None  # they were chosen for it
         head = f"<b>{markup(found.group)}</b> in {markup(trace.header.target)}"
+        if found.severity is not Severity.FAILURE:
+            head = f"{found.severity.label} {head}"
         told += [
             f"<details><summary>{head}: {markup(safe(found.detail.text))}, {len(trace)} events</summary>",
             _code_fence(_picture(trace)),

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from render.lane_samples import hostile, ring, tour
 
+from demi.core.invariant import Severity
 from demi.export.registry import FORMATS
 from demi.export.report import report, summary
 from demi.export.steps import Source
@@ -113,3 +114,13 @@ def test_the_summary_of_a_job_is_short_and_harmless() -> None:
     bad = summary([Source(replace(trace, header=header), "a")])
     assert "<script>" not in re.sub(r"^````*.*?^````*$", "", bad, flags=re.M | re.S)
     assert "@here" not in bad.split("</summary>")[0]
+
+
+def test_the_summary_counts_notes_apart_from_violations() -> None:
+    trace = raft()
+    assert trace.violation is not None and trace.footer is not None
+    detail = replace(trace.violation.detail, severity=Severity.NOTE)
+    footer = replace(trace.footer, violation=replace(trace.violation, detail=detail))
+    note = Source(replace(trace, footer=footer))
+    assert summary([note]).startswith("### demi: 1 note\n\n<details><summary>NOTE <b>")
+    assert summary([note, Source(trace), note]).startswith("### demi: 1 violation, 2 notes\n")
