@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from demi.core.errors import is_user_file
+from demi.core.installed_files import installed_name
 from demi.core.locations import CodePoint
 from demi.history.serial import Raised
 from demi.interpose.asyncio.serving import error_listeners
@@ -17,7 +18,7 @@ from demi.webapp.scenes.capture.call_sites import is_compiled_source
 
 TEXT_MAX = 160
 FRAMES_MAX = 6
-_INSTALLED = re.compile(r"/(site-packages|dist-packages|node_modules|vendor)/")
+_VENDORED = re.compile(r"/(node_modules|vendor)/")
 _LAST_LINE = re.compile(r"[\s|]*(?:\w+\.)*(\w+(?:: .*)?)")
 _FRAME = re.compile(r'File "([^"]+)", line (\d+)(?:, in (\S+))?')
 _EXCEPTION_LINE = re.compile(
@@ -56,7 +57,9 @@ def own_frames(stack: Iterable[CodePoint]) -> tuple[str, ...]:
     frames = [
         f"{os.path.relpath(path)}:{line} {function.rpartition('.')[2]}"
         for path, line, function in stack
-        if is_user_file(path) and not _INSTALLED.search(path) and os.path.isfile(path)
+        if is_user_file(path)
+        and os.path.isfile(path)
+        and not (_VENDORED.search(path) or installed_name(path))
     ]
     return tuple(frames[:FRAMES_MAX])
 
@@ -92,10 +95,10 @@ def _with_place(text: str, frames: Sequence[tuple[str, int]]) -> str:
     foreign = [
         frame for frame in frames if is_user_file(frame[0]) and not is_compiled_source(frame[0])
     ]
-    own = [frame for frame in foreign if "-packages/" not in frame[0]]
+    own = [frame for frame in foreign if not installed_name(frame[0])]
     text = " ".join(text.split())[:TEXT_MAX]
     for file, line in (own or foreign)[-1:]:
-        name = re.sub(r".*(-packages|/demi-[^/]*(/\w+)?/api)/", "", file)
+        name = installed_name(file) or re.sub(r".*/demi-[^/]*(/\w+)?/api/", "", file)
         return f"{text} ({os.path.relpath(name) if os.path.isabs(name) else name}:{line})"
     return text
 

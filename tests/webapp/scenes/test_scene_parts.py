@@ -1,6 +1,7 @@
 """The parts of `pytest --demi-races` that work without a test process."""
 
 import sqlite3
+import sys
 
 import pytest
 
@@ -9,8 +10,9 @@ from demi.core.exercise import Gap
 from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
 from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
 from demi.engine.races import exercise_of
+from demi.webapp.exceptions import describe_exception, raised_as
 from demi.webapp.scenes import replay
-from demi.webapp.scenes.capture.call_sites import is_project_file
+from demi.webapp.scenes.capture.call_sites import describe_frames, is_project_file, select_frames
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import is_local
 from demi.webapp.scenes.messages import SceneReport, Skip
@@ -90,3 +92,28 @@ def test_when_a_session_without_a_finding_is_inconclusive(report, gap):
 def test_a_frame_of_cython_is_not_the_applications():
     assert not is_project_file("psycopg_binary/_psycopg/waiting.pyx", ".")
     assert is_project_file("shop/views.py", ".")
+
+
+@pytest.mark.parametrize("target", ["libs", "."])
+def test_a_package_in_a_folder_of_pip_target_is_not_the_project(tmp_path, monkeypatch, target):
+    monkeypatch.chdir(tmp_path)
+    library = tmp_path / target / "django/db/query.py"
+    record = tmp_path / target / "django-5.2.dist-info/RECORD"
+    files = {
+        record: "django/db/query.py,sha256=x,1\n",
+        library: "def save(then):\n    return then()\n",
+        tmp_path / "views.py": "def book(then):\n    return save(then)\n",
+    }
+    names = {}
+    for file, text in files.items():
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+        if file != record:
+            exec(compile(text, str(file), "exec"), names)
+    stack = names["book"](lambda: [sys._getframe(1), sys._getframe(2)])
+    root = str(tmp_path)
+    assert describe_frames(select_frames(stack, root), root) == ["views.py:2 book"]
+    with pytest.raises(TypeError) as raised:
+        names["book"](None)
+    assert describe_exception(raised.value).endswith("(views.py:2)")
+    assert raised_as(raised.value).frames[0] == "views.py:2 book"

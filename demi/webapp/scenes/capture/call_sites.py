@@ -11,10 +11,11 @@ from enum import IntEnum
 from functools import cache
 from types import FrameType, ModuleType
 
+from demi.core.installed_files import installed_name
+
 MAX_FRAMES = 6
 _DEMI = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(__file__)))) + os.sep
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
-_INSTALLED = re.compile(r".*/(?:site|dist)-packages/")
 _PLUMBING = re.compile(
     r"(sqlalchemy|sqlmodel|flask_sqlalchemy|django/(db|core|utils|test|dispatch)|aiosqlite|redis|asgiref|anyio"
     r"|psycopg\w*|asyncpg|pymysql|MySQLdb|aiomysql|greenlet|_pytest|pluggy|sentry_sdk|peewee)[/.]"
@@ -45,8 +46,7 @@ def is_compiled_source(filename: str) -> bool:
 @cache
 def _classify(filename: str, root: str) -> tuple[Origin, str]:
     """Return the origin of a file and its name for reports."""
-    if installed := _INSTALLED.match(filename):
-        name = filename[installed.end() :]
+    if name := installed_name(filename):
         is_plumbing = _PLUMBING.match(name) or filename.startswith(_DEMI)
         return Origin.PLUMBING if is_plumbing else Origin.LIBRARY, name
     if filename.startswith((_DEMI, _STANDARD_LIBRARY, "<")) or is_compiled_source(filename):
