@@ -370,9 +370,7 @@ def _run_behind_proxies(
     def on_tick(operation: str) -> None:
         """Show what is being raced. While the tests run, they show their own progress."""
         if operation:
-            progress.update(
-                f"demi: racing {operation}; {len(search.report.raced)} operations are done"
-            )
+            progress.update(f"demi: racing {operation}; {len(search.report.raced)} done so far")
 
     search = CommandSearch(options, race_options, notify, on_tick)
     is_interrupted = False

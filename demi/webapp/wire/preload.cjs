@@ -11,7 +11,7 @@ const path = require("path");
 const tls = require("tls");
 const { fileURLToPath } = require("url");
 
-const { appendFileSync, existsSync, statSync } = fs; // Tests may mock the module.
+const { appendFileSync, existsSync, readFileSync, statSync } = fs; // Tests may mock the module.
 const settings = JSON.parse(process.env.DEMI_PRELOAD || "null");
 const FRAMES_MAX = 6;
 const CAUSES_MAX = 60;
@@ -109,15 +109,23 @@ function capture(depth) {
   return holder;
 }
 
-/** Return the frames of the project's own code, as `file:line function`. */
+/** Return whether a position is one in code that a coverage tool such as nyc has rewritten without a map. */
+function isRewritten(source, line, column) {
+  if (!globalThis.__coverage__?.[source] || !existsSync(source)) return false;
+  return column > (readFileSync(source, "utf8").split("\n")[line - 1] ?? "").length;
+}
+
+/** Return the frames of the project's own code, as `file:line function`, or without a line that is unknown. */
 function ownFrames(holder) {
   const frames = [];
   for (const line of String(holder.stack).split("\n")) {
-    const found = /^\s*at (?:async )?(?:(?:new )?(\S+).*? \()?((?:file:\/\/)?\/.*?):(\d+):\d+\)?$/.exec(line);
+    const found = /^\s*at (?:async )?(?:(?:new )?(\S+).*? \()?((?:file:\/\/)?\/.*?):(\d+):(\d+)\)?$/.exec(line);
     if (!found || found[2] === __filename) continue;
-    const file = path.relative(settings.root, found[2].startsWith("file:") ? fileURLToPath(found[2]) : found[2]);
+    const source = found[2].startsWith("file:") ? fileURLToPath(found[2]) : found[2];
+    const file = path.relative(settings.root, source);
     if (file.split(path.sep).includes("node_modules")) continue;
-    frames.push(`${file}:${found[3]} ${(found[1] || "<anonymous>").split(".").pop()}`);
+    const place = isRewritten(source, Number(found[3]), Number(found[4])) ? file : `${file}:${found[3]}`;
+    frames.push(`${place} ${(found[1] || "<anonymous>").split(".").pop()}`);
   }
   return frames.slice(0, FRAMES_MAX);
 }

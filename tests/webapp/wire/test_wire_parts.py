@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import socket
+import subprocess
 from contextlib import ExitStack, closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +18,7 @@ from demi.engine.python_runners import DJANGO_RUNNER, with_races
 from demi.servers.databases import database_kind
 from demi.webapp.outside.stub import Stub
 from demi.webapp.scenes.messages import RaceOptions, Request
-from demi.webapp.wire import http
+from demi.webapp.wire import http, sources
 from demi.webapp.wire.front import HttpFront
 from demi.webapp.wire.options import CommandOptions
 from demi.webapp.wire.scene import IDLE_LOOKS, ServerRequest
@@ -245,3 +249,42 @@ def test_a_busy_server_that_seems_idle_for_a_moment_does_not_wait():
     assert not any(stalls([True, False, True, *[False] * (IDLE_LOOKS - 1), True]))
     assert stalls([False] * IDLE_LOOKS)[-2:] == [False, True]
     assert not any(stalls([False] * 2 * IDLE_LOOKS, is_sent=False))
+
+
+_WRITER = """
+const http = require("http"), net = require("net");
+const store = net.createServer((socket) => socket.resume()).listen(0, "127.0.0.1", () => {
+  const ports = [store.address().port];
+  process.env.DEMI_PRELOAD = JSON.stringify({ ...JSON.parse(process.argv[3]), ports });
+  require(process.argv[2]);
+  const socket = net.connect(ports[0], "127.0.0.1", () => {
+    new http.Server().emit("request");
+    globalThis.__coverage__ = { [process.argv[4]]: {} };
+    require("vm").runInThisContext(process.argv[5], process.argv[4])(socket);
+    console.log(socket.localPort);
+    process.exit();
+  });
+});
+"""
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node")
+@pytest.mark.parametrize(
+    ("is_rewritten", "frame"), [(False, "app.js:2 save"), (True, "app.js save")]
+)
+def test_code_that_a_coverage_tool_has_rewritten_gets_no_wrong_line(tmp_path, is_rewritten, frame):
+    text = "(function save(socket) {\n  socket.write('x');\n})"
+    app, writer = tmp_path.resolve() / "app.js", tmp_path / "writer.js"
+    app.write_text(text)
+    writer.write_text(_WRITER)
+    preload = sources.Preload(tmp_path)
+    preload.toggle_racing()
+    preload.want_frames(True)
+    settings = preload.variables(str(tmp_path), [], True, False)["DEMI_PRELOAD"]
+    script = Path(sources.__file__).with_name("preload.cjs")
+    code = text.replace("\n", "") if is_rewritten else text
+    port = subprocess.check_output(
+        ["node", writer, script, settings, app, code],
+        env={"PATH": os.environ["PATH"], "DEMI_HTTP_PROXY": "http://127.0.0.1:1"},
+    )
+    assert preload.frames_of(int(port))[0] == frame
