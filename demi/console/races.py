@@ -89,9 +89,11 @@ def _describe_result(result: RaceResult) -> Iterator[str]:
     if verdict is HuntVerdict.INTERRUPTED:
         yield from _labelled("result", "interrupted, so the later tests were not raced.")
     elif verdict is HuntVerdict.ERRORS and not report.requests:
-        yield from _labelled("result", "the error above came before any test had sent a request.")
+        yield from _labelled("result", "the error above came before demi had seen a request.")
     elif report.errors:
-        yield from _labelled("result", "incomplete: the error above has kept tests from running.")
+        yield from _labelled(
+            "result", "incomplete: the error above has kept tests from being raced."
+        )
     elif gap is not None:
         yield from _labelled("result", f"inconclusive: {gap.why}.")
         yield from _labelled("remedy", gap.remedy)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 import unittest
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from demi.confinement.scratch import ScratchFolder
@@ -57,7 +61,21 @@ def _install_hooks(recorder: Recorder, root: str) -> None:
         hooks["django.core.mail.backends.locmem"] = hook_mail
     if recorder.wanted is not None:
         hooks[CREATION_MODULE] = protect_kept_databases
-    ImportHooks(hooks).install()
+    ImportHooks(
+        {name: partial(_apply_hook, hook, recorder) for name, hook in hooks.items()}
+    ).install()
+
+
+def _apply_hook(hook: Callable[[Any], None], recorder: Recorder, module: ModuleType) -> None:
+    """Hook a module. If its version does not fit, the import succeeds and nothing more is raced, because
+    a repeated request could reach the real database or queue through it.
+    """
+    try:
+        hook(module)
+    except Exception as error:
+        package = module.__name__.partition(".")[0]
+        version = getattr(sys.modules.get(package), "__version__", "in this version")
+        recorder.give_up(f"demi cannot race with {package} {version}: {error}")
 
 
 class RaceSession:

@@ -134,3 +134,19 @@ def test_a_limit_that_stops_the_proxies_is_no_internal_error(tmp_path):
         *command, wrap=lambda words: ["sh", "-c", 'ulimit -n 10; "$@"', "", *words]
     )
     assert (done.returncode, "ulimit -" in done.stdout + done.stderr) == (ExitCode.USAGE, True)
+
+
+@pytest.mark.slow
+def test_a_library_that_does_not_fit_is_named_and_the_tests_still_pass(tmp_path):
+    project = Project("door", tmp_path)
+    (project.folder / "sqlalchemy.py").write_text(
+        "__version__ = '1.3.24'\nclass engine:\n    class Connection: ...\n"
+    )
+    (project.folder / "conftest.py").write_text("import sqlalchemy\n")
+    done = project.demi("--json", "races", "--", *PYTEST)
+    summary = summary_of(done)
+    assert (done.returncode, summary["raced"]) == (ExitCode.USAGE, [])
+    assert summary["errors"] == [
+        "demi cannot race with sqlalchemy 1.3.24: it needs version 1.4 or later"
+    ]
+    assert "2 passed" in done.stderr

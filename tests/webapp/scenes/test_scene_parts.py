@@ -1,7 +1,9 @@
 """The parts of `pytest --demi-races` that work without a test process."""
 
+import asyncio
 import sqlite3
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,9 +15,11 @@ from demi.engine.races import exercise_of
 from demi.webapp.exceptions import describe_exception, raised_as
 from demi.webapp.scenes import replay
 from demi.webapp.scenes.capture.call_sites import describe_frames, is_project_file, select_frames
+from demi.webapp.scenes.capture.clients import ClientHooks
+from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.routes import RouteNames
-from demi.webapp.scenes.capture.tracking import is_local
-from demi.webapp.scenes.messages import SceneReport, Skip
+from demi.webapp.scenes.capture.tracking import TRACKER, is_local
+from demi.webapp.scenes.messages import RaceOptions, SceneReport, Skip
 
 
 def test_routes_are_learned_from_path_parameters():
@@ -117,3 +121,38 @@ def test_a_package_in_a_folder_of_pip_target_is_not_the_project(tmp_path, monkey
         names["book"](None)
     assert describe_exception(raised.value).endswith("(views.py:2)")
     assert raised_as(raised.value).frames[0] == "views.py:2 book"
+
+
+def test_the_client_of_an_old_starlette_is_observed():
+    class Adapter:
+        def __getstate__(self):  # An adapter of requests copies only the attributes that it knows.
+            return {}
+
+        def send(self, request, **options):
+            scope = {
+                "type": "http",
+                "method": "POST",
+                "path": request,
+                "query_string": b"",
+                "headers": [],
+            }
+            asyncio.run(self.app(scope, receive, lambda message: asyncio.sleep(0)))
+            return self.root_path, options
+
+    async def receive():
+        return {"body": b"ann"}
+
+    async def app(scope, receive, send):
+        seen.append(TRACKER.observation.request)
+        await send({"type": "http.response.start", "status": 201})
+
+    seen, recorder, adapter = [], Recorder(RaceOptions()), Adapter()
+    recorder.wanted = []
+    recorder.begin_test("test", "")
+    adapter.app, adapter.root_path = app, "/api"
+    hooks = ClientHooks(recorder).by_module()
+    TRACKER.worker_setups.pop()
+    hooks["starlette.testclient"](SimpleNamespace(_ASGIAdapter=Adapter, TestClient=object))
+    assert adapter.send("/seats", timeout=3) == ("/api", {"timeout": 3})
+    assert [(request.operation, request.body) for request in seen] == [("POST /seats", b"ann")]
+    assert adapter.app is app

@@ -25,6 +25,7 @@ ANSWER_BYTES_MAX = 20_000
 
 Headers = Sequence[tuple[str, str]]
 _UNPREFIXED_HEADERS = ("CONTENT_TYPE", "CONTENT_LENGTH")
+_TRANSPORT_METHODS = ("handle_request", "handle_async_request", "send")
 
 
 class ClientHooks:
@@ -121,8 +122,11 @@ class ClientHooks:
 
     def _hook_starlette(self, module: Any) -> None:
         """Patch Starlette's `TestClient` so that its requests are observed."""
-        _wrap_app(module._TestClientTransport, self._observe_asgi)
-        real = module.TestClient._portal_factory
+        # Before 0.21 the client was built on requests, and before 0.15 it had no portal.
+        transport = getattr(module, "_TestClientTransport", None) or module._ASGIAdapter
+        _wrap_app(transport, self._observe_asgi)
+        if (real := getattr(module.TestClient, "_portal_factory", None)) is None:
+            return
 
         def portal_factory(client: Any) -> object:
             """Return the client's event loop portal, making a new one in a worker, which lacks the
@@ -287,14 +291,16 @@ def _is_encodable(text: str) -> bool:
 
 def _wrap_app(transport: object, observe: Callable[[Any], Any]) -> None:
     """Make a transport call its application through `observe`, while `transport.app` stays what it was."""
-    name = "handle_request" if "handle_request" in vars(transport) else "handle_async_request"
+    name = next(name for name in _TRANSPORT_METHODS if name in vars(transport))
     real = getattr(transport, name)
 
-    def handle(self: Any, request: object) -> object:
+    def handle(self: Any, *arguments: object, **options: object) -> object:
         """Handle a request with a copy of the transport whose application is observed."""
-        observed = copy.copy(self)
-        observed.app = observe(self.app)
-        return real(observed, request)
+        observed = object.__new__(
+            type(self)
+        )  # `copy` would lose attributes of an adapter of requests.
+        vars(observed).update(vars(self), app=observe(self.app))
+        return real(observed, *arguments, **options)
 
     setattr(transport, name, handle)
 

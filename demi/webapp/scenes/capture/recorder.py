@@ -91,6 +91,7 @@ class Recorder:
         self.changes: Changes | None = None
         """If given, only the requests that these can affect are raced."""
         self._test_file = ""
+        self._has_given_up = False
 
     @property
     def takes_tasks(self) -> bool:
@@ -100,7 +101,13 @@ class Recorder:
     @property
     def is_listening(self) -> bool:
         """Whether a test is running and no other request is being observed."""
-        return bool(self._test) and TRACKER.observation is None and not TRACKER.is_paused
+        is_free = TRACKER.observation is None and not TRACKER.is_paused
+        return bool(self._test) and is_free and not self._has_given_up
+
+    def give_up(self, reason: str) -> None:
+        """Report an error, and race no further request, while the tests go on."""
+        self._has_given_up = True
+        self.report.errors.add(reason)
 
     def begin_test(self, test: str, file: str) -> None:
         """Begin to observe the requests of a test, which is defined in `file`."""

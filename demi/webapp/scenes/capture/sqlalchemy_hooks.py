@@ -34,7 +34,7 @@ class SqlalchemySource(Source):
     def __init__(self, connection: Any) -> None:
         self.address = _configured_address(connection.engine)
         if self.address.engine == POSTGRES:
-            self.address = postgres_address(connection.connection.driver_connection, self.address)
+            self.address = postgres_address(_unwrap(connection, "driver_connection"), self.address)
 
     def snapshot(self) -> Snapshot:
         """Dump the database, through the test's open transaction if it has one."""
@@ -44,10 +44,16 @@ class SqlalchemySource(Source):
                 transaction() is not None and transaction().is_active and not connection.closed
             )
             if is_open and source is not None and source.address.key == self.address.key:
-                raw = connection.connection.dbapi_connection
+                raw = _unwrap(connection, "dbapi_connection")
                 if getattr(raw, "autocommit", False) is not True:
                     return snapshot_server(self.address, raw)
         return snapshot_server(self.address)
+
+
+def _unwrap(connection: Any, name: str) -> Any:
+    """Return an inner connection. Before SQLAlchemy 1.4.24, there was only one, named `connection`."""
+    pooled = connection.connection
+    return getattr(pooled, name) if hasattr(pooled, name) else pooled.connection
 
 
 def _configured_address(engine: Any) -> Address:
@@ -70,6 +76,8 @@ def hook_engines(sqlalchemy: Any) -> None:
     """Patch SQLAlchemy's engines so that they report their statements and, in a worker, connect to the
     database copies.
     """
+    if not hasattr(sqlalchemy.engine.Connection, "get_transaction"):
+        raise NotImplementedError("it needs version 1.4 or later")
     engine = sqlalchemy.engine.Engine
     sqlalchemy.event.listen(engine, "before_cursor_execute", _before_execute)
     for event in ("commit", "rollback"):
