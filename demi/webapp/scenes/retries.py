@@ -19,6 +19,16 @@ _NO_ARGUMENTS = b"[[], {}]"
 _LIST_SWEEPERS = Request(TASK, TASK)
 
 
+def _has_reached(pending: Access, place: Access) -> bool:
+    """Return whether a request is at a statement of an earlier run, or beyond it.
+
+    A statement that is not counted, such as a read that fills a cache, has the ordinal of the next one,
+    although a mail or a call may lie between them.
+    """
+    is_same = pending.ordinal == place.ordinal and pending.statement.verb == place.statement.verb
+    return is_same or pending.ordinal > place.ordinal
+
+
 class RetryTrial:
     """The crashes and lost responses of one request. `is_complete` is False if a limit drops some."""
 
@@ -53,7 +63,7 @@ class RetryTrial:
         execution.start(0)
         worker = execution.workers[0]
         while worker.pending is not None:
-            if isinstance(place, Access) and worker.pending.ordinal >= place.ordinal:
+            if isinstance(place, Access) and _has_reached(worker.pending, place):
                 execution.crash(0)
             else:
                 execution.proceed(0)

@@ -259,3 +259,34 @@ def test_every_queue(tmp_path, queues, queue):
     kinds = {key.partition(":")[0]: severity for key, severity in found(project).items()}
     early = {"django_tasks": {"early job": "possible"}, "command": {}}
     assert kinds == {"wrong state": "possible", **early.get(queue, {"early job": "failure"})}
+
+
+_VISITS = """
+from django.conf import settings
+from django.core.mail import send_mail
+
+settings.configure(EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend")
+
+
+@app.post("/visits")
+def visit():
+    sql("insert into door values (null, 0)")
+    sql("select 1")
+    send_mail("a visit", "", "door@example.org", ["ann@example.org"])
+    sql("insert into sign values (null, 'visited')")
+    return {}
+
+
+def test_visit(client):
+    assert client.post("/visits").status_code == 200
+"""
+
+
+@pytest.mark.slow
+def test_a_crash_after_a_mail_does_not_come_at_an_uncounted_statement_before_it(tmp_path):
+    project = Project("door", tmp_path)
+    with (project.folder / "check_door.py").open("a") as file:
+        file.write(_VISITS)
+    output = " ".join(project.race("-k", "test_visit").stdout.split())
+    assert "Serial/sent twice: mail" in output
+    assert "never sent" not in output
