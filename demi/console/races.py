@@ -232,7 +232,7 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
         yield from _labelled("skipped", f"{shown}: {reason}")
     if not verbose and len(reasons) > MAX_REASONS:
         yield from _labelled(
-            "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"
+            "skipped", f"for {plural(len(reasons) - MAX_REASONS, 'more reason')}, which -v lists"
         )
 
 

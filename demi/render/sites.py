@@ -35,9 +35,10 @@ class Site(NamedTuple):
 
 
 def describe_frame(frame: SourceLine) -> str:
-    """Return `app/shop.py:12 in buy`."""
+    """Return `app/shop.py:12 in buy`, without the line if that is unknown."""
     function = function_name(frame)
-    return f"{frame.file}:{frame.line}" + (f" in {function}" if function else "")
+    place = f"{frame.file}:{frame.line}" if frame.line else frame.file
+    return place + (f" in {function}" if function else "")
 
 
 def function_name(frame: SourceLine) -> str:

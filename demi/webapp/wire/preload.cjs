@@ -115,7 +115,7 @@ function isRewritten(source, line, column) {
   return column > (readFileSync(source, "utf8").split("\n")[line - 1] ?? "").length;
 }
 
-/** Return the frames of the project's own code, as `file:line function`, or without a line that is unknown. */
+/** Return the frames of the project's own code, as `file:line function`. Line 0 is unknown. */
 function ownFrames(holder) {
   const frames = [];
   for (const line of String(holder.stack).split("\n")) {
@@ -124,8 +124,8 @@ function ownFrames(holder) {
     const source = found[2].startsWith("file:") ? fileURLToPath(found[2]) : found[2];
     const file = path.relative(settings.root, source);
     if (file.split(path.sep).includes("node_modules")) continue;
-    const place = isRewritten(source, Number(found[3]), Number(found[4])) ? file : `${file}:${found[3]}`;
-    frames.push(`${place} ${(found[1] || "<anonymous>").split(".").pop()}`);
+    const number = isRewritten(source, Number(found[3]), Number(found[4])) ? 0 : found[3];
+    frames.push(`${file}:${number} ${(found[1] || "<anonymous>").split(".").pop()}`);
   }
   return frames.slice(0, FRAMES_MAX);
 }

@@ -270,7 +270,7 @@ const store = net.createServer((socket) => socket.resume()).listen(0, "127.0.0.1
 
 @pytest.mark.skipif(not shutil.which("node"), reason="needs Node")
 @pytest.mark.parametrize(
-    ("is_rewritten", "frame"), [(False, "app.js:2 save"), (True, "app.js save")]
+    ("is_rewritten", "frame"), [(False, "app.js:2 save"), (True, "app.js:0 save")]
 )
 def test_code_that_a_coverage_tool_has_rewritten_gets_no_wrong_line(tmp_path, is_rewritten, frame):
     text = "(function save(socket) {\n  socket.write('x');\n})"
