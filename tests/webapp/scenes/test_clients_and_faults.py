@@ -271,22 +271,24 @@ settings.configure(EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend"
 @app.post("/visits")
 def visit():
     sql("insert into door values (null, 0)")
-    sql("select 1")
+    if "site" not in app.config:
+        app.config["site"] = sql("select name from site")
     send_mail("a visit", "", "door@example.org", ["ann@example.org"])
     sql("insert into sign values (null, 'visited')")
     return {}
 
 
 def test_visit(client):
+    sql("create table site (id integer primary key, name text)")
     assert client.post("/visits").status_code == 200
 """
 
 
 @pytest.mark.slow
-def test_a_crash_after_a_mail_does_not_come_at_an_uncounted_statement_before_it(tmp_path):
+def test_a_crash_after_a_mail_does_not_come_at_a_cached_read_before_it(tmp_path):
     project = Project("door", tmp_path)
     with (project.folder / "check_door.py").open("a") as file:
         file.write(_VISITS)
     output = " ".join(project.race("-k", "test_visit").stdout.split())
-    assert "Serial/sent twice: mail" in output
-    assert "never sent" not in output
+    assert "NOTE Serial/sent twice: mail" in output
+    assert "never sent" not in output and "did not repeat" not in output
