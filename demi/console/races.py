@@ -89,9 +89,11 @@ def _describe_result(result: RaceResult) -> Iterator[str]:
     if verdict is HuntVerdict.INTERRUPTED:
         yield from _labelled("result", "interrupted, so the later tests were not raced.")
     elif verdict is HuntVerdict.ERRORS and not report.requests:
-        yield from _labelled("result", "the error above came before any test had sent a request.")
+        yield from _labelled("result", "the error above came before demi had seen a request.")
     elif report.errors:
-        yield from _labelled("result", "incomplete: the error above has kept tests from running.")
+        yield from _labelled(
+            "result", "incomplete: the error above has kept tests from being raced."
+        )
     elif gap is not None:
         yield from _labelled("result", f"inconclusive: {gap.why}.")
         yield from _labelled("remedy", gap.remedy)
@@ -230,7 +232,7 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
         yield from _labelled("skipped", f"{shown}: {reason}")
     if not verbose and len(reasons) > MAX_REASONS:
         yield from _labelled(
-            "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"
+            "skipped", f"for {plural(len(reasons) - MAX_REASONS, 'more reason')}, which -v lists"
         )
 
 

@@ -1,6 +1,9 @@
 """The parts of `pytest --demi-races` that work without a test process."""
 
+import asyncio
 import sqlite3
+import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,11 +12,14 @@ from demi.core.exercise import Gap
 from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
 from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
 from demi.engine.races import exercise_of
+from demi.webapp.exceptions import describe_exception, raised_as
 from demi.webapp.scenes import replay
-from demi.webapp.scenes.capture.call_sites import is_project_file
+from demi.webapp.scenes.capture.call_sites import describe_frames, is_project_file, select_frames
+from demi.webapp.scenes.capture.clients import ClientHooks
+from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.routes import RouteNames
-from demi.webapp.scenes.capture.tracking import is_local
-from demi.webapp.scenes.messages import SceneReport, Skip
+from demi.webapp.scenes.capture.tracking import TRACKER, is_local
+from demi.webapp.scenes.messages import RaceOptions, SceneReport, Skip
 
 
 def test_routes_are_learned_from_path_parameters():
@@ -90,3 +96,63 @@ def test_when_a_session_without_a_finding_is_inconclusive(report, gap):
 def test_a_frame_of_cython_is_not_the_applications():
     assert not is_project_file("psycopg_binary/_psycopg/waiting.pyx", ".")
     assert is_project_file("shop/views.py", ".")
+
+
+@pytest.mark.parametrize("target", ["libs", "."])
+def test_a_package_in_a_folder_of_pip_target_is_not_the_project(tmp_path, monkeypatch, target):
+    monkeypatch.chdir(tmp_path)
+    library = tmp_path / target / "django/db/query.py"
+    record = tmp_path / target / "django-5.2.dist-info/RECORD"
+    files = {
+        record: "django/db/query.py,sha256=x,1\n",
+        library: "def save(then):\n    return then()\n",
+        tmp_path / "views.py": "def book(then):\n    return save(then)\n",
+    }
+    names = {}
+    for file, text in files.items():
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+        if file != record:
+            exec(compile(text, str(file), "exec"), names)
+    stack = names["book"](lambda: [sys._getframe(1), sys._getframe(2)])
+    root = str(tmp_path)
+    assert describe_frames(select_frames(stack, root), root) == ["views.py:2 book"]
+    with pytest.raises(TypeError) as raised:
+        names["book"](None)
+    assert describe_exception(raised.value).endswith("(views.py:2)")
+    assert raised_as(raised.value).frames[0] == "views.py:2 book"
+
+
+def test_the_client_of_an_old_starlette_is_observed():
+    class Adapter:
+        def __getstate__(self):  # An adapter of requests copies only the attributes that it knows.
+            return {}
+
+        def send(self, request, **options):
+            scope = {
+                "type": "http",
+                "method": "POST",
+                "path": request,
+                "query_string": b"",
+                "headers": [],
+            }
+            asyncio.run(self.app(scope, receive, lambda message: asyncio.sleep(0)))
+            return self.root_path, options
+
+    async def receive():
+        return {"body": b"ann"}
+
+    async def app(scope, receive, send):
+        seen.append(TRACKER.observation.request)
+        await send({"type": "http.response.start", "status": 201})
+
+    seen, recorder, adapter = [], Recorder(RaceOptions()), Adapter()
+    recorder.wanted = []
+    recorder.begin_test("test", "")
+    adapter.app, adapter.root_path = app, "/api"
+    hooks = ClientHooks(recorder).by_module()
+    TRACKER.worker_setups.pop()
+    hooks["starlette.testclient"](SimpleNamespace(_ASGIAdapter=Adapter, TestClient=object))
+    assert adapter.send("/seats", timeout=3) == ("/api", {"timeout": 3})
+    assert [(request.operation, request.body) for request in seen] == [("POST /seats", b"ann")]
+    assert adapter.app is app
