@@ -2,7 +2,7 @@
 
 It is one live line in a terminal, and a plain line every ten seconds elsewhere. With `--ui` it is a
 full screen (`viewer/campaign.py`) in another process, so that the search neither waits for it nor
-ends with it. The line is drawn only when the caller reports, because a drawing thread would be
+ends with it. A search's line is drawn only when the caller reports, because a drawing thread would be
 forked into the workers.
 """
 
@@ -14,6 +14,7 @@ import os
 import subprocess
 import sys
 import termios
+import threading
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -35,6 +36,8 @@ PLAIN_SECONDS = 10.0  # some CI services kill a job that is silent for long
 FIRST_SECONDS = 1.0  # the first line comes early, to show that the search is running
 
 LIVE_SECONDS = 0.25
+
+TICK_SECONDS = 2.0
 
 ESTIMATE_RUNS_MIN = 20  # the time of fewer runs is mostly that of starting up
 
@@ -103,6 +106,23 @@ class ProgressLine:
             self._live.update(Text(line, no_wrap=True), refresh=True)
         else:
             print(line, file=sys.stderr, flush=True)
+
+    @contextlib.contextmanager
+    def ticking(self, text: str) -> Iterator[None]:
+        """Show a text and the time from a thread, while the caller waits and starts no workers."""
+        is_done = threading.Event()
+
+        def tick() -> None:
+            while not is_done.wait(TICK_SECONDS):
+                self.update(f"{text}  {clock(self.elapsed)}")
+
+        thread = threading.Thread(target=tick, name="demi-progress", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_done.set()
+            thread.join()
 
     def remark(self, line: Line) -> None:
         """Print a line that stays, for something that should not wait until the end."""

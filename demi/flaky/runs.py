@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -33,6 +34,8 @@ from demi.trace.model import Trace
 
 STRATEGY = "holds"
 _WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1, 0.5
+_BLOCKED_LOOKS = 50
+"""A run is given up if a thread sleeps in the real kernel at so many looks in a row."""
 
 
 class HoldSchedule(NamedTuple):
@@ -119,10 +122,21 @@ def _cpu_seconds_of(process: Process) -> float:
         return 0.0
 
 
+def _sleeps_in_kernel(process: Process) -> bool:
+    """Return whether a thread waits in a real system call. One that waits for demi is stopped instead."""
+    for thread in [*process.threads]:
+        with suppress(OSError):
+            status = Path(f"/proc/{process.pid}/task/{thread}/stat").read_bytes()
+            if status.rpartition(b") ")[2].startswith(b"S"):
+                return True
+    return False
+
+
 class Runner:
     """Makes the runs of one world, which share its start. Use it as a context manager.
 
-    A thread watches their processor time, since a loop without system calls never returns to demi.
+    A thread watches their processor time, since a loop without system calls never returns to demi. Nor
+    does a real system call that waits for another thread, which demi has stopped.
 
     Attributes:
         looks_for_spin_loops: Whether to cancel a run early if it makes no system calls.
@@ -133,7 +147,7 @@ class Runner:
         self.subject, self.world = subject, subject.world
         self.world.shared.is_wanted = True
         self._ended_cpu_seconds = 0.0
-        self.looks_for_spin_loops = self._is_silent = False
+        self.looks_for_spin_loops = self._is_silent = self._is_blocked = False
         self._cpu_limit: float | None = None
         self._lock, self._is_closed = threading.Lock(), threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="demi-budget", daemon=True)
@@ -163,16 +177,19 @@ class Runner:
         return time.process_time() + self._ended_cpu_seconds + running
 
     def _watch(self) -> None:
-        calls, since = -1, 0.0
+        calls, since, looks = -1, 0.0, 0
         while not self._is_closed.wait(_WATCH_SECONDS):
             with self._lock:
                 now = self.cpu_seconds()
                 # The time in which demi reads sources is no sign that a program spins.
                 of_programs = now - time.process_time()
                 if self._cpu_limit is None or calls != self.world.kernel.traps:
-                    calls, since = self.world.kernel.traps, of_programs
+                    calls, since, looks = self.world.kernel.traps, of_programs, 0
+                else:
+                    looks = looks + 1 if any(map(_sleeps_in_kernel, self._processes())) else 0
                 self._is_silent = of_programs - since > _SILENT_CPU_SECONDS
-                is_suspect = self._is_silent and self.looks_for_spin_loops
+                self._is_blocked = looks >= _BLOCKED_LOOKS and not self._is_silent
+                is_suspect = self._is_blocked or (self._is_silent and self.looks_for_spin_loops)
                 if self._cpu_limit is not None and (now > self._cpu_limit or is_suspect):
                     for host in self.world.kernel.hosts:
                         host.is_cancelled = True
@@ -252,8 +269,11 @@ class Runner:
                 problem = error.what
             finally:
                 is_cut_short = self._is_silent and self.looks_for_spin_loops
+                why = f"it is still busy after {cpu_seconds:.3g} s of processor time"
+                if self._is_blocked:
+                    why = "it waits in a system call that demi does not simulate"
                 if is_cancelled := self._limit(None):
-                    problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
+                    problem = why
             if trace is not None and world.shared.prepared_test:
                 config = {**trace.header.config, PREPARED: world.shared.prepared_test}
                 trace = replace(trace, header=replace(trace.header, config=config))

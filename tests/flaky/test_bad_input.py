@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from demi.confinement.child import available_enforcement
+
 from .conftest import Project
 
 pytestmark = pytest.mark.needs("ptrace")
@@ -138,3 +140,22 @@ def test_a_hard_limit_of_memory_is_named(project: Project, flag: str) -> None:
         check=False,
     )
     assert (done.returncode, f"`ulimit {flag}`" in " ".join(done.stdout.split())) == (5, True)
+
+
+SUPERVISED = """
+import os
+from demi.confinement.child import confine
+from demi.confinement.policy import Policy
+confine(Policy())
+os.kill(os.getpid(), 0)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not available_enforcement().supervised, reason="no seccomp supervisor")
+def test_a_program_that_blocks_in_the_real_kernel_is_untested(project: Project) -> None:
+    project.add("supervised.py", SUPERVISED)
+    answer = project.search(PYTHON, "supervised.py", options="-n 1")
+    (test,) = answer.of("test")
+    assert (answer.code, test["status"]) == (5, "untested")
+    assert "a system call that demi does not simulate" in str(test)

@@ -9,7 +9,6 @@ import typer
 
 from demi.cli.options import BaselineOption, Out, ShardOption, Strict
 from demi.console.messages import notice
-from demi.console.progress import report_slow_start
 from demi.console.session import CommandSession
 from demi.core.errors import UsageError, nearest
 from demi.core.shards import Shard
@@ -111,7 +110,7 @@ def test(
     )
     results: list[Result] = []
     with SuiteSearch(session.project, words or (), settings, options) as search:
-        with report_slow_start(" ".join(search.suite.words), session.quiet):
+        with session.progress() as progress, progress.ticking("building and listing the tests"):
             tests = search.list_tests()
         session.writer.note(report.started_message(search, tests))
         if unused := describe_unused(settings, "test"):
