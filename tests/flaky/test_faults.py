@@ -102,3 +102,16 @@ def test_node_names_the_await_that_cannot_end(project: Project) -> None:
     answer = search(project, "endless_await.mjs")
     assert (answer.code, answer.finding["at"]) == (1, "endless_await.mjs:6")
     project.assert_replays(answer)
+
+
+def test_a_crash_does_not_swallow_the_end_of_a_connection_that_is_closed(project: Project) -> None:
+    project.add(
+        "quit.py",
+        "import contextlib, socket\n"
+        "server = socket.create_connection(('localhost', 6379))\n"
+        "server.sendall(b'QUIT\\r\\n')\n"
+        "with contextlib.suppress(OSError):\n"
+        "    server.recv(99)\n",
+    )
+    answer = project.search(sys.executable, "quit.py", options="--with redis --faults -n 30")
+    assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)

@@ -132,8 +132,10 @@ class ClientFaults:
         elif effect is Effect.PIECES:
             self._split_response(lane)
         elif effect is not Effect.SILENCE:
+            # If the server has closed the connection already, its crash does not close it again.
+            kept = (ACCEPTED, FIN, RESET) if effect.stops_server else (ACCEPTED,)
             for event in links.on(lane):
-                if links.peek(event).op != ACCEPTED:
+                if links.peek(event).op not in kept:
                     links.drop(event)
             if effect is Effect.HALF_OPEN:
                 self.has_forgotten = True
