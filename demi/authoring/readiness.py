@@ -80,7 +80,7 @@ class Readiness(PropertyInvariant):
             return True, None
         is_in_time = view.run_facts().now() < self.seconds and not view.quiescent()
         if is_in_time or not self.has_begun(view):
-            set_phase(f"starting: {missing.text}")
+            set_phase(f"starting; so far {missing.text}")
             return False, None
         set_phase("")
         raise NotReadyError(
