@@ -384,7 +384,8 @@ def describe_reduction(before: int, report: Report) -> str:
     elif (shown := count_shown(trace)) < len(trace):
         text += f"; the view shows {count(shown)}"
     if trace.has_replaced_faults:
-        text += "; faults were replaced by simpler ones, and the original run is kept"
+        how = "faults were replaced by simpler ones" if trace.externals else "it needs no fault"
+        text += f"; {how}, and the original run is kept"
     if report.interrupted:
         return text + "; interrupted, so this is the smallest so far"
     if report.exhausted:

@@ -47,7 +47,8 @@ def follow_recovery(
     seconds = round(limit + session.log.now() - began, -1)
     world: Any = subject.world
     world.notices.add(
-        f"recovering took about {seconds:g} virtual seconds in a run; recovery=SECONDS states a limit"
+        f"recovering took about {seconds:g} virtual seconds in a run;"
+        " with recovery=SECONDS, a slower run is a violation and is saved"
     )
     return Outcome(ExitReason.STRATEGY, session.steps)
 

@@ -49,7 +49,9 @@ def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
     lines = [f"{MARKS[name]} {meaning}" for name, meaning in meanings.items() if name in used]
     if sequence.untested:
         lines.append(sequence.untested)
-    if trace.has_replaced_faults:
+    if not trace.externals:
+        lines.append("the failure needs no fault, so also check the target's own operations")
+    elif trace.has_replaced_faults:
         lines.append(
             "faults were replaced by simpler ones, so the original run may have another cause"
         )
