@@ -19,11 +19,12 @@ from demi.engine.verdict import Decision, HuntVerdict
 from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status
 from demi.interpose.processes.holds.breakpoints import Stack
-from demi.interpose.processes.holds.model import portable_name
+from demi.interpose.processes.holds.model import is_in_project, portable_name
 from demi.render.cause import fault_lines
 from demi.trace.masking import mask_trace
 
 MAX_HOLDS, MAX_STACKS, MAX_FRAMES, MAX_TESTS = 6, 12, 4, 10
+MAX_FOREIGN_STACKS = 3
 _COUNTED = {
     Status.FLAKY: "flaky",
     Status.FAILS: "failing on the default schedule",
@@ -78,19 +79,31 @@ def _source_lines(path: str, line: int) -> list[Line]:
     return [Line("", f"    {text}", wrap=False)] if text else []
 
 
+def _is_own(point: CodePoint, project: str) -> bool:
+    return is_in_project(point.path, project) and "/node_modules/" not in point.path
+
+
 def _stack_lines(stacks: Sequence[Stack], project: str) -> list[Line]:
-    """List where the threads stand. Those with equal stacks share their lines."""
+    """List where the threads stand. Those with equal stacks share their lines.
+
+    The project's own come first, and leave little room for the others: in Node, each promise of a
+    library's chain has a stack.
+    """
     names: dict[tuple[CodePoint, ...], list[str]] = {}
     for name, stack in stacks:
         names.setdefault(stack, []).append(name)
+    own = [one for one in names if any(_is_own(point, project) for point in one)]
+    foreign = [one for one in names if one not in own]
+    shown = [*own, *foreign[: MAX_FOREIGN_STACKS if own else None]][:MAX_STACKS]
     lines = []
-    for stack, (name, *others) in [*names.items()][:MAX_STACKS]:
+    for stack in shown:
+        name, *others = names[stack]
         who = f"{name} and {len(others)} more" if others else name
         lines.append(Line("stack", f"{who}, at {_place(stack[0], project)}" if stack else who))
         lines += _source_lines(*stack[0][:2]) if stack else []
         lines += [Line("", f"from {_place(point, project)}") for point in stack[1:MAX_FRAMES]]
-    if len(names) > MAX_STACKS:
-        lines.append(Line("", f"and {len(names) - MAX_STACKS} more stacks, which --json has"))
+    if more := len(names) - len(shown):
+        lines.append(Line("", f"and {plural(more, 'more stack')}, which --json has"))
     return lines
 
 
