@@ -22,7 +22,13 @@ from demi.core.target import MANY, Config, Parts, Profile, Target, configure
 from demi.core.world import World
 from demi.targets.sdn.bugs import BUGS
 from demi.targets.sdn.network.topology import find_topology
-from demi.targets.sdn.settings import MODEL, has_real_hosts, policy_of, settle_seconds
+from demi.targets.sdn.settings import (
+    MODEL,
+    has_real_hosts,
+    policy_of,
+    settle_seconds,
+    waits_for_faucet,
+)
 from demi.targets.sdn.store import Store
 
 if TYPE_CHECKING:
@@ -172,6 +178,7 @@ def _invariants(config: Config) -> Sequence[Invariant]:
 def _profile(config: Config) -> Profile:
     """Return the fuzzing profile: which network events are generated, how many and how far apart."""
     from demi.targets.sdn.profile import (
+        after_discovery,
         drawn_inputs,
         known_inputs,
         profile,
@@ -187,7 +194,7 @@ def _profile(config: Config) -> Profile:
     count, spacing = (config["count"],) * 2, (0, config["spacing"])
     plain = profile(topology, inputs, count, spacing, service, datagrams)
     if not has_real_hosts(config):
-        return plain
+        return after_discovery(plain) if waits_for_faucet(config) else plain
     # A ping is given up by a timer, which proves nothing if timers may overtake messages.
     pings = config["timers"] == "ordered" and policy_of(config, topology).reach != frozenset()
     return with_real_hosts(plain, topology, pings)

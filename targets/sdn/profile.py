@@ -76,9 +76,12 @@ def with_real_hosts(plain: Profile, topology: Topology, has_final_pings: bool) -
         postfix += [Wait(), External(Kind.INJECT, (src,), "verify", {"to": dst})]
     discovery = STEPS_PER_LINK * len(topology.links) * waits
     steps = STEPS + STEPS_PER_PING * len(postfix) // 2 + discovery
-    return replace(
-        plain, choices=choices, beginning=_beginning, postfix=tuple(postfix), steps=steps
-    )
+    return replace(after_discovery(plain), choices=choices, postfix=tuple(postfix), steps=steps)
+
+
+def after_discovery(plain: Profile) -> Profile:
+    """Return a profile whose runs mostly wait until the controller has found the links."""
+    return replace(plain, beginning=_beginning)
 
 
 def _leaves_a_way(topology: Topology, fault: External) -> bool:

@@ -6,12 +6,26 @@ from dataclasses import replace
 
 from demi.core.target import Config
 from demi.targets.sdn.check.policy import Policy, find_policy
-from demi.targets.sdn.network.topology import Topology
+from demi.targets.sdn.network.topology import Topology, find_topology
 
 MODEL = 2
 """The version of the simulated network. Version 1 knows neither OpenFlow 1.0 nor port-mods."""
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
+FAUCET, YAML = "faucet", (".yaml", ".yml")
+FAUCET_SETTLE_SECONDS = 30.0
+"""faucet forwards between switches only once it has probed their links."""
+
+
+def is_faucet(config: Config) -> bool:
+    """Return whether the application is faucet, with a generated configuration or the user's."""
+    return bool(config["app"] == FAUCET or config["app"].endswith(YAML))
+
+
+def waits_for_faucet(config: Config) -> bool:
+    """Return whether faucet gets time to find its links. It got none in version 1 of the model."""
+    has_links = bool(is_faucet(config) and find_topology(config["topology"]).links)
+    return has_links and config["model"] > 1
 
 
 def has_real_hosts(config: Config) -> bool:
@@ -25,6 +39,8 @@ def settle_seconds(config: Config) -> float:
     """Return the virtual seconds that may pass at the start and after each input."""
     is_virtual = not config["command"] and config["controller"] == "in-process"
     usual = SETTLE_SECONDS if has_real_hosts(config) and is_virtual else 0.0
+    if is_virtual and waits_for_faucet(config):
+        usual = FAUCET_SETTLE_SECONDS
     return float(max(config["settle"] or usual, config["eventual"]))
 
 

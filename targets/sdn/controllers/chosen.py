@@ -28,14 +28,12 @@ from demi.targets.sdn.controllers import pox
 from demi.targets.sdn.controllers.faucet_config import written_for
 from demi.targets.sdn.controllers.interface import Controller
 from demi.targets.sdn.network.topology import find_topology
-from demi.targets.sdn.settings import has_real_hosts
+from demi.targets.sdn.settings import FAUCET, YAML, has_real_hosts, is_faucet
 from demi.targets.sdn.store import Store
 
 APPS = Path(__file__).parent.parent / "apps"
 WAYS = ("in-process", "black-box")
 _CABLING = re.compile(r"""Opt\(\s*["']cabling["']""")  # an application that asks where cables lead
-_YAML = (".yaml", ".yml")
-FAUCET = "faucet"
 
 
 def chosen(config: Config, store: Store) -> list[Controller]:
@@ -61,7 +59,7 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     if app == FAUCET:
         text = written_for(find_topology(config["topology"]))
         app = store.file(f"{blake2b(text.encode(), digest_size=8).hexdigest()}.yaml", text)
-    if app.endswith(_YAML):
+    if app.endswith(YAML):
         return _faucets(way, app, names)
     if pox.is_launcher(Path(app)):
         if way != WAYS[0]:
@@ -93,7 +91,7 @@ def chosen(config: Config, store: Store) -> list[Controller]:
 def is_told_of_network(config: Config) -> bool:
     """Return whether the controller is started with a description of the topology."""
     app = config["app"]
-    if config["command"] or app.endswith(_YAML):
+    if config["command"] or app.endswith(YAML):
         return False
     if app == FAUCET:
         return True
@@ -153,8 +151,7 @@ def version(config: Config) -> str:
     """Return the name and version of the controller framework under test, or "" if unknown."""
     if config["command"] or pox.is_launcher(Path(config["app"])):
         return ""
-    faucet = config["app"] == FAUCET or config["app"].endswith(_YAML)
-    package = "c65faucet" if faucet else "os-ken"
+    package = "c65faucet" if is_faucet(config) else "os-ken"
     try:
         return f"{package} {metadata.version(package)}"
     except metadata.PackageNotFoundError:

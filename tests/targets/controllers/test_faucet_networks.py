@@ -11,6 +11,7 @@ from demi.targets.sdn.check.invariants import pair_invariants
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.controllers.faucet_config import written_for
 from demi.targets.sdn.network.topology import find_topology
+from demi.targets.sdn.settings import settle_seconds
 from demi.targets.sdn.world import NetworkWorld
 
 pytest.importorskip("faucet")
@@ -64,3 +65,12 @@ def test_what_is_left_out_of_a_network_stays_in_its_configuration() -> None:
     whole = find_topology("ring:4")
     assert written_for(find_topology("ring:4 without h2,s3")) == written_for(whole)
     assert "      2: {stack: {dp: s2, port: 2}}" in written_for(whole)
+
+
+@pytest.mark.parametrize(
+    ("settings", "seconds"),
+    [({}, 30), ({"settle": 5.0}, 5), ({"topology": "single:2"}, 0), ({"model": 1}, 0)],
+)
+def test_faucet_gets_time_to_probe_the_links(settings: dict[str, object], seconds: int) -> None:
+    config = configure(TARGET, "none", {"app": "faucet", "topology": "ring:3", **settings})
+    assert settle_seconds(config) == seconds
