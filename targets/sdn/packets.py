@@ -242,6 +242,8 @@ def _ethernet_header(dst: int, src: int, kind: int, vlan: int) -> bytes:
 Hosts = Mapping[int, str]
 """The name of each host, by MAC address."""
 NO_NAMES: Hosts = {}
+NUMBERED: Hosts = {mac: f"h{mac}" for mac in range(1, 1000)}
+"""The names that the built-in topologies give to small addresses."""
 
 
 def mac_name(mac: int, hosts: Hosts = NO_NAMES) -> str:
@@ -252,8 +254,8 @@ def mac_name(mac: int, hosts: Hosts = NO_NAMES) -> str:
         return "all"
     if mac in LLDP_GROUPS:
         return "lldp"
-    if 0 < mac < 1000:
-        return f"h{mac}"
+    if not hosts and mac in NUMBERED:
+        return NUMBERED[mac]
     return ":".join(f"{byte:02x}" for byte in mac.to_bytes(6, "big"))
 
 

@@ -29,7 +29,7 @@ class Reading(Flight):
     """The part of `NetworkWorld` that describes its events and state without changing them."""
 
     clock: Clock
-    hosts: Hosts
+    mac_names: Hosts
     names: Sequence[str]
     open: set[tuple[int, int]]
     outside: Inputs
@@ -68,7 +68,7 @@ class Reading(Flight):
             return None
         item = self._item(event)
         if isinstance(item, bytes):
-            return readable.equal_in(item, self.hosts)
+            return readable.equal_in(item, self.mac_names)
         if isinstance(item, Between):
             return item if item.port else item.label  # proxies number what they say
         return item.packet.data, item.port
@@ -82,11 +82,11 @@ class Reading(Flight):
             return self._read(item)
         if isinstance(item, Between):
             return readable.datagram(item.data, item.port)
-        return {"packet": brief_frame(item.packet.data, self.hosts), "port": item.port}
+        return {"packet": brief_frame(item.packet.data, self.mac_names), "port": item.port}
 
     def _read(self, message: bytes) -> dict[str, object]:
         """Return the JSON form of an OpenFlow message, with host names for addresses."""
-        return readable.readable(message, self.hosts)
+        return readable.readable(message, self.mac_names)
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
         """Return the messages in flight from `src` to `dst`, oldest first."""

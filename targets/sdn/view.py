@@ -85,12 +85,12 @@ class NetworkView(View):
         if host is not None:
             fields: dict[str, object] = {"at": f"{host.at[0]}:{host.at[1]}", "heard": host.heard}
             if world.traffic.is_real:
-                known = sorted(mac_name(mac, world.hosts) for mac in host.neighbours.values())
+                known = sorted(mac_name(mac, world.mac_names) for mac in host.neighbours.values())
                 fields["knows"] = " ".join(known)
                 fields["waiting"] = sum(map(len, host.waiting.values()))
             return fields
         switch = world.wiring.switches[name]
-        return None if switch is None else _switch_fields(switch, world.hosts)
+        return None if switch is None else _switch_fields(switch, world.mac_names)
 
 
 def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, object]:

@@ -109,7 +109,9 @@ def _way_of_lost_ping(world: NetworkWorld) -> Way | None:
 
 
 def _names_of(world: NetworkWorld, entries: Sequence[Entry]) -> tuple[str, ...]:
-    return tuple(flow_name(one.mod.table, one.priority, one.match, world.hosts) for one in entries)
+    return tuple(
+        flow_name(one.mod.table, one.priority, one.match, world.mac_names) for one in entries
+    )
 
 
 def _failing_route(config: Config, world: NetworkWorld, violation: Violation) -> Route | None:
@@ -151,5 +153,5 @@ def _initial_entries(world: NetworkWorld) -> Iterator[tuple[str, str, Stack]]:
             mod = decode_flow_mod(unpack(data))
         except Malformed:  # The switch has refused it.
             continue
-        name = flow_name(mod.table, mod.priority, mod.match, world.hosts)
+        name = flow_name(mod.table, mod.priority, mod.match, world.mac_names)
         yield switch, name, stack

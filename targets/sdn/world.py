@@ -30,7 +30,7 @@ from demi.targets.sdn.network.wiring import Host, MakeSwitch, Wiring, address_of
 from demi.targets.sdn.openflow import oxm, readable, v1_0
 from demi.targets.sdn.openflow.wire import Type
 from demi.targets.sdn.outside import Inputs
-from demi.targets.sdn.packets import ARP_REQUEST, LLDP, Packet, arp_frame, parse
+from demi.targets.sdn.packets import ARP_REQUEST, LLDP, NUMBERED, Hosts, Packet, arp_frame, parse
 from demi.targets.sdn.store import Store
 from demi.targets.sdn.traffic import HostTraffic
 from demi.targets.sdn.view import NetworkView
@@ -86,6 +86,9 @@ class NetworkWorld(Channels):
         self.names: Sequence[str] = (*owners, *topology.switches, *topology.hosts)
         self.index: dict[str, int] = {name: i for i, name in enumerate(self.names)}
         self.hosts = {mac: name for name, mac in topology.macs.items()}
+        # Among real hosts, a small address without a host is a router's. Among plain ones, stored traces
+        # name it like a host.
+        self.mac_names: Hosts = self.hosts if real_hosts else {**NUMBERED, **self.hosts}
         self.by_dpid = {dpid: self.index[name] for name, dpid in topology.dpids.items()}
         talkers = [(node, it) for node, it in enumerate(controllers) if isinstance(it, Talks)]
         self.talkers = dict(talkers) if len(controllers) > 1 else {}

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from demi.targets.sdn.packets import ECHO_REQUEST, SYN, ping_frame, tcp_frame
+from demi.targets.sdn.packets import ECHO_REQUEST, SYN, brief_frame, ping_frame, tcp_frame
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")
 
@@ -156,3 +156,9 @@ def test_the_plain_example_suggests_a_bug(tmp_path, name):
     command = [sys.executable, "-m", "demi", "--json", "fuzz", name, "-n", "2", "--seed", "1"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=600, check=False)
     assert f"demi fuzz {name} --bug" in str(activity(done.stdout.decode())["left_out"])
+
+
+def test_an_address_without_a_host_is_not_named_like_one():
+    frame = ping_frame((1, 0x0A000001), (0x102, 0x0A000002), ECHO_REQUEST)
+    assert brief_frame(frame, {1: "ser"}) == "ping ser>00:00:00:00:01:02"
+    assert brief_frame(frame) == "ping h1>h258"
