@@ -26,6 +26,8 @@ PERIOD_SECONDS = 1.0
 FIRST_VALUE = 700_001
 BURST_ROUNDS = 3
 KEYS = "k1", "k2"
+LOGS = "0", "1"
+"""The keys of the workload `kafka`. Maelstrom's are numerals too, and many nodes shard by their value."""
 TEMPORARILY_UNAVAILABLE, NO_KEY = 11, 20
 DEFINITE_ERRORS = 1, 10, 11, 12, 14, 20, 21, 22, 30
 """The codes with which a node says that a request has had no effect."""
@@ -148,7 +150,7 @@ class Counter(GrowingCounter):
 class Kafka(Workload):
     def __init__(self, nodes: list[str]) -> None:
         super().__init__(nodes)
-        self._next = {node: dict.fromkeys(KEYS, 0) for node in nodes}
+        self._next = {node: dict.fromkeys(LOGS, 0) for node in nodes}
         self._acknowledged: set[int] = set()
         self._polled: set[int] = set()
 
@@ -162,10 +164,10 @@ class Kafka(Workload):
         if ends:
             offsets |= {key: offset + 1 for key, offset in ends.items()}
             yield Request("commit_offsets", [ends], {"type": "commit_offsets", "offsets": ends})
-            body = {"type": "list_committed_offsets", "keys": [*KEYS]}
+            body = {"type": "list_committed_offsets", "keys": [*LOGS]}
             yield Request("list_committed_offsets", [], body, self._read_offsets)
         if self.may_write():
-            key, value = random.choice(KEYS), next(self.values)
+            key, value = random.choice(LOGS), next(self.values)
             body = {"type": "send", "key": key, "msg": value}
             status, _ = yield Request(
                 "send", [key, value], body, lambda reply: integer(reply["offset"])
@@ -177,7 +179,7 @@ class Kafka(Workload):
         logs = reply["msgs"] or {}
         return {
             key: [[integer(offset), integer(value)] for offset, value in logs.get(key) or ()]
-            for key in KEYS
+            for key in LOGS
         }
 
     def _read_offsets(self, reply: Body) -> dict[str, int]:

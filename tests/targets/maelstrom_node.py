@@ -40,6 +40,7 @@ def apply(state, body):
     elif kind == "generate" or "delta" in body:
         state["None"] = state.get("None", 0) + body.get("delta", 1)
     elif kind == "send":
+        assert key.isdigit()  # As in Maelstrom itself.
         state.setdefault(key, []).append(body["msg"])
         return {"offset": len(state[key]) - 1}
     elif kind == "poll":
