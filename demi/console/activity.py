@@ -38,7 +38,8 @@ MAX_LOG_LINES = 3
 MAX_LOG_LINE_WIDTH = 100
 
 _TRACEBACK_FRAME = re.compile(r"(stderr: )?(\s|==|--|Traceback \(|$)")
-_ROUTINE_LOG = re.compile(r"(stderr: )?(INFO|DEBUG)\b")
+_ROUTINE_LOG = re.compile(r"(stderr: )?(INFO|DEBUG)\b|\S+ \w+\(.*\) (begins$|ok\b)")
+"""A line of a low level, or one in which a workload's client says that an operation went well."""
 _COMPLAINT = re.compile(r"error|exception|warn|critical|fail|refuse|timed out|timeout|raised", re.I)
 _LASTING_GAPS = Gap.NO_MESSAGE, Gap.NO_SUCCESS, Gap.NO_END, Gap.NO_FINAL_READS, Gap.CUT_OFF
 _ENDINGS = {

@@ -10,6 +10,7 @@ import pytest
 from systems import subject_of
 
 import demi
+from demi.console.activity import _notable_log_lines
 from demi.core.events import External, Kind
 from demi.core.exercise import SPARSE_BITS, Exercise
 from demi.core.invariant import StateInvariant
@@ -197,3 +198,9 @@ def test_a_crash_is_reported_although_a_property_could_not_read_the_crashed_node
 
     (found,) = demi.fuzz(target, runs=1, minimize=False).violations
     assert found.best.violation.fingerprint.startswith("crash/KeyError")
+
+
+def test_operations_that_went_well_are_not_among_the_notable_lines() -> None:
+    lines = "n# read() begins", "n# add(#) ok", "n1 read() ok: [#]", "n# add(#) unknown: no answer"
+    (notable,) = _notable_log_lines(Exercise(runs=1, logged=dict.fromkeys(lines, 2)))
+    assert notable.endswith(lines[-1])
