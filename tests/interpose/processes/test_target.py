@@ -81,6 +81,11 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
             "family VSOCK",
             "switch off",
         ),
+        (
+            "echo 'x: error while loading shared libraries: libx.so.1: cannot open it'; exit 127",
+            "does not find libx.so.1",
+            "LD_LIBRARY_PATH",
+        ),
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],
 )
