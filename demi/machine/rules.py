@@ -46,6 +46,8 @@ class Rules:
     """A rename between a node's own folders and its private copy of other files fails with EXDEV."""
     jvm_waits_at_exit: bool = False
     """A JVM cannot exit while one of its threads waits in a system call."""
+    reuses_process_ids: bool = False
+    """A restarted program gets the id that it had before, so its old PID file names a living process."""
 
     # ---- the behaviour of versions 1 to 3
 
@@ -189,6 +191,7 @@ _VERSION_4 = Rules(
     tests_have_plain_machine=True,
     renames_across_mounts=True,
     jvm_waits_at_exit=True,
+    reuses_process_ids=True,
 )
 _VERSION_3 = replace(
     _VERSION_4,

@@ -14,11 +14,12 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError
-from demi.core.events import External
+from demi.core.events import External, Kind
 from demi.core.target import configure
 from demi.interpose.processes.program import split_command
 from demi.interpose.processes.supervisor import first_difference
 from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import rules_of
 
 ECHO = """
 import json, sys
@@ -316,3 +317,18 @@ def test_nodes_that_only_look_at_their_clocks_are_at_rest(world: ProcessWorld) -
     assert ticks == 5 and world.observe().quiescent()
     give(world, demi.input("json", "decline"))
     assert [world.label(event) for event in world.enabled()] == ["clock"]
+
+
+@pytest.mark.parametrize(("machine", "said"), [(4, "running"), (5, "stale")])
+def test_a_pid_file_is_stale_after_a_crash(machine: int, said: str) -> None:
+    script = "read old < pid; kill -0 $old && echo running || echo stale; echo $$ > pid; sleep 99"
+    server = demi.Server(["sh", "-c", script], {"pid": "9999\n"}, shows={"old": "(running|stale)"})
+    world = ProcessWorld({"n1": server})
+    try:
+        world.follow(rules_of(machine))
+        world.reset(0)
+        for kind in (Kind.CRASH, Kind.RESTART):
+            world.take(world.offer([External(kind, ("n1",))])[0])
+        assert world.observe()["n1"].old == said
+    finally:
+        world.close()
