@@ -48,6 +48,8 @@ class Rules:
     """A JVM cannot exit while one of its threads waits in a system call."""
     reuses_process_ids: bool = False
     """A restarted program gets the id that it had before, so its old PID file names a living process."""
+    ignores_nodes_after_at: bool = False
+    """In an argument such as `user@{db}`, the name of the node is not replaced by its address."""
 
     # ---- the behaviour of versions 1 to 3
 
@@ -192,6 +194,7 @@ _VERSION_4 = Rules(
     renames_across_mounts=True,
     jvm_waits_at_exit=True,
     reuses_process_ids=True,
+    ignores_nodes_after_at=True,
 )
 _VERSION_3 = replace(
     _VERSION_4,

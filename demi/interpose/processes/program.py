@@ -184,8 +184,9 @@ def with_addresses(text: str, addresses: Mapping[str, str]) -> str:
     return re.sub(r"\{([\w.\-]+)\}", lambda found: addresses.get(found[1], found[0]), text)
 
 
-# `${x}` belongs to shells, and `%{x}` to curl.
-_PLACEHOLDER = re.compile(r"(?<![$%@{])\{([\w.\-]+)\}")
+# `${x}` belongs to shells, and `%{x}` to curl. `@{x}` may be a node, as in `user@{db}`, or git's or Perl's.
+_POSSIBLE_PLACEHOLDER = re.compile(r"(?<![$%{])\{([\w.\-]+)\}")
+_PLACEHOLDER = re.compile(rf"(?<!@){_POSSIBLE_PLACEHOLDER.pattern}")
 _ESCAPED_BRACES = re.compile(r"\{(\{[A-Za-z_]\w*\})\}")
 
 
@@ -195,9 +196,10 @@ def unknown_names(words: Sequence[str], known: Collection[str]) -> list[str]:
     return [name for name in found if name not in known and (name[0].isalpha() or name[0] == "_")]
 
 
-def _expand_argument(word: str, addresses: Mapping[str, str]) -> str:
+def _expand_argument(word: str, addresses: Mapping[str, str], fills_after_at: bool) -> str:
     """Return an argument with its `{NODE}` placeholders filled in and its double braces unescaped."""
-    word = _PLACEHOLDER.sub(lambda found: addresses.get(found[1], found[0]), word)
+    placeholder = _POSSIBLE_PLACEHOLDER if fills_after_at else _PLACEHOLDER
+    word = placeholder.sub(lambda found: addresses.get(found[1], found[0]), word)
     return _ESCAPED_BRACES.sub(r"\1", word)
 
 
@@ -207,11 +209,12 @@ def command_of(
     addresses: Mapping[str, str],
     environment: Mapping[str, str] = _EMPTY,
     is_current: bool = True,
+    fills_after_at: bool = True,
 ) -> Command:
     """Return a command that runs in `folder`. Raises TargetError if its program is not found.
 
     Without `is_current`, the program gets the environment that traces of earlier releases were recorded
-    with, which has a fixed PATH.
+    with, which has a fixed PATH. They also lack `fills_after_at`, which gives `user@{db}` an address.
     """
     if not words:
         raise TargetError("the command is empty", remedy='name a program, as in "etcdctl get x"')
@@ -232,7 +235,7 @@ def command_of(
             variables |= _ERLANG_ENVIRONMENT
     variables |= {name: with_addresses(value, addresses) for name, value in environment.items()}
     return Command(
-        (found, *[_expand_argument(word, addresses) for word in words[1:]]),
+        (found, *[_expand_argument(word, addresses, fills_after_at) for word in words[1:]]),
         str(folder),
         variables,
     )

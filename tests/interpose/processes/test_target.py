@@ -332,3 +332,13 @@ def test_a_pid_file_is_stale_after_a_crash(machine: int, said: str) -> None:
         assert world.observe()["n1"].old == said
     finally:
         world.close()
+
+
+@pytest.mark.parametrize(("machine", "said"), [(4, "ann@{n1}"), (5, "ann@10.0.0.1")])
+def test_a_node_may_follow_an_at_sign(machine: int, said: str) -> None:
+    world = ProcessWorld({"n1": demi.Server("echo ann@{n1} HEAD@{upstream}", ends=True)})
+    try:
+        world.follow(rules_of(machine))
+        assert world.reset(0).log[0] == f"{said} HEAD@{{upstream}}"
+    finally:
+        world.close()
