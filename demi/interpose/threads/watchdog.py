@@ -16,6 +16,8 @@ from __future__ import annotations
 
 import atexit
 import importlib
+import os
+import sys
 import threading
 import types
 from collections.abc import Callable
@@ -169,6 +171,21 @@ def release_signals() -> None:
         _signal.raise_signal(_signal.SIGINT)
 
 
+def _hide_late_finalizers() -> None:
+    """Hide the errors of a program's finalizers that call the runtime while Python dismantles it."""
+    shown, runtime = sys.unraisablehook, os.path.dirname(os.path.dirname(__file__))
+
+    def hook(unraisable: Any) -> None:  # It runs when the globals of modules are gone.
+        last = unraisable.exc_traceback
+        while last is not None and last.tb_next is not None:
+            last = last.tb_next
+        if last is None or not last.tb_frame.f_code.co_filename.startswith(runtime):
+            shown(unraisable)
+
+    sys.unraisablehook = hook
+
+
+atexit.register(_hide_late_finalizers)
 atexit.register(release_signals)  # an interpreter that ends has no handlers, and would be killed
 
 
