@@ -18,7 +18,7 @@ from demi.console.messages import (
 )
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, Writer
-from demi.core.formatting import plural
+from demi.core.formatting import count, plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import FindingMatch, HuntEvent, MinimizedViolation, MinimizeProgress, Notice
 from demi.engine.loader import LoadedTarget
@@ -201,7 +201,7 @@ class MinimizeReporter:
             if not self._is_showing:
                 self._progress, self._is_showing = self._session.progress().__enter__(), True
             self._progress.update(
-                f"minimize {event.stage}  {event.original_size} -> {plural(event.size, 'event')}"
+                f"minimize {event.stage}  {count(event.original_size)} -> {plural(event.size, 'event')}"
                 f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"
             )
             return
