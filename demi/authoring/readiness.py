@@ -59,6 +59,11 @@ class Readiness(PropertyInvariant):
     def holds(self, view: View) -> bool:
         return self.judge.evaluate(view, view) is None
 
+    def describe_missing(self, view: View) -> str:
+        """Return what the system still lacks, with the last output of its servers, or "" if it is ready."""
+        missing = self.judge.evaluate(view, view)
+        return "" if missing is None else f"{missing.text}{quote_last_output(view)}"
+
     def start(self) -> Memory:
         return False
 
@@ -84,7 +89,7 @@ class Readiness(PropertyInvariant):
             return False, None
         set_phase("")
         raise NotReadyError(
-            f"the system was not ready within {self.seconds:g} virtual seconds: {missing.text}"
-            f"{quote_last_output(view)}",
+            f"the system was not ready within {self.seconds:g} virtual seconds:"
+            f" {self.describe_missing(view)}",
             remedy="correct the commands, or allow more time for a system that is slow to start",
         )

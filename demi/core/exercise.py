@@ -191,6 +191,8 @@ class Exercise:
     """In that case: the steps after which an ordinary run ends by itself, or 0 if it is not known to."""
     usual_steps: int = 0
     """In that case: the target's own step limit, if the user has chosen a lower one. Otherwise 0."""
+    unready: str = ""
+    """What the system lacked to be ready at the end of a run without faults."""
     lacks_invariant: bool = False
     """Only a crash can be detected, although the user has not asked for just that."""
     is_systematic: bool = False
@@ -324,6 +326,11 @@ class Exercise:
         if not self.step_limit:
             return
         goals = self.open_goals
+        if self.unready and (ANY_INPUT in goals or ANY_FAULT in goals):
+            gap = self._needs_steps(
+                f"the system never got ready: {self.unready}", Gap.NO_SUCCESS, "that"
+            )
+            yield gap._replace(remedy=f"correct the commands; if it is only slow, {gap.remedy}")
         if ANY_INPUT in goals:
             yield self._needs_steps("no input was made", Gap.NO_INPUT, "the first input")
         if ANY_FAULT in goals and self.usual_steps:
@@ -707,6 +714,7 @@ _MAXIMA = (
         "step_limit",
         "steps_to_end",
         "usual_steps",
+        "unready",
         "fault_rounds",
         "no_fault",
         "no_pair",

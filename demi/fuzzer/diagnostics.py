@@ -261,12 +261,18 @@ class ActivityWatch:
         seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)
         if self._has_unread_log:  # An observer sees a step before the run's log has it.
             self._check_obligations()
+        seen.unready = "" if seen.injected else self._describe_unready()
         seen.open_obligations = {
             name: 1 for name, (_, memory) in self._owed.items() if memory is not None
         }
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)
         return seen
+
+    def _describe_unready(self) -> str:
+        """Return what the first unmet `Readiness` among the invariants is waiting for, or ""."""
+        judges = [one for one in self._subject.invariants if hasattr(one, "describe_missing")]
+        return next(filter(None, (judge.describe_missing(self._view) for judge in judges)), "")
 
     def _note_progress(self, diagnostics: RunDiagnostics) -> None:
         """Note how far the finished run has come: its messages, time, programs and final reads."""

@@ -42,6 +42,13 @@ def test_the_limit_on_the_start_holds_and_the_error_quotes_the_servers(tmp_path,
     assert phases.count("") == 2  # The start has failed in one trial run, and in the first run.
 
 
+def test_a_search_whose_steps_end_before_the_start_says_what_is_missing(tmp_path):
+    (tmp_path / "server.py").write_text(MISTYPED)
+    (tmp_path / "slow.py").write_text(TARGET.replace("startup=2", "startup=600, steps=30"))
+    gap = demi.fuzz(tmp_path / "slow.py", seed=1, runs=1, workers=1).activity.inconclusive
+    assert "add never succeeded on n1" in gap.why and "create_servr'" in gap.why and gap.steps > 30
+
+
 IN_C = """
 #include <stdio.h>
 #include <unistd.h>
