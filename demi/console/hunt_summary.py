@@ -148,8 +148,9 @@ def verdict_lines(plan: FuzzPlan, result: HuntResult, uses_seed: bool = True) ->
         text = "finished, because the time ran out during the first run"
         text += f", and {result.activity.unanswered}" if result.activity.last_log_lines else ""
         return [Line("nothing", text, "bad")]
-    sought = plan.wanted or ("a failure" if result.advisories else "")
-    text = f"{sought} not found in {runs}".lstrip()
+    text = f"{plan.wanted} not found in {runs}".lstrip()
+    if result.advisories and not plan.wanted:
+        text = f"no certain failure found in {runs}"
     text += " before the time ran out" if result.timed_out else ""
     if verdict is HuntVerdict.ERRORS:
         text += f", {count(result.lost)} of which ended in an error of the program"
