@@ -31,7 +31,7 @@ def full_record() -> Exercise:
         "reached": {ANY_FAULT},
         "pairs": {("a", "b")},
     }
-    by_type = {"int": 1, "float": 1.5, "bool": True, "set[str]": {"a"}}
+    by_type = {"int": 1, "float": 1.5, "bool": True, "str": "a", "set[str]": {"a"}}
     by_type |= {"dict[str, int]": {"a": 1}, "dict[str, str]": {"a": "b"}}
     by_type |= {"tuple[str, str]": ("a", "b"), "tuple[int, int]": (3, 4)}
     return Exercise(
