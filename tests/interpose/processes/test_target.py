@@ -14,11 +14,12 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError
-from demi.core.events import External
+from demi.core.events import External, Kind
 from demi.core.target import configure
 from demi.interpose.processes.program import split_command
 from demi.interpose.processes.supervisor import first_difference
 from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import rules_of
 
 ECHO = """
 import json, sys
@@ -80,6 +81,11 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
             f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
             "family VSOCK",
             "switch off",
+        ),
+        (
+            "echo 'x: error while loading shared libraries: libx.so.1: cannot open it'; exit 127",
+            "does not find libx.so.1",
+            "LD_LIBRARY_PATH",
         ),
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],
@@ -311,3 +317,28 @@ def test_nodes_that_only_look_at_their_clocks_are_at_rest(world: ProcessWorld) -
     assert ticks == 5 and world.observe().quiescent()
     give(world, demi.input("json", "decline"))
     assert [world.label(event) for event in world.enabled()] == ["clock"]
+
+
+@pytest.mark.parametrize(("machine", "said"), [(4, "running"), (5, "stale")])
+def test_a_pid_file_is_stale_after_a_crash(machine: int, said: str) -> None:
+    script = "read old < pid; kill -0 $old && echo running || echo stale; echo $$ > pid; sleep 99"
+    server = demi.Server(["sh", "-c", script], {"pid": "9999\n"}, shows={"old": "(running|stale)"})
+    world = ProcessWorld({"n1": server})
+    try:
+        world.follow(rules_of(machine))
+        world.reset(0)
+        for kind in (Kind.CRASH, Kind.RESTART):
+            world.take(world.offer([External(kind, ("n1",))])[0])
+        assert world.observe()["n1"].old == said
+    finally:
+        world.close()
+
+
+@pytest.mark.parametrize(("machine", "said"), [(4, "ann@{n1}"), (5, "ann@10.0.0.1")])
+def test_a_node_may_follow_an_at_sign(machine: int, said: str) -> None:
+    world = ProcessWorld({"n1": demi.Server("echo ann@{n1} HEAD@{upstream}", ends=True)})
+    try:
+        world.follow(rules_of(machine))
+        assert world.reset(0).log[0] == f"{said} HEAD@{{upstream}}"
+    finally:
+        world.close()
