@@ -14,7 +14,7 @@ import linecache
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import combinations
+from itertools import combinations, groupby
 from zlib import crc32
 
 from demi.core.invariant import Detail
@@ -287,17 +287,33 @@ def _cause(
             [*dict.fromkeys([*tables, *sorted(likeliest)])] if likeliest >= {*tables} else tables
         )
     wrong = [entry.table for entry in anomaly.differences if entry.table]
-    shown = _select_statements(statements, [*dict.fromkeys([*tables[:1], *wrong, *tables])])
+    listed = [*dict.fromkeys([*tables[:1], *wrong, *tables])]
+    shown = _select_statements(statements, listed)
+    if not _interleave(shown):
+        # The race is on another table, as when a stale read decides whether a history row is written.
+        used = ((table, _on_tables(statements, [table])) for table in _shared_tables(statements))
+        if racing := sorted(table for table, entries in used if _interleave(entries)):
+            shown = _select_statements(statements, [*dict.fromkeys([*racing[:1], *listed])])
     if shown and anomaly.grade is Grade.ERROR:
         shown = _with_last_statements(anomaly, shown, tables)
     return Cause(headline, anomaly, sorted(tables), [_without(entry, wrappers) for entry in shown])
+
+
+def _interleave(statements: Sequence[Statement]) -> bool:
+    """Return whether a request goes on after another one has come between."""
+    turns = [request for request, _ in groupby(entry.request for entry in statements)]
+    return len(turns) > len({*turns})
+
+
+def _on_tables(statements: Sequence[Statement], tables: Sequence[str]) -> list[Statement]:
+    return [entry for entry in statements if entry.access.tables & {*tables}]
 
 
 def _with_last_statements(
     anomaly: Anomaly, shown: Sequence[Statement], tables: Sequence[str]
 ) -> list[Statement]:
     """Add the last statement on some tables of each request that ended in an error. It may have failed."""
-    used = [entry for entry in anomaly.seen.statements if entry.access.tables & {*tables}]
+    used = _on_tables(anomaly.seen.statements, tables)
     last = {entry.request: entry for entry in used}
     results = anomaly.seen.at_once
     failed = [one for at, one in last.items() if (result := results[at]) and result.is_error]
@@ -309,7 +325,7 @@ def _select_statements(statements: Sequence[Statement], tables: Sequence[str]) -
 
     If they are many, only each request's first write of a table is kept, with the statement before it.
     """
-    used = [*dict.fromkeys(entry for entry in statements if entry.access.tables & {*tables})]
+    used = [*dict.fromkeys(_on_tables(statements, tables))]
     if len(used) <= ALL_STATEMENTS_MAX:
         return used
     chosen: set[Statement] = set()

@@ -12,7 +12,9 @@ import pytest
 
 from demi.core.invariant import Detail
 from demi.history.report_rows import RACE
-from demi.racing.cause import defect_names
+from demi.history.serial import Scenario, ServiceRun, Statement
+from demi.racing.anomaly import Anomaly, Difference, Grade
+from demi.racing.cause import defect_names, find_causes
 from demi.racing.report import curl_command
 from demi.trace.codec import load
 from demi.webapp.multiprocess.project import with_preparation
@@ -234,6 +236,18 @@ def test_the_settings_that_turn_on_atomic_requests(tmp_path, file, text, place):
     (tmp_path / file).parent.mkdir(parents=True)
     (tmp_path / file).write_text(text)
     assert find_atomic_requests(tmp_path) == place
+
+
+def test_the_cause_shows_where_the_requests_interleave():
+    read, write = "SELECT name FROM projects", "UPDATE projects SET name = ?"
+    logged = "SELECT max(id) FROM versions", "INSERT INTO versions (name) VALUES (?)"
+    steps = [(1, read), *((0, sql) for sql in (read, write, *logged))]
+    steps += [(1, sql) for sql in (write, *logged)]
+    run = ServiceRun((), (None, None), (), tuple(Statement(*step) for step in steps))
+    scenario = Scenario((), ({"operation": "PUT /project"},) * 2)
+    difference = Difference(Grade.STATE, "table versions", "It has a row too many.")
+    (cause,) = find_causes(Anomaly(scenario, run, (0, 1), run, (difference,)))
+    assert [(one.request, one.sql) for one in cause.statements] == steps
 
 
 def test_two_lines_of_one_function_are_one_defect(tmp_path):
