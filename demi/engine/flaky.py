@@ -65,6 +65,7 @@ _EARLY_SHARE = 0.5
 """They get this share, or what their fewest runs need, if other tests still wait for a first run."""
 _FIRST_RUN_SHARE = 0.25
 """One test that only computes can take this share of the time, unless few tests follow it."""
+_NO_TIME = "the time ran out before it; raise --max-time"
 _FIRST_RUNS = "first runs of "
 """This prefix names the count by which the next search goes on where one has run out of time."""
 
@@ -265,8 +266,7 @@ class SuiteSearch:
     def _search(self, test: str, budget: Budget, on_run: Callable[[int], object] = int) -> Result:
         """Search one test in this process."""
         if budget.seconds < 0:
-            reason = "the time ran out before it; raise --max-time"
-            return Result(test, Status.UNTESTED, reason, limit=limits.Limit.TIME.value)
+            return Result(test, Status.UNTESTED, _NO_TIME, limit=limits.Limit.TIME.value)
         if number := self._runner_of.get(test):
             return search_for(self._shared_runner(number), test, budget, on_run).run()
         program = self.suite.program_of(test)
@@ -311,6 +311,8 @@ class SuiteSearch:
                 share = _EARLY_SHARE if waiting else _CONCURRENT_SHARE if timed else 1.0
                 for result in self._search_each(concurrent, on_run, runs, share):
                     counts[result.test] = result.runs
+                    if result.reason == _NO_TIME:
+                        result.reason = "the time ran out after its first run; raise --max-time"
                     yield result
         finally:
             add_reached(self.ledger.folder, counts)

@@ -33,6 +33,7 @@ NO_NETWORK = re.compile(
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
 )
 NO_SUBTEST = "it has no subtest that -run selects; check the pattern"
+STILL_BUSY = "it is still busy after"
 
 
 class Ending(StrEnum):

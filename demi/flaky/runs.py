@@ -18,7 +18,7 @@ from demi.core.events import Event, number
 from demi.core.invariant import Violation
 from demi.core.world import Step, World
 from demi.flaky.commands import Harness
-from demi.flaky.outcomes import Ending, Outcome, innermost_own
+from demi.flaky.outcomes import STILL_BUSY, Ending, Outcome, innermost_own
 from demi.flaky.world import NODE, PREPARED, WORLD_SEED, RunInput, SuiteWorld
 from demi.interpose.processes.holds.model import Hold, Place, TakenHold
 from demi.interpose.processes.holds.node import Survey
@@ -253,7 +253,7 @@ class Runner:
             finally:
                 is_cut_short = self._is_silent and self.looks_for_spin_loops
                 if is_cancelled := self._limit(None):
-                    problem = f"it is still busy after {cpu_seconds:.3g} s of processor time"
+                    problem = f"{STILL_BUSY} {cpu_seconds:.3g} s of processor time"
             if trace is not None and world.shared.prepared_test:
                 config = {**trace.header.config, PREPARED: world.shared.prepared_test}
                 trace = replace(trace, header=replace(trace.header, config=config))

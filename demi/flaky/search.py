@@ -20,7 +20,7 @@ from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
 from demi.flaky.commands import Harness
 from demi.flaky.natively import passes_natively
-from demi.flaky.outcomes import NO_NETWORK, NO_SUBTEST, Ending, Outcome
+from demi.flaky.outcomes import NO_NETWORK, NO_SUBTEST, STILL_BUSY, Ending, Outcome
 from demi.flaky.reduction import Reduction
 from demi.flaky.runs import HoldSchedule, Run, Runner
 from demi.flaky.sleeps import Sleep, find_sleeps
@@ -299,7 +299,12 @@ class HoldSearch:
         if outcome.ending is Ending.UNFINISHED:
             point = outcome.point
             place = f", in {point.function} at line {point.line}" if point else ""
-            return f"{outcome.message}{place}; if it only needs longer, raise --max-time"
+            remedy = (
+                "if it only needs longer, raise --max-time"
+                if outcome.message.startswith(STILL_BUSY)
+                else "more time would not change that"
+            )
+            return f"{outcome.message}{place}; {remedy}"
         if outcome.ending is Ending.LEAK:
             return ""
         if NO_NETWORK.search(outcome.message):

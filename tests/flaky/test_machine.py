@@ -165,3 +165,12 @@ def test_a_jvm_exits_while_a_thread_waits_for_a_connection(project: Project) -> 
     )
     project.natively("javac", "Leave.java")
     assert project.search("java", "-Xint", "Leave", options="-n 1").code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_more_time_is_not_advised_for_a_test_that_never_waits(project: Project) -> None:
+    project.add("busy.py", "import os\nwhile True: os.getppid()\n")
+    (test,) = project.search(sys.executable, "busy.py", options="--max-time 1h").of("test")
+    assert (test["status"], "system calls in one step" in test["reason"]) == ("untested", True)
+    assert "--max-time" not in test["reason"]
