@@ -253,11 +253,21 @@ def _listed_statements(violation: Violation, texts: Mapping[tuple[str, int], str
     for label, request, sql in violation.detail.rows:
         if label == RACE and (match := _RACING_REQUEST.fullmatch(request[:500])):
             place = match[2], int(match[3] or 0)
-            frames = [SourceLine(*place, match[4] or "", texts.get(place, ""))] if match[2] else []
+            frames = (
+                [SourceLine(*place, match[4] or "", _text_at(*place, texts))] if match[2] else []
+            )
             sites.append(
                 Site(match[1], frames, sql[:2000], is_write=bool(written_tables(sql[:2000])))
             )
     return sites[:STATEMENTS_MAX]
+
+
+def _text_at(file: str, line: int, texts: Mapping[tuple[str, int], str]) -> str:
+    """Return a recorded line. A file above the working folder is recorded by its place in its package."""
+    if not file.startswith("../"):
+        return texts.get((file, line), "")
+    found = (text for (name, at), text in texts.items() if at == line and file.endswith(f"/{name}"))
+    return next(found, "")
 
 
 def _race_in_messages(trace: Trace, violation: Violation) -> Cause:

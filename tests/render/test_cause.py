@@ -18,11 +18,11 @@ from demi.history.patterns import (
     WRITE_SKEW,
     recognize_race,
 )
-from demi.render.cause import find_cause
+from demi.render.cause import find_cause, racing_statements
 from demi.render.outline import count_shown, outline
 from demi.render.payloads import summarize
 from demi.trace.codec import load
-from demi.trace.model import Entry, Footer, RunHeader, Trace
+from demi.trace.model import Entry, Footer, RunHeader, Trace, with_footer_key
 
 READ, WRITE = "SELECT likes FROM posts WHERE id = ?", "UPDATE posts SET likes = ? WHERE id = ?"
 
@@ -72,6 +72,15 @@ def test_statements_on_other_tables_are_folded_and_the_racing_lines_are_annotate
     places = [one["physicalLocation"] for one in result["locations"] + result["relatedLocations"]]
     assert [place["region"]["startLine"] for place in places] == [5, 5, 3, 3]
     assert {place["artifactLocation"]["uri"] for place in places} == {"app.py"}
+
+
+def test_a_racing_line_above_the_working_folder_has_its_text():
+    rows = [("race", "A: ../src/shop/app.py:5 like", WRITE)]
+    trace = trace_of([Entry("A>db:sql#1", msg={"sql": WRITE})], rows, "wrong state: table posts")
+    frame = {"file": "shop/app.py", "line": 5, "text": "post.save()", "external": True}
+    cited = [{"kind": "cited", "node": "A", "task": "", "frames": [frame]}]
+    (site,) = racing_statements(with_footer_key(trace, "locations", cited))
+    assert site.frames[0].text == "post.save()"
 
 
 @pytest.mark.parametrize(
