@@ -202,6 +202,9 @@ def _describe_race(kept: KeptRace) -> list[str]:
     # Lines without a label continue the headline.
     end = next(n for n, line in enumerate(message.lines) if n and line.head)
     added = [Line("test", kept.race.test, wrap=False)]
+    if client := kept.trace.header.config.get("second_client"):
+        sender = "another session of the same user" if client == "session" else "another user"
+        added.append(Line("client", f"B comes from {sender}"))
     pairs = dict.fromkeys(
         " + ".join(other.operations)
         for other in kept.others

@@ -144,7 +144,8 @@ def club(folder, **variables):
 @pytest.mark.parametrize("test", ["web_token", "flask_session"])
 def test_a_second_user_gets_a_signed_token_and_the_rows_that_a_fixture_made(tmp_path, test):
     project = club(tmp_path)
-    project.race("-k", test, "--demi-races-without", "faults")
+    done = project.race("-k", test, "--demi-races-without", "faults")
+    assert "client B comes from another user" in words(done)
     path, trace = only(project, "wrong state: table stock")
     assert trace.header.config["second_client"] == "owner"
     assert project.demi("replay", str(path)).returncode == ExitCode.VIOLATION
