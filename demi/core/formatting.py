@@ -29,3 +29,9 @@ def clock(seconds: float) -> str:
     hours, rest = divmod(whole, 3600)
     text = f"{rest // 60}:{rest % 60:02d}"
     return f"{hours}:{rest // 60:02d}:{rest % 60:02d}" if hours else text
+
+
+def short_test_name(test: str) -> str:
+    """Return a test's name without its file and class. Its parameters may contain anything."""
+    path, bracket, parameters = test.partition("[")
+    return path.rpartition("::")[2] + bracket + parameters

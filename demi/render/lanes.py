@@ -9,6 +9,7 @@ from textwrap import wrap
 from msgspec.structs import replace as replace_fields
 
 from demi.core.events import INTERRUPT, THREAD_STOPPED_PREFIX, EventName, Kind
+from demi.core.formatting import short_test_name
 from demi.core.invariant import Violation
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import (
@@ -561,7 +562,7 @@ def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
         place = f"{file}:{line}" if line else f"{file} {entry.msg.get('function')}"
         return safe(f"before {place}" + (f", visit {visit}" if visit else ""), plain)
     if name.label == "run" and isinstance(entry.msg, dict) and {"test", "calls"} <= {*entry.msg}:
-        return safe(str(entry.msg["test"]).rpartition("::")[2], plain)
+        return safe(short_test_name(str(entry.msg["test"])), plain)
     if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"turns"}:
         return f"preempts the next step of {safe(name.node, plain)}"
     if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.get("same_turn"):

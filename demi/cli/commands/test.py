@@ -12,6 +12,7 @@ from demi.console.messages import notice
 from demi.console.progress import report_slow_start
 from demi.console.session import CommandSession
 from demi.core.errors import UsageError, nearest
+from demi.core.formatting import short_test_name
 from demi.core.shards import Shard
 from demi.engine.budget import describe_unused
 
@@ -123,7 +124,7 @@ def test(
                 run = f"  run {count}" if count else ""
                 progress.update(
                     f"test {len(results) + 1} of {len(tests)}{run}  {progress.elapsed:.0f} s"
-                    f"  {search.current.rpartition('::')[2]}"
+                    f"  {short_test_name(search.current)}"
                 )
 
             for result in search.search(tests, on_run):
