@@ -19,7 +19,7 @@ from demi.core.errors import DemiError
 from demi.core.race_arguments import RACE_ARGUMENTS
 from demi.engine.races import read_race_options
 from demi.webapp.scenes.handover import RunnerReport, hand_over
-from demi.webapp.scenes.runners import is_selected
+from demi.webapp.scenes.runners import discovery_root, is_selected
 from demi.webapp.scenes.session import RaceSession
 
 _DEFAULT_RUNNER = "django.test.runner.DiscoverRunner"
@@ -52,7 +52,8 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
     def run_tests(self, *arguments: Any, **options: Any) -> Any:
         """Run the project's tests while recording their requests, then race those and print a summary."""
         run_tests = super().run_tests
-        return _race(self._demi_arguments, lambda: run_tests(*arguments, **options))
+        labels = arguments[0] if arguments else ()
+        return _race(self._demi_arguments, lambda: run_tests(*arguments, **options), labels or ())
 
 
 def run_raced(runner: Any, options: Sequence[str], run_tests: Callable[[], Any]) -> Any:
@@ -71,7 +72,9 @@ def run_raced(runner: Any, options: Sequence[str], run_tests: Callable[[], Any])
     return _race(vars(parser.parse_args(options)) | {"verbosity": runner.verbosity}, run_tests)
 
 
-def _race(given: Mapping[str, Any], run_tests: Callable[[], Any]) -> Any:
+def _race(
+    given: Mapping[str, Any], run_tests: Callable[[], Any], labels: Sequence[str] = ()
+) -> Any:
     """Call `run_tests` while recording requests, race them, and return its number of failures."""
     is_script = os.path.basename(sys.argv[0]) == "manage.py"
     try:
@@ -81,6 +84,8 @@ def _race(given: Mapping[str, Any], run_tests: Callable[[], Any]) -> Any:
         session.start_scheduler()
     except DemiError as error:
         raise import_module("django.core.management").CommandError(f"demi: {error}") from None
+    if session.is_replay:
+        sys.path[:0] = [*dict.fromkeys(filter(None, map(discovery_root, labels)))]
     session.hook_unittest()
     real_run = unittest.TestCase.run
 

@@ -233,7 +233,8 @@ def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
             :400
         ],
         where=config.test,
-        remedy="check that the test runs; give options that it needs in PYTEST_ADDOPTS",
+        remedy="check that the test runs"
+        + ("" if config.manage_py else "; give options that it needs in PYTEST_ADDOPTS"),
     )
 
 

@@ -100,6 +100,33 @@ def stored_runner(root: Path, test: str) -> Runner | None:
     return runner if runner is not None and os.path.isfile(runner.words[0]) else None
 
 
+def discovery_root(label: str) -> str | None:
+    """Return the folder that must be on `sys.path` to load a test or its class by name, if it is not.
+
+    Discovery names a test relative to a folder that it adds: the one above the package in which it starts,
+    or the one in which it starts if that is no package.
+    """
+    parts = label.split(".")
+    modules = [os.path.join(*parts[:-n]) for n in (1, 2) if parts[:-n]]
+
+    def has_module(root: str) -> bool:
+        files = (module + end for module in modules for end in (".py", "/__init__.py"))
+        return any(os.path.isfile(os.path.join(root, file)) for file in files)
+
+    if any(map(has_module, sys.path)):
+        return None
+    here = Path.cwd()
+    above = next((one for one in (here, *here.parents) if not (one / "__init__.py").exists()), here)
+    if has_module(str(above)):
+        return str(above)
+    for root, folders, files in os.walk(here):
+        if has_module(root) and "__init__.py" not in files:
+            return root
+        is_environment = "pyvenv.cfg" in files
+        folders[:] = [] if is_environment else sorted(one for one in folders if one[0] != ".")
+    return None
+
+
 def _load(root: Path) -> dict[str, Runner]:
     with suppress(OSError, ValueError, msgspec.ValidationError):
         return msgspec.convert(json.loads((root / STORED_RUNNERS).read_bytes()), dict[str, Runner])
