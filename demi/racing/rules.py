@@ -13,5 +13,5 @@ REFUSAL_RULES = 4
 """A refusal that always changes something, such as a count of wrong PINs, must do so in a race too.
 
 SQLite's "database is locked" is a note where the code asks for a row lock, and so is a double logout.
-Only the requests of tests are raced under these rules.
+The path to which a response redirects is compared. Only the requests of tests are raced under these rules.
 """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -13,13 +14,27 @@ from demi.history.report_rows import CAVEAT, DATABASE, Row
 from demi.history.serial import TABLE, HttpResult, Order, Raised, Scenario, ServiceRun, Statement
 from demi.racing.cause import DATABASE_LOCKED, Cause
 from demi.racing.report import curl_command, request_rows
+from demi.racing.rules import REFUSAL_RULES
 from demi.webapp.results import outgoing_results
 from demi.webapp.scenes.execution import RunRecord
-from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, Request
+from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, Request, Response
 from demi.webapp.scenes.project_settings import find_atomic_requests
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.scene import Scene, StartState
 from demi.webapp.scenes.world import REQUEST_NODES
+
+_GENERATED_SEGMENT = re.compile(r"[^/]*\d[^/]*|[^/]{24,}")
+
+
+def _content_of(response: Response) -> object:
+    """Return what a response says. A form often tells success from refusal only by where it redirects.
+
+    The query and the segments that look like ids or tokens are left out, since they differ from run to run.
+    """
+    if response.body is not None or not (response.location and 300 <= response.status < 400):
+        return response.body
+    path = re.sub(r"^(\w+:)?//[^/]*|[?#].*", "", response.location)
+    return {"location": _GENERATED_SEGMENT.sub("*", path)}
 
 
 class PairOutcomes:
@@ -31,8 +46,9 @@ class PairOutcomes:
         start: StartState,
         requests: Sequence[Request],
         sequential: Callable[[Order, int], RunRecord],
+        rules: int = REFUSAL_RULES,
     ) -> None:
-        self._scene, self._start = scene, start
+        self._scene, self._start, self._rules = scene, start, rules
         self._requests, self._sequential = requests, sequential
         self._latest = RunRecord({}, [], {})
         """The concurrent run that is being checked."""
@@ -68,9 +84,8 @@ class PairOutcomes:
         for index, response in record.responses.items():
             operation = self._requests[index].operation
             asked, answered = f"{REQUEST_NODES[index]}: {operation}", 3 - finished.index(index)
-            results[index] = HttpResult(
-                operation, response.status, response.body, 1, answered, asked
-            )
+            body = _content_of(response) if self._rules >= REFUSAL_RULES else response.body
+            results[index] = HttpResult(operation, response.status, body, 1, answered, asked)
         state, references = [], {}
         for name, copy in self._scene.databases.items():
             prefix = "" if name == "db" else f"{name}."

@@ -141,7 +141,7 @@ class Pair:
             partner_request=partner.donor.observed.number,
             partner_credentials=partner.credentials,
         )
-        self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
+        self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential, config.rules)
         self.scenario = self.outcomes.scenario
         captured = CapturedRequests(
             REQUEST_NODES, self.outcomes.remarks, config.second_client, self.outcomes.asks_row_locks

@@ -106,6 +106,7 @@ class Reply:
     """JSON data. Other bodies are not compared."""
     rest: socket.socket | None = None
     """The connection, if the response is a stream or too long to be held."""
+    location: str = ""
 
 
 class Sending:
@@ -181,7 +182,8 @@ def _read_reply(server: socket.socket, request: Request) -> Reply:
     except (OSError, ValueError, http.client.HTTPException):
         return Reply(0, bytes(reader.data))
     data = _decode_json(response.headers, body)
-    return Reply(status_of(request.protocol, status, data), bytes(reader.data), data)
+    status, location = status_of(request.protocol, status, data), response.getheader("location", "")
+    return Reply(status, bytes(reader.data), data, location=location)
 
 
 def _decode_json(headers: http.client.HTTPMessage, body: bytes) -> Any:

@@ -252,6 +252,7 @@ class ServerRequest(RacingRequest):
         error, frames = self.sender.error if reply.status >= FIRST_ERROR_STATUS else ("", [])
         self.pending, self.sender.is_over = None, True
         self.response = Response(reply.status, reply.body, error[:200], frames, self.sender.effects)
+        self.response.location = reply.location
         self._traffic.activate(None)
         if reply.rest is not None:
             self.sending.cancel()

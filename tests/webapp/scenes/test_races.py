@@ -345,6 +345,21 @@ def test_manage_py_on_postgres(tmp_path, postgres):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("start", [".", "checks"])
+def test_a_test_replays_that_django_has_discovered_from_another_root(tmp_path, start):
+    project = library(tmp_path)
+    (project.folder / "checks").mkdir()
+    shutil.copy(project.folder / "library/check_views.py", project.folder / start / "test_it.py")
+    if start == ".":  # Discovery then begins above manage.py, and names tests after its folder.
+        project.folder = project.folder.rename(tmp_path / "site_tests")
+        (project.folder / "__init__.py").touch()
+    runner = "--testrunner", "demi.django_runner.RaceRunner"
+    done = project.run("manage.py", "test", *runner, "-k", "Lending", start)
+    assert done.returncode == ExitCode.VIOLATION
+    assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+
+
+@pytest.mark.slow
 def test_a_replay_keeps_the_test_database_and_the_settings(tmp_path):
     project = library(tmp_path)
     kept = tmp_path / "kept.sqlite3"
@@ -406,3 +421,45 @@ def test_the_plugin_uses_only_what_an_old_pluggy_has():
         hook.pytest_impl for hook in hooks if isfunction(hook) and hasattr(hook, "pytest_impl")
     ]
     assert options and not any(option.get("wrapper") for option in options)
+
+
+VOUCHER = """
+import sqlite3
+from contextlib import closing
+from uuid import uuid4
+
+from flask import Flask, redirect
+
+app = Flask(__name__)
+
+
+def sql(text):
+    with closing(sqlite3.connect("vouchers.db", isolation_level=None)) as database:
+        return database.execute(text).fetchall()
+
+
+@app.post("/redeem")
+def redeem():
+    if sql("SELECT used FROM vouchers") == [(1,)]:
+        return redirect("/expired")
+    sql("UPDATE vouchers SET used = 1")
+    return redirect(f"/thanks/{uuid4()}?at={uuid4()}")
+
+
+def test_redeem():
+    sql("DROP TABLE IF EXISTS vouchers")
+    sql("CREATE TABLE vouchers AS SELECT 0 AS used")
+    assert app.test_client().post("/redeem").status_code == 302
+"""
+
+
+@pytest.mark.slow
+def test_a_form_that_refuses_by_another_redirect_has_an_extra_success(tmp_path):
+    pytest.importorskip("flask")
+    project = Project("door", tmp_path)
+    (project.folder / "check_voucher.py").write_text(VOUCHER)
+    done = project.race("check_voucher.py")
+    (key,) = project.traces()
+    assert (done.returncode, key.partition(":")[0]) == (ExitCode.VIOLATION, "extra success")
+    assert '"/thanks/*"' in done.stdout and '"/expired"' in done.stdout
+    assert project.demi("replay", "1").returncode == ExitCode.VIOLATION

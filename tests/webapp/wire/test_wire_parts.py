@@ -224,13 +224,13 @@ def test_skip_matches_the_operation_and_the_real_path(pattern, matches):
 
 def test_the_final_response_follows_early_hints_and_announces_the_close():
     hints = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n"
-    final = b"HTTP/1.1 201 Created\r\nContent-Length: 2\r\nConnection: keep-alive\r\n\r\nok"
+    final = b"HTTP/1.1 201 Created\r\nLocation: /a\r\nContent-Length: 2\r\nConnection: keep-alive\r\n\r\nok"
     near, far = socket.socketpair()
     with near, far:
         far.sendall(hints + final)
         far.shutdown(socket.SHUT_WR)
         reply = http._read_reply(near, Request("POST /", "POST", "/"))
-    assert reply.status == 201
+    assert (reply.status, reply.location) == (201, "/a")
     assert http.announce_close(reply.raw) == hints + final.replace(b"keep-alive", b"close")
 
 
