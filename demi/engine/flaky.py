@@ -389,8 +389,10 @@ class SuiteSearch:
             key = identity.fingerprint, finding.severity, is_known
         if key in self.groups:
             self.ledger.enter(identity, test)
-            self.groups[key].others.append(test)
-            return self.groups[key]
+            group = self.groups[key]
+            if test not in (group.test, *group.others):
+                group.others.append(test)
+            return group
         path = Path(self.settings.out) / f"test-{digest(trace)[:8]}.jsonl"
         kept = self.ledger.keep(trace, path, "test", self.seed, test)
         self.groups[key] = Group(test, finding, kept, is_known)

@@ -28,6 +28,8 @@ _C_ASSERTION = re.compile(r"\S+: (\S+):(\d+): .*: (Assertion .* failed)\.")
 _C_TEST_FAILURE = re.compile(r"(\S+\.(?:c|cc|cpp|cxx|h|hpp)):(\d+): (?:Failure|FAILED|ERROR):?")
 _PYTHON_FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _EXCEPTION = re.compile(r"\b((?:\w+\.)*\w*(?:Error|Exception))\b(?: \[\w+\])?:? ?(.*)")
+_REPEATS_STATUS = re.compile(r"exit status \d+$")
+"""The line by which `go run` only passes on that its program has failed."""
 NO_NETWORK = re.compile(
     r"Name or service not known|failure in name resolution|no such host|dial tcp: lookup"
     r"|No address associated|getaddrinfo (ENOTFOUND|EAI_AGAIN)|UnknownHostException"
@@ -128,7 +130,8 @@ def parse_output(
         return Outcome(Ending.PASSED)
     found = _parse_go(lines, program) if program and program.is_go else None
     found = found or _parse_other(lines, project, program)
-    last = next((line for line in reversed(lines) if line.strip()), "")
+    said = [line for line in lines if line.strip()]
+    last = ([line for line in said if not _REPEATS_STATUS.match(line)] or said or [""])[-1]
     return Outcome(Ending.FAILED, *(found or (status, last, None)))
 
 

@@ -117,3 +117,9 @@ def test_a_sleep_before_a_select_is_tried_before_its_first_call(tmp_path: Path) 
     source = "\tselect {\n\tcase <-done:\n\t\tuse()\n\tcase <-time.After(wait):\n\t}\n"
     (path := tmp_path / "a.go").write_text(source)
     assert [start_of_statement(str(path), Place("a.go", line)).line for line in (1, 3)] == [4, 3]
+
+
+def test_a_failure_is_described_by_its_program_and_not_by_go_run() -> None:
+    last = "exit status 1"
+    assert parse_output("exit 1", ["gives up", last, ""], "/p", None).message == "gives up"
+    assert parse_output("exit 1", [last], "/p", None).message == last

@@ -185,6 +185,29 @@ def test_a_suite_that_exceeds_its_time_is_searched_in_turns(
     assert runs_of_tests()[7:] == [1] * 5
 
 
+def test_a_test_that_had_its_first_run_is_not_said_to_have_had_none(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both tests get their first run, and the search of the first then uses up the time."""
+    left, real_search = 10.0, SuiteSearch._search
+
+    def search_one(search: SuiteSearch, test: str, budget: Budget, on_run: object) -> Result:
+        nonlocal left
+        if left < 0:
+            return real_search(search, test, budget, int)
+        left -= 1 if budget.runs == 1 else 20
+        return Result(test, runs=1)
+
+    monkeypatch.chdir(project.folder)
+    monkeypatch.setattr(SuiteSearch, "_search", search_one)
+    monkeypatch.setattr(limits.Budget, "seconds_left", lambda _: left)
+    own = engine.Project("")
+    settings = own.settings("", {"max_time": "10s", "workers": "1"})
+    with SuiteSearch(own, PYTEST, settings, Options()) as search:
+        _, late = search.search(["0", "1"], int)
+    assert (late.status, "after its first run" in late.reason) == (Status.UNTESTED, True)
+
+
 def test_a_test_that_stays_busy_in_many_runs_has_not_passed(project: Project) -> None:
     project.add(
         "test_it.py",

@@ -132,7 +132,7 @@ def test(
                 session.writer.detail(report.result_message(result))
                 session.show_notices(result.notes)
                 for finding in result.findings:
-                    if not (group := search.keep(result.test, finding)).others:
+                    if (group := search.keep(result.test, finding)).finding is finding:
                         session.writer.emit(report.finding_message(search, group))
         decision = search.conclude(results, len(tests))
     for warning in search.ledger.warnings:

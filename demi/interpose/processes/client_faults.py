@@ -28,9 +28,7 @@ from demi.interpose.random_stream import Stream
 from demi.machine.lanes import Lane, LaneNet
 from demi.machine.tcp import ACCEPTED, DATA, FIN, RESET
 
-GIVES_UP = (
-    "the program is meant to outlast this fault; it ended before its server could respond again"
-)
+GIVES_UP = "the program is meant to outlast this fault; it ended without a further response"
 NO_TIMEOUT = "the program is meant to notice a dead connection, which takes a timeout or keepalive"
 DEFECTS = re.compile(
     r"(\w+\.)*(Assertion|Attribute|Type|Key|Index|Name|UnboundLocal|Reference|Range|Recursion|InvalidState"
