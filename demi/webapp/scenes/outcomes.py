@@ -34,7 +34,7 @@ def _content_of(response: Response) -> object:
     if response.body is not None or not (response.location and 300 <= response.status < 400):
         return response.body
     path = re.sub(r"^(\w+:)?//[^/]*|[?#].*", "", response.location)
-    return {"location": _GENERATED_SEGMENT.sub("*", path)}
+    return f"to {_GENERATED_SEGMENT.sub('*', path)}"
 
 
 class PairOutcomes:

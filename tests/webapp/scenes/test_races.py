@@ -461,5 +461,5 @@ def test_a_form_that_refuses_by_another_redirect_has_an_extra_success(tmp_path):
     done = project.race("check_voucher.py")
     (key,) = project.traces()
     assert (done.returncode, key.partition(":")[0]) == (ExitCode.VIOLATION, "extra success")
-    assert '"/thanks/*"' in done.stdout and '"/expired"' in done.stdout
+    assert "302 to /thanks/*" in done.stdout and "302 to /expired" in done.stdout
     assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
