@@ -66,6 +66,12 @@ def with_races(command: Sequence[str], options: Sequence[str]) -> list[str] | No
     return [*command[: index + 2], "--testrunner", DJANGO_RUNNER, *options, *rest[1:]]
 
 
+def is_django_without_script(command: Sequence[str]) -> bool:
+    """Return whether a command runs Django's tests without a `manage.py`, by which a replay would start."""
+    index = _find_runner(command)
+    return index is not None and os.path.basename(command[index]) in ("django-admin", "django")
+
+
 def _is_pytest(word: str) -> bool:
     return os.path.basename(word) in ("pytest", "py.test")
 

@@ -22,6 +22,7 @@ from demi.core.shards import Shard
 from demi.engine.python_runners import (
     check_unreported_failure,
     check_wrapped_runners,
+    is_django_without_script,
     make_runnable,
     with_races,
 )
@@ -186,6 +187,8 @@ def races(
         for name, value in (("save", out), ("profile", session.profile)):
             options += [f"--demi-{name}={value}"] if value else []
         options += ["--demi-strict"] if strict else []
+        if command and is_django_without_script(command):  # As a wrapper, it is stored for replays.
+            return _run_python(session, command, chosen_settings, options)
         if words := with_races(command or (), options):
             words, text = make_runnable(words)
             if text:

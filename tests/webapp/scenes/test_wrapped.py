@@ -56,6 +56,16 @@ def test_django_below_a_wrapper_and_a_row_lock_that_sqlite_ignores(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_race_replays_in_a_django_project_without_a_script(tmp_path):
+    project = library(tmp_path)
+    (project.folder / "manage.py").unlink()
+    test = "test", "--settings", "library.settings", "library.check_views.Lending"
+    done = project.demi("races", "--", sys.executable, "-m", "django", *test)
+    assert done.returncode == ExitCode.VIOLATION
+    assert project.demi("replay", "1").returncode == ExitCode.VIOLATION
+
+
+@pytest.mark.slow
 def test_a_runner_that_crashes_has_found_no_race(tmp_path):
     project = Project("door", tmp_path)
     (project.folder / "conftest.py").write_text("import os\nos._exit(1)\n")
