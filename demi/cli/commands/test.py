@@ -11,6 +11,7 @@ from demi.cli.options import BaselineOption, Out, ShardOption, Strict
 from demi.console.messages import notice
 from demi.console.session import CommandSession
 from demi.core.errors import UsageError, nearest
+from demi.core.formatting import short_test_name
 from demi.core.shards import Shard
 from demi.engine.budget import describe_unused
 
@@ -122,7 +123,7 @@ def test(
                 run = f"  run {count}" if count else ""
                 progress.update(
                     f"test {len(results) + 1} of {len(tests)}{run}  {progress.elapsed:.0f} s"
-                    f"  {search.current.rpartition('::')[2]}"
+                    f"  {short_test_name(search.current)}"
                 )
 
             for result in search.search(tests, on_run):
@@ -130,7 +131,7 @@ def test(
                 session.writer.detail(report.result_message(result))
                 session.show_notices(result.notes)
                 for finding in result.findings:
-                    if not (group := search.keep(result.test, finding)).others:
+                    if (group := search.keep(result.test, finding)).finding is finding:
                         session.writer.emit(report.finding_message(search, group))
         decision = search.conclude(results, len(tests))
     for warning in search.ledger.warnings:
