@@ -137,13 +137,13 @@ def races(
     ] = "",
     port: Annotated[int, _option(metavar="N", help="The port of demi's HTTP proxy [any].")] = 0,
     proxies: Annotated[
-        bool | None,
-        typer.Option(
-            "--proxies/--no-proxies",
-            help="Run even pytest or Django's runner behind the proxies, or not even a wrapper.",
-            show_default=False,
-        ),
-    ] = None,
+        bool,
+        typer.Option("--proxies", help="Run even pytest or Django's runner behind the proxies."),
+    ] = False,
+    no_proxies: Annotated[
+        bool,
+        typer.Option("--no-proxies", help="Run a wrapper of Python tests without the proxies."),
+    ] = False,
 ) -> int:
     """Race the writing requests of your own tests: in Python, or with real HTTP.
 
@@ -194,9 +194,9 @@ def races(
             if text:
                 session.writer.emit(notice("note", text, "warn"))
             return _run_python(session, words, chosen_settings)
-        if command and (since or proxies is False):
+        if command and (since or no_proxies):
             return _run_python(session, command, chosen_settings, options)
-    if proxies is False:
+    if no_proxies:
         raise UsageError(
             "--no-proxies needs a command, and excludes the options of the proxies",
             remedy="leave out either",
