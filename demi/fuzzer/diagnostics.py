@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 from zlib import crc32
 
+from demi.core.errors import DemiError
 from demi.core.events import (
     FIRST_EXTERNAL,
     INPUT_RAISED_PREFIX,
@@ -261,7 +263,7 @@ class ActivityWatch:
         seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)
         if self._has_unread_log:  # An observer sees a step before the run's log has it.
             self._check_obligations()
-        seen.unready = "" if seen.injected else self._describe_unready()
+        seen.unready = self._describe_unready() if self._steps and not seen.injected else ""
         seen.open_obligations = {
             name: 1 for name, (_, memory) in self._owed.items() if memory is not None
         }
@@ -272,7 +274,10 @@ class ActivityWatch:
     def _describe_unready(self) -> str:
         """Return what the first unmet `Readiness` among the invariants is waiting for, or ""."""
         judges = [one for one in self._subject.invariants if hasattr(one, "describe_missing")]
-        return next(filter(None, (judge.describe_missing(self._view) for judge in judges)), "")
+        # The user's function need not cope with the end of a run that has long been ready.
+        with suppress(DemiError):
+            return next(filter(None, (judge.describe_missing(self._view) for judge in judges)), "")
+        return ""
 
     def _note_progress(self, diagnostics: RunDiagnostics) -> None:
         """Note how far the finished run has come: its messages, time, programs and final reads."""
