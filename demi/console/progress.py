@@ -109,7 +109,7 @@ class ProgressLine:
 
     @contextlib.contextmanager
     def ticking(self, text: str) -> Iterator[None]:
-        """Show a text and the time from a thread, while the caller waits and starts no workers."""
+        """Show a text and the elapsed time during a block. A thread draws them, so start no workers in it."""
         is_done = threading.Event()
 
         def tick() -> None:

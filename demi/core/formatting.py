@@ -32,6 +32,6 @@ def clock(seconds: float) -> str:
 
 
 def short_test_name(test: str) -> str:
-    """Return a test's name without its file and class. Its parameters may contain anything."""
+    """Return a test's name without its file and class, keeping any `::` inside its parameters."""
     path, bracket, parameters = test.partition("[")
     return path.rpartition("::")[2] + bracket + parameters

@@ -67,7 +67,7 @@ def with_races(command: Sequence[str], options: Sequence[str]) -> list[str] | No
 
 
 def is_django_without_script(command: Sequence[str]) -> bool:
-    """Return whether a command runs Django's tests without a `manage.py`, by which a replay would start."""
+    """Return whether a command runs Django's tests through `django-admin` or `python -m django`."""
     index = _find_runner(command)
     return index is not None and os.path.basename(command[index]) in ("django-admin", "django")
 

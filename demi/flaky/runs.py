@@ -35,7 +35,7 @@ from demi.trace.model import Trace
 STRATEGY = "holds"
 _WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1, 0.5
 _BLOCKED_LOOKS = 50
-"""A run is given up if a thread sleeps in the real kernel at so many looks in a row."""
+"""A run is given up if this many checks in a row find a thread blocked in a real system call."""
 
 
 class HoldSchedule(NamedTuple):
@@ -123,7 +123,7 @@ def _cpu_seconds_of(process: Process) -> float:
 
 
 def _sleeps_in_kernel(process: Process) -> bool:
-    """Return whether a thread waits in a real system call. One that waits for demi is stopped instead."""
+    """Return whether a thread of a process is blocked in a system call that demi does not simulate."""
     for thread in [*process.threads]:
         with suppress(OSError):
             status = Path(f"/proc/{process.pid}/task/{thread}/stat").read_bytes()

@@ -20,7 +20,7 @@ _LIST_SWEEPERS = Request(TASK, TASK)
 
 
 def _has_reached(pending: Access, place: Access) -> bool:
-    """Return whether a request is at a statement of an earlier run, or beyond it.
+    """Return whether a request has reached or passed the statement at which its crash is planned.
 
     A statement that is not counted, such as a read that fills a cache, has the ordinal of the next one,
     although a mail or a call may lie between them.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack, closing
@@ -268,7 +267,7 @@ const store = net.createServer((socket) => socket.resume()).listen(0, "127.0.0.1
 """
 
 
-@pytest.mark.skipif(not shutil.which("node"), reason="needs Node")
+@pytest.mark.needs("node")
 @pytest.mark.parametrize(
     ("is_rewritten", "frame"), [(False, "app.js:2 save"), (True, "app.js:0 save")]
 )
