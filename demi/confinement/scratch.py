@@ -1,7 +1,7 @@
 """Make temporary folders that are removed however their process ends, even by `kill -9`.
 
 A small shell process waits on a pipe that only the owner and its forks hold open. When the last of them
-is gone, the shell removes the folder.
+is gone, the shell removes the folder. A line on the pipe dismisses it instead.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import secrets
 import shutil
 import tempfile
 from pathlib import Path
@@ -20,9 +21,9 @@ _WATCHER = """
 trap '' HUP INT TERM
 exec 3<&0
 (
-    read -r line <&3
+    read -r line <&3 && exit
     for attempt in 1 2 3; do
-        [ -e "$0" ] || exit
+        [ -O "$0" ] && [ ! -L "$0" ] || exit
         chmod -R u+rwX "$0"
         rm -rf -- "$0" || sleep 1
     done
@@ -42,8 +43,7 @@ class ScratchFolder:
         """
         self._owner = os.getpid()
         try:
-            self.path = Path(tempfile.mkdtemp(prefix=prefix)).resolve()
-            self._lifeline = _start_watcher(self.path)
+            self.path, self._lifeline = _make_watched_folder(prefix)
         except OSError as error:
             raise EnvironmentFailure.from_os_error("make a temporary folder", error) from error
         atexit.register(self.close)
@@ -75,6 +75,24 @@ def remove_tree(folder: str | Path) -> None:
                     with contextlib.suppress(OSError):
                         os.chmod(path, 0o700)
         shutil.rmtree(folder, ignore_errors=True)
+
+
+def _make_watched_folder(prefix: str) -> tuple[Path, int]:
+    """Make a folder with a new name, and return it with the descriptor that its watcher waits on."""
+    while True:
+        folder = Path(tempfile.gettempdir()).resolve() / f"{prefix}{secrets.token_hex(4)}"
+        # The watcher starts first, since a kill between the two steps would else leave the folder behind.
+        lifeline = _start_watcher(folder)
+        try:
+            os.mkdir(folder, 0o700)
+        except OSError as error:
+            with contextlib.suppress(BrokenPipeError):  # There is no shell.
+                os.write(lifeline, b"\n")
+            os.close(lifeline)
+            if not isinstance(error, FileExistsError):
+                raise
+        else:
+            return folder, lifeline
 
 
 def _start_watcher(folder: Path) -> int:
