@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import errno
 import os
 import platform
 import random
@@ -92,7 +93,9 @@ def _set_timer(
 
 
 def _kill(host: Host, process: int, number: int) -> None:
-    """Replace `os.kill`: refuse signals to this process, and pass on the others."""
+    """Replace `os.kill`: refuse signals to this process, and pass on those to other living ones."""
+    if process in range(os.getpid() - host.incarnation, os.getpid()):  # It has crashed.
+        raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     if process != os.getpid():
         _REAL_KILL(process, number)
     elif number:

@@ -30,6 +30,8 @@ from demi.machine import disk
 
 FIRST_FD = 1000
 FIRST_PID = 1000
+_PIDS_PER_LIFE = 1000
+"""A restart adds so much to a node's process id, which is more than there are nodes."""
 
 
 def entropy(count: int) -> int:
@@ -223,9 +225,18 @@ def _exit(code: int = 134) -> None:  # the default is for `abort`: 128 + SIGABRT
     end_program(f"code {code}")
 
 
+def _getpid() -> int:
+    """Return the process id of the running node's program, which is another after each restart."""
+    host = here()
+    is_restarted = host.epoch and not kernel().network.rules.reuses_process_ids
+    return FIRST_PID + host.index + (host.epoch * _PIDS_PER_LIFE if is_restarted else 0)
+
+
 def _kill(pid: int, number: int) -> None:
-    """Deliver a signal to the program itself. A signal to another process is an escape."""
-    if pid != FIRST_PID + here().index:
+    """Deliver a signal to the program itself. A signal to another living process is an escape."""
+    if pid in range(FIRST_PID + here().index, _getpid(), _PIDS_PER_LIFE):
+        raise ProcessLookupError(errno.ESRCH, real_os.strerror(errno.ESRCH))
+    if pid != _getpid():
         real_os.kill(pid, number)
     signals_itself(number)
 
@@ -271,7 +282,7 @@ def os_module(environ: Mapping[str, str]) -> types.ModuleType:
         writev=_write_many,
         dup=_duplicate,
         dup2=_duplicate,
-        getpid=lambda: FIRST_PID + here().index,
+        getpid=_getpid,
         kill=_kill,
         getppid=lambda: 1,
         _exit=_exit,
