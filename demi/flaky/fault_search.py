@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 
@@ -13,9 +13,10 @@ from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reaction import find_reaction
 from demi.flaky.runs import HoldSchedule, Run, Runner
 from demi.flaky.search import Budget, HoldSearch, Status
-from demi.fuzzer.client_faults import Combination, FaultCombinations, in_turns
+from demi.fuzzer.client_faults import RECOVERY_MOMENTS, Combination, FaultCombinations, in_turns
 from demi.interpose.processes.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.interpose.processes.holds.node import Survey
+from demi.scheduler.strategies.client_faults import ClientFault, Moment
 from demi.trace.model import REACTION, with_footer_key
 
 RESTART_CPU_SECONDS = 20.0
@@ -35,6 +36,8 @@ class FaultSearch(HoldSearch):
     ) -> None:
         super().__init__(runner, test, budget, on_run)
         self._combinations: FaultCombinations | None = None
+        self._moments: Sequence[Moment] = ()
+        """Those of the run without faults."""
         self._first_round: set[Combination] = set()
         self._recoveries: list[list[Combination]] = [[], [], []]
         """The combinations with a second fault, by their rank."""
@@ -71,7 +74,7 @@ class FaultSearch(HoldSearch):
             return by_order
         combinations = self._combinations = FaultCombinations(first.moments, first.end, seed)
         first_round, later = combinations.first_round(), combinations.later_rounds()
-        self._first_round = set(first_round)
+        self._moments, self._first_round = first.moments, set(first_round)
         self._result.faults.first_round = len(first_round)
         self._result.faults.known = len(first_round) + len(later)
         budget, cpu_before = self._budget, self._cpu_used()
@@ -113,6 +116,17 @@ class FaultSearch(HoldSearch):
             return run
         self._doubtful.setdefault(run.outcome.doubt, (self._result.runs, run))
         return replace(run, outcome=Outcome(Ending.PASSED))
+
+    def _single_faults(self, failure: Run) -> Sequence[ClientFault]:
+        """Return the second fault at each moment of its kind in the run without faults.
+
+        The first fault alone has passed. But it may only have moved the second to a later moment.
+        """
+        faults = failure.schedule.faults
+        if len(faults) < 2:
+            return ()
+        alike = [one for one in self._moments if one.exchange == faults[-1].exchange]
+        return [faults[-1]._replace(nth=one.nth) for one in alike[:RECOVERY_MOMENTS]]
 
     def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
         """Keep a finding, with the code that has reacted to its faults."""

@@ -1,4 +1,4 @@
-"""Cut a failing schedule down to the fewest holds and the shortest delay that fail in the same way."""
+"""Cut a failing schedule down to the fewest faults and holds and the shortest delay that fail alike."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import Hold, Visit, is_in_project
+from demi.scheduler.strategies.client_faults import ClientFault
 
 DELAY_STEPS = 0, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.03, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5
 MAX_RUNS = 120
@@ -65,9 +66,15 @@ class Reduction:
                 return self.is_complete
         return False
 
-    def reduce(self, visits: Sequence[Visit]) -> Run:
-        """Return the smallest failing run. `visits` are those of the default run."""
+    def reduce(self, visits: Sequence[Visit], single_faults: Sequence[ClientFault] = ()) -> Run:
+        """Return the smallest failing run.
+
+        Args:
+            visits: Those of the default run.
+            single_faults: Each of them is tried in place of all the faults of the failure.
+        """
         self._remove_draws()
+        any(self._fails(self.best.schedule._replace(faults=(one,))) for one in single_faults)
         if self._fails_with(self._holds):
             self._remove_holds()
             self._shorten_delays()

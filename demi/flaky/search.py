@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import resource
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import dropwhile, islice, zip_longest
@@ -38,6 +39,7 @@ from demi.interpose.processes.holds.model import Visit
 from demi.interpose.processes.holds.node import Moment, Survey
 from demi.interpose.processes.launch import hard_limit
 from demi.interpose.random_stream import Stream
+from demi.scheduler.strategies.client_faults import ClientFault
 from demi.scheduler.strategies.holding import MIX
 from demi.trace.model import DISCOVERY, THREADS, Trace, with_footer_key
 
@@ -202,6 +204,7 @@ class HoldSearch:
         self._limits = RunInput(test, leaks=None if budget.leaks is Leaks.NONE else ())
         self._cpu_limit = max(budget.seconds, FIRST_RUN_CPU_SECONDS)
         self._result, self._cost = Result(test), 0.0
+        self._first_unfinished: Run | None = None
         self._seen: set[tuple[str, bool]] = set()
         runner.looks_for_spin_loops = True
         self._tried: set[object] = set()
@@ -410,13 +413,11 @@ class HoldSearch:
         elif result.is_concurrent and self._is_starved():
             result.status = Status.UNTESTED
             finished = plural(result.runs - result.unfinished, "run")
-            result.reason = f"it got only {finished}; raise --max-time"
+            advice = self._describe_busy_runs() if result.unfinished else "raise --max-time"
+            result.reason = f"it got only {finished}; {advice}"
         elif result.unfinished > max(_MAX_UNFINISHED_RUNS, _MAX_UNFINISHED_SHARE * result.runs):
             result.status = Status.UNTESTED
-            result.reason = (
-                f"demi gave up {result.unfinished} of its {result.runs} runs, which stayed busy;"
-                " look for a loop that does not end in some orders"
-            )
+            result.reason = self._describe_busy_runs()
         # Of the findings that need a delay, the one with the shortest says the most.
         result.findings.sort(
             key=lambda one: (
@@ -426,6 +427,17 @@ class HoldSearch:
         )
         new = [finding for finding in result.findings if self._is_new(finding)]
         result.findings = new[:1] + [one for one in result.findings if not self._is_new(one)]
+
+    def _describe_busy_runs(self) -> str:
+        """Say how many runs demi has given up, and where and after which faults the first was busy."""
+        result, first = self._result, self._first_unfinished
+        text = f"demi gave up {result.unfinished} of its {result.runs} runs, which stayed busy"
+        if first is not None and (point := first.outcome.point) is not None:
+            text += f", the first at {os.path.basename(point.path)}:{point.line}"
+        if first is not None and first.injected:
+            text += f" ({first.schedule.faults[first.injected - 1].describe()})"
+        advice = "look for a loop that does not end in some orders"
+        return f"{text}; {advice}" + ", or raise --max-time" * self._is_starved()
 
     def _is_starved(self) -> bool:
         """Return whether time has ended the search before enough runs have finished."""
@@ -504,6 +516,7 @@ class HoldSearch:
             self._charge(run)
             if run.outcome.ending is Ending.UNFINISHED:
                 result.unfinished += 1
+                self._first_unfinished = self._first_unfinished or run
                 self._cost += self._budget.cost / (2 * _MAX_UNFINISHED_RUNS)
             identity = run.outcome.key, any(hold.seconds for hold in schedule.holds)
             if run.outcome.is_failure and identity not in self._seen:
@@ -550,7 +563,7 @@ class HoldSearch:
             # One delay elsewhere may still cause the same failure.
             self._seen.discard((failure.outcome.key, True))
             return
-        best = reduction.reduce(self._visits)
+        best = reduction.reduce(self._visits, self._single_faults(failure))
         limits, cpu_limit = self._limits, self._cpu_limit
         if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.
             self._limits = msgspec.structs.replace(
@@ -568,6 +581,10 @@ class HoldSearch:
             self._keep(recorded, self._result.runs, reduction.is_complete)
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
             self._result.unconfirmed.append(best.outcome.summary)
+
+    def _single_faults(self, failure: Run) -> Sequence[ClientFault]:
+        """Return the faults that may each cause a failure for which a run has had several."""
+        return ()
 
     def _with_threads(self, failure: Run, trace: Trace) -> Trace:
         """Add the lines around the holds to a trace, if a run that reports all lines fails alike."""

@@ -58,6 +58,30 @@ def test_a_second_fault_hits_the_recovery(project: Project) -> None:
     assert answer.finding["fault"].count("redis") == 2
 
 
+SECOND_ROUND = """
+import socket
+def call(command):
+    with socket.create_connection(("localhost", 6379), timeout=2) as server:
+        server.sendall(command + b"\\r\\n")
+        return server.makefile().readline()
+for round in range(2):
+    for command in (b"PING", b"DBSIZE"):
+        try:
+            call(command)
+        except OSError as error:
+            is_reset = isinstance(error, ConnectionResetError)
+            assert not (is_reset and (round, command) == (1, b"PING")), "the second PING is lost"
+"""
+
+
+def test_a_first_fault_that_only_moves_the_second_is_removed(project: Project) -> None:
+    project.add("rounds.py", SECOND_ROUND)
+    answer = project.search(sys.executable, "rounds.py", options="--with redis --faults -n 60")
+    assert answer.finding["message"] == "the second PING is lost"
+    assert answer.finding["fault"].count("redis") == 1
+    project.assert_replays(answer)
+
+
 def test_a_hang_on_a_half_open_connection_is_possible(project: Project) -> None:
     answer = search(project, "half_open.py", "-n 9")
     assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)

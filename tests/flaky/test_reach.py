@@ -220,7 +220,7 @@ def test_a_test_that_stays_busy_in_many_runs_has_not_passed(project: Project) ->
     )
     answer = project.search(*PYTEST, options="-n 14 --no-delays")
     assert (answer.code, [*answer.statuses.values()]) == (5, ["untested"])
-    assert "stayed busy" in answer.of("test")[0]["reason"]
+    assert "stayed busy, the first at test_it.py:6" in answer.of("test")[0]["reason"]
 
 
 @pytest.mark.parametrize(
