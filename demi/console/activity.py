@@ -29,6 +29,9 @@ from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntResult
 from demi.scheduler.outcome import ExitReason
 
+_FEW_DELIVERED = 0.1
+"""Below this share of delivered packets, a search says that it has hardly tested forwarding."""
+
 NEVER_QUIESCENT = (
     "an invariant that waits for quiescence needs more --steps, or must be checked after every step"
 )
@@ -84,7 +87,15 @@ def activity_lines(result: HuntResult) -> list[Line]:
     if stats.packets:
         sent, delivered = count(stats.packets["sent"]), count(stats.packets["delivered"])
         sample = "" if stats.runs == result.runs else f" in {_describe_sample(result)}"
-        lines.append(Line("packets", f"{sent} sent by hosts and {delivered} delivered{sample}"))
+        text = f"{sent} sent by hosts and {delivered} delivered{sample}"
+        if 0 < stats.packets["delivered"] < _FEW_DELIVERED * stats.packets["sent"]:
+            text += (
+                "; unless the policy drops the others, forwarding was hardly tested, so check"
+                " --topology, and that the controller is ready at the first input"
+            )
+            lines.append(Line("packets", text, "warn"))
+        else:
+            lines.append(Line("packets", text))
     if stats.states:
         lines.append(Line("states", _describe_states(stats, result.runs)))
     for name, runs in sorted(stats.open_obligations.items()):

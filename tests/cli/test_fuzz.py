@@ -519,6 +519,13 @@ def test_a_target_whose_import_never_ends_is_named(
     assert "where     endless.<module>:3" in done.err
 
 
+@pytest.mark.parametrize(("delivered", "is_warned"), [(1, True), (13, False)])
+def test_a_network_that_delivers_few_packets_was_hardly_tested(delivered, is_warned) -> None:
+    seen = Exercise(runs=10, packets={"sent": 130, "delivered": delivered})
+    told = [line.text for line in activity_lines(replace(NOTHING, activity=seen, runs=10))]
+    assert any("forwarding was hardly tested" in text for text in told) == is_warned
+
+
 def test_complaints_of_the_program_come_before_what_it_says_all_the_time() -> None:
     lines = {
         "INFO:     Started server process [1000]": 90,
