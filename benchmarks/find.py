@@ -1,9 +1,9 @@
 """Runs and seconds to the first violation, per bug and strategy, over many seeds: medians and worst.
 
     python benchmarks/find.py [--seeds 10] [--steps 150000] [--bug NAME ...] [--none RUNS]
-                              [--strategy NAME ...] [--untuned] [--protocols]
+                              [--strategy NAME ...] [--untuned] [--protocols] [--first-seed 0]
     python benchmarks/find.py --all [--seeds 3] [--steps 30000] [--beside PYTHON] [--strategy NAME ...]
-                              [--targets PATTERN]
+                              [--targets PATTERN] [--first-seed 0]
 
 A seed is a hunt of its own, with runs numbered from seed * 100,000.  "-" = not found in that budget, which
 is counted in steps, so all figures but seconds are the same on every machine.  own: the target's strategy.
@@ -85,7 +85,7 @@ class Hunts:
         )
 
 
-def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False) -> Hunts:
+def hunts(bug: str, strategy: str, seeds: range, most: int, untuned: bool = False) -> Hunts:
     """Hunt one bug from several seeds, beginning no run after `most` steps of a hunt."""
     target = TARGETS[bug]
     config = configure(target, bug)
@@ -96,7 +96,7 @@ def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False)
     steps = 0
     numbers: list[int] = []
     seconds: list[float] = []
-    for seed in range(seeds):
+    for seed in seeds:
         plan = FuzzPlan(
             profile,
             name,
@@ -116,7 +116,7 @@ def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False)
                 if spent >= most:
                     break
         steps += spent + sum(shape.events for shape in plan.shapes.values())
-    return Hunts(len(numbers), seeds, steps, tuple(numbers), tuple(seconds))
+    return Hunts(len(numbers), len(seeds), steps, tuple(numbers), tuple(seconds))
 
 
 def nothing(runs: int) -> str:
@@ -146,7 +146,7 @@ def _alone() -> dict[str, str]:
 
 
 def firsts(
-    strategies: Sequence[str], seeds: int, most: int, pattern: str
+    strategies: Sequence[str], seeds: range, most: int, pattern: str
 ) -> Iterator[tuple[str, list[int]]]:
     """(bug and strategy, in how many runs each hunt found it, 0 for not at all)."""
     for target in shipped():
@@ -166,7 +166,7 @@ def firsts(
             for strategy in strategies:
                 name = profile.strategy if strategy == OWN else strategy
                 numbers = []
-                for seed in range(seeds):
+                for seed in seeds:
                     plan = FuzzPlan(
                         profile,
                         name,
@@ -191,17 +191,17 @@ def beside(python: str, words: Sequence[str]) -> dict[str, list[int]]:
     return dict(map(json.loads, done.stdout.splitlines()))
 
 
-def compare(options: argparse.Namespace) -> None:
+def compare(options: argparse.Namespace, seeds: range) -> None:
     """Runs to the first violation of all bugs, beside another release's if there is one."""
     strategies = options.strategy or [OWN]
-    mine = firsts(strategies, options.seeds, options.steps, options.targets)
+    mine = firsts(strategies, seeds, options.steps, options.targets)
     if options.json:
         for row in mine:
             print(json.dumps(row), flush=True)
         return
     words = [word for name in strategies for word in ("--strategy", name)]
     words += ["--seeds", str(options.seeds), "--steps", str(options.steps)]
-    words += ["--targets", options.targets]
+    words += ["--targets", options.targets, "--first-seed", str(options.first_seed)]
     other = beside(options.beside, words) if options.beside else {}
     table = Table(title="runs to the first violation, -: none")
     for column in ("bug, strategy", "here", *(["beside"] if other else [])):
@@ -216,6 +216,7 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=10)
+    parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--steps", type=int, default=150_000, help="per hunt")
     parser.add_argument(
         "--bug", action="append", choices=list(TARGETS), help="default: those of raft, and 84"
@@ -229,8 +230,9 @@ def main() -> None:
     parser.add_argument("--beside", default="", help="the Python of another release")
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
+    seeds = range(options.first_seed, options.first_seed + options.seeds)
     if options.all:
-        compare(options)
+        compare(options, seeds)
         return
     table = Table(title=f"first violation, {options.seeds} seeds; median (worst)")
     for column in ("bug", "strategy", "found", "steps per find", "runs", "seconds"):
@@ -240,7 +242,7 @@ def main() -> None:
     for bug in [*(options.bug or ()), *held_out] or [*RAFT.bugs, "84"]:
         costs = []
         for strategy in strategies:
-            got = hunts(bug, strategy, options.seeds, options.steps, options.untuned)
+            got = hunts(bug, strategy, seeds, options.steps, options.untuned)
             table.add_row(bug, strategy, *got.cells())
             costs += [got.steps / got.found] if got.found else []
         if len(costs) == len(strategies) == 2:

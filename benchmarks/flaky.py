@@ -1,6 +1,6 @@
 """How soon `demi test` finds the defects in tests/flaky/cases, beside native repetition.
 
-    python benchmarks/flaky.py [CASE ...] [--seeds 3] [--replays 20]
+    python benchmarks/flaky.py [CASE ...] [--seeds 3] [--first-seed 1] [--replays 20]
 
 Each case is searched with several seeds, and the first finding is replayed from a cold start. The command
 is then repeated without demi for as much CPU time as the median search took, reduction included.
@@ -67,7 +67,7 @@ def repeat_natively(folder: str, words: list[str], cpu_seconds: float) -> tuple[
     return failures, runs
 
 
-def measure(name: str, seeds: int, replays: int) -> str:
+def measure(name: str, seeds: range, replays: int) -> str:
     """Return the row of one case."""
     build, command = (text.format(name).split() for text in CASES[name])
     if build and shutil.which(build[0]) is None:
@@ -78,18 +78,18 @@ def measure(name: str, seeds: int, replays: int) -> str:
             subprocess.run(build, cwd=folder, check=True)
         answers = [
             run_demi(folder, "test", "--seed", str(seed), "-j", "1", "-n", "100", "--", *command)
-            for seed in range(1, seeds + 1)
+            for seed in seeds
         ]
         found = [answer["flaky"] for answer in answers if "flaky" in answer]
         if not found:
-            return f"| {name} | 0 of {seeds} |"
+            return f"| {name} | 0 of {len(seeds)} |"
         replayed = run_demi(folder, "replay", str(found[0]["id"]), "--times", str(replays))
         is_same = replayed["summary"].get("fingerprint") == found[0]["fingerprint"]
         seconds = median(answer["test"]["cpu_seconds"] for answer in answers)
         failures, runs = repeat_natively(folder, command, seconds)
     cells = [
         name,
-        f"{len(found)} of {seeds}",
+        f"{len(found)} of {len(seeds)}",
         found[0]["severity"],
         f"{median(finding['run'] for finding in found):g}",
         str(max(len(finding["holds"]) for finding in found)),
@@ -104,13 +104,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", default=[*CASES])
     parser.add_argument("--seeds", type=int, default=3)
+    parser.add_argument("--first-seed", type=int, default=1)
     parser.add_argument("--replays", type=int, default=20)
     given = parser.parse_args()
+    seeds = range(given.first_seed, given.first_seed + given.seeds)
     os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     print("| Case | Found | Grade | In run | Holds | CPU s | Replays | Fails natively |")
     print("|---" * 8 + "|")
     for name in given.cases:
-        print(measure(name, given.seeds, given.replays), flush=True)
+        print(measure(name, seeds, given.replays), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The worked cases of the target sdn beside STS: inputs, minimal sequence, seconds, replays.
 
-    python benchmarks/sdn.py [--seeds 5] [--bug NAME ...] [--black-box]
+    python benchmarks/sdn.py [--seeds 5] [--first-seed 0] [--bug NAME ...] [--black-box]
 
 Ours: medians (worst) over seeds, CPU seconds of one core for finding and shrinking together, without
 importing os-ken.  Inputs: how many a run draws, how many had happened when it broke, how many are left.
@@ -68,9 +68,11 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seeds", type=int, default=5)
+    parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--bug", action="append", help="only these; repeatable")
     parser.add_argument("--black-box", action="store_true", help="also R1 with a child process")
     options = parser.parse_args()
+    seeds = range(options.first_seed, options.first_seed + options.seeds)
     title = f"sdn in process, {TARGET.version({})}, {options.seeds} seeds: median (worst)"
     table = Table(title=title)
     for column in ("STS's row", "case", "runs", "inputs", "left", "events", "replays", "CPU s"):
@@ -82,7 +84,7 @@ def main() -> None:
     for row, case, inputs, seconds, replays in PUBLISHED:
         if options.bug and case not in options.bug:
             continue
-        ours = cells(case, options.seeds) if case else ["not rebuilt", *[""] * 6]
+        ours = cells(case, seeds) if case else ["not rebuilt", *[""] * 6]
         table.add_row(row, *ours, inputs, seconds, replays)
         if case == "R1" and options.black_box:
             told_rate, ours = black_box(case)
@@ -92,14 +94,14 @@ def main() -> None:
         console.print(told_rate)
 
 
-def cells(case: str, seeds: int) -> list[str]:
+def cells(case: str, seeds: range) -> list[str]:
     """What stands in our columns."""
     subject = Subject(TARGET, configure(TARGET, case))  # imports the controller, once
     try:
-        rows = [row for row in (measured(subject, case, s) for s in range(seeds)) if row]
+        rows = [row for row in (measured(subject, case, s) for s in seeds) if row]
     finally:
         subject.world.close()
-    name = case if len(rows) == seeds else f"{case} ({len(rows)}/{seeds})"
+    name = case if len(rows) == len(seeds) else f"{case} ({len(rows)}/{len(seeds)})"
     if not rows:
         return [name, *[""] * 6]
     runs, taken, left, before, after, replays, seconds = zip(*rows, strict=True)

@@ -1,7 +1,7 @@
 """Servers as they are installed: do they start, repeat, and show the weakness that each is known for?
 
-    python benchmarks/servers.py [--only NAME ...] [--max-time 5m] [--minimize 2m] [--csv FILE]
-    python benchmarks/servers.py --safe [--only NAME ...] [--max-time 15m] [--csv FILE]
+    python benchmarks/servers.py [--only NAME ...] [--max-time 5m] [--minimize 2m] [--seed 1] [--csv FILE]
+    python benchmarks/servers.py --safe [--only NAME ...] [--max-time 15m] [--seed 1] [--csv FILE]
 
 One row for each server.  A hunt has one worker and stops at the first violation; minimized are the inputs
 and faults that are left, and all events.  CPU seconds are of demi and of the programs together.  What is
@@ -87,14 +87,14 @@ def why_not(said: dict[str, Any]) -> str:
     return " ".join(why[1].split()) if why else str(said["stderr"][-200:])
 
 
-def row(server: str, longest: str, shortest: str, folder: str) -> list[str]:
+def row(server: str, longest: str, shortest: str, seed: str, folder: str) -> list[str]:
     """The cells of a server."""
     target, *bug = SERVERS[server].split()
-    once, _, _ = ask("run", target, *bug, "--seed", "1", "--out", "t", folder=folder)
+    once, _, _ = ask("run", target, *bug, "--seed", seed, "--out", "t", folder=folder)
     if once.get("outcome") == "error" or "outcome" not in once:
         return [server, f"no: {why_not(once)}"]
     checked, _, _ = ask("check", target, *bug, "--hash-seeds", "1", folder=folder)
-    hunt = ["--seed", "1", "-j", "1", "--no-minimize", "--max-time", longest, "--out", "t"]
+    hunt = ["--seed", seed, "-j", "1", "--no-minimize", "--max-time", longest, "--out", "t"]
     said, seconds, cpu = ask("fuzz", target, *bug, *hunt, folder=folder)
     repeats = {"holds": "yes", "error": "?"}.get(str(checked.get("outcome")), "no")
     cells = [server, "yes", repeats]
@@ -114,9 +114,9 @@ def row(server: str, longest: str, shortest: str, folder: str) -> list[str]:
     ]
 
 
-def safe_row(server: str, longest: str, folder: str) -> list[str]:
+def safe_row(server: str, longest: str, seed: str, folder: str) -> list[str]:
     """The cells of a server that should show nothing."""
-    hunt = ["--seed", "1", "-j", "1", "-n", "1000000", "--each", "--no-minimize", "--out", "t"]
+    hunt = ["--seed", seed, "-j", "1", "-n", "1000000", "--each", "--no-minimize", "--out", "t"]
     hunt += ["--bug", "none", "--set", SAFE[server], "--max-time", longest]
     said, seconds, cpu = ask("fuzz", SERVERS[server].split()[0], *hunt, folder=folder)
     first = said["found"]
@@ -133,6 +133,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="*", metavar="NAME")
     parser.add_argument("--max-time", default="5m", help="of a hunt")
     parser.add_argument("--minimize", default="2m", metavar="MAX_TIME", help="of the minimizer")
+    parser.add_argument("--seed", default="1")
     parser.add_argument("--safe", action="store_true")
     parser.add_argument("--csv", type=Path)
     given = parser.parse_args()
@@ -140,9 +141,9 @@ def main() -> None:
     for server in given.only or (SAFE if given.safe else SERVERS):
         with tempfile.TemporaryDirectory() as folder:
             if given.safe:
-                rows.append(safe_row(server, given.max_time, folder))
+                rows.append(safe_row(server, given.max_time, given.seed, folder))
             else:
-                rows.append(row(server, given.max_time, given.minimize, folder))
+                rows.append(row(server, given.max_time, given.minimize, given.seed, folder))
         print(*rows[-1], sep=" | ", file=sys.stderr, flush=True)
     table = Table(*heads)
     for one in rows:
