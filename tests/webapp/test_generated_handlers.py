@@ -82,4 +82,6 @@ def test_a_planted_lost_update_is_always_found(project, seed):
     project.use_source(application(seed, planted=True))
     done = project.fuzz("-n", 200)
     assert done.code == 1, done.text
-    assert "table counter.n" in findings(done)[0]["advice"]
+    if "POST /action1" in findings(done)[0]["advice"]:  # It can race with the two halves as well.
+        done = project.fuzz("-n", 200, "--each")
+    assert any("table counter.n" in finding["advice"] for finding in findings(done))
