@@ -23,7 +23,7 @@ exec 3<&0
 (
     read -r line <&3 && exit
     for attempt in 1 2 3; do
-        [ -O "$0" ] && [ ! -L "$0" ] || exit
+        [ -d "$0" ] && [ ! -L "$0" ] || exit
         chmod -R u+rwX "$0"
         rm -rf -- "$0" || sleep 1
     done
