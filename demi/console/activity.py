@@ -30,7 +30,7 @@ from demi.fuzzer.results import HuntResult
 from demi.scheduler.outcome import ExitReason
 
 _FEW_DELIVERED = 0.1
-"""Below this share of delivered packets, a search says that it has hardly tested forwarding."""
+"""The summary warns if less than this share of the sent packets was delivered."""
 
 NEVER_QUIESCENT = (
     "an invariant that waits for quiescence needs more --steps, or must be checked after every step"

@@ -37,7 +37,7 @@ class FaultSearch(HoldSearch):
         super().__init__(runner, test, budget, on_run)
         self._combinations: FaultCombinations | None = None
         self._moments: Sequence[Moment] = ()
-        """Those of the run without faults."""
+        """The moments at which a connection could have failed in the run without faults."""
         self._first_round: set[Combination] = set()
         self._recoveries: list[list[Combination]] = [[], [], []]
         """The combinations with a second fault, by their rank."""
@@ -118,7 +118,7 @@ class FaultSearch(HoldSearch):
         return replace(run, outcome=Outcome(Ending.PASSED))
 
     def _single_faults(self, failure: Run) -> Sequence[ClientFault]:
-        """Return the second fault at each moment of its kind in the run without faults.
+        """Return single faults to try in place of two: the second one, at other repetitions of its exchange.
 
         The first fault alone has passed. But it may only have moved the second to a later moment.
         """

@@ -1,4 +1,4 @@
-"""Cut a failing schedule down to the fewest faults and holds and the shortest delay that fail alike."""
+"""Remove faults, holds and delay from a failing schedule, as long as it fails in the same way."""
 
 from __future__ import annotations
 

@@ -437,7 +437,9 @@ class HoldSearch:
         if first is not None and first.injected:
             text += f" ({first.schedule.faults[first.injected - 1].describe()})"
         advice = "look for a loop that does not end in some orders"
-        return f"{text}; {advice}" + ", or raise --max-time" * self._is_starved()
+        if self._is_starved():
+            advice += ", or raise --max-time"
+        return f"{text}; {advice}"
 
     def _is_starved(self) -> bool:
         """Return whether time has ended the search before enough runs have finished."""

@@ -31,7 +31,7 @@ from demi.machine import disk
 FIRST_FD = 1000
 FIRST_PID = 1000
 _PIDS_PER_LIFE = 1000
-"""A restart adds so much to a node's process id, which is more than there are nodes."""
+"""Each restart adds this to a node's process id. It exceeds the number of nodes, so ids do not collide."""
 
 
 def entropy(count: int) -> int:
@@ -226,14 +226,14 @@ def _exit(code: int = 134) -> None:  # the default is for `abort`: 128 + SIGABRT
 
 
 def _getpid() -> int:
-    """Return the process id of the running node's program, which is another after each restart."""
+    """Return the process id of the running node's program, which changes at each restart."""
     host = here()
     is_restarted = host.epoch and not kernel().network.rules.reuses_process_ids
     return FIRST_PID + host.index + (host.epoch * _PIDS_PER_LIFE if is_restarted else 0)
 
 
 def _kill(pid: int, number: int) -> None:
-    """Deliver a signal to the program itself. A signal to another living process is an escape."""
+    """Replace `os.kill`. The program may signal itself; its ids from before a restart no longer exist."""
     if pid in range(FIRST_PID + here().index, _getpid(), _PIDS_PER_LIFE):
         raise ProcessLookupError(errno.ESRCH, real_os.strerror(errno.ESRCH))
     if pid != _getpid():
