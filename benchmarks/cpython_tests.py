@@ -69,7 +69,10 @@ import fcntl, os, socket, struct, sys
 fcntl.ioctl(socket.socket(), 0x8914, struct.pack("16sH22x", b"lo", 0x49))  # SIOCSIFFLAGS: up
 os.execv(sys.argv[1], sys.argv[1:])
 """
-ALONE = ["unshare", "--net", "--uts", sys.executable, "-c", APART] if not os.geteuid() else []
+KEEP_CLOCK = ["setpriv", "--bounding-set", "-sys_time", "--inh-caps", "-sys_time"]
+"""A test of `time` sets the clock of the machine if it may."""
+UNSHARE = ["unshare", "--net", "--uts", sys.executable, "-c", APART]
+ALONE = [*KEEP_CLOCK, *UNSHARE] if not os.geteuid() else []
 
 
 class Place(NamedTuple):
