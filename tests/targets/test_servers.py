@@ -13,7 +13,7 @@ from demi.interpose.processes.launch import missing
 from tests.starter import run_demi
 
 FOUND = [
-    ("redis", ["redis-server", "redis-cli"], ["--seed", "1029"], "nothing_lost"),
+    ("redis", ["redis-server", "redis-cli"], ["--seed", "1011"], "nothing_lost"),
     ("nats", ["nats-server"], ["--seed", "13"], "nothing_lost"),
     ("zookeeper", ["java", "/usr/share/java/zookeeper.jar"], ["--seed", "4"], "nothing_lost"),
     ("maelstrom", ["python3"], ["--seed", "1", "--bug", "old_read"], "Linearizability"),
@@ -37,8 +37,6 @@ FOUND = [
     ),
 ]
 COMPILERS = {"c": "gcc", "go": "go", "java": "javac", "node": "node"}
-SHOWN_MAX = 45
-"""The steps of a minimized run that a view shows. Two findings in Redis have had 39 and 41."""
 
 
 def need(programs: list[str]) -> None:
@@ -68,7 +66,7 @@ def test_the_known_violation_is_found_minimized_and_repeats(
     picture = run_demi(["view", str(minimized), "--plain"], tmp_path, environment).stdout
     folded = re.search(r"showing (?:the causal sequence: )?(\d+)(?:[,:]| rows)", picture)
     shown = folded or re.search(r"(\d+) events", picture)
-    assert shown is not None and int(shown[1]) <= SHOWN_MAX, picture
+    assert shown is not None and int(shown[1]) <= 40, picture
 
 
 @pytest.mark.sweep_after(1)

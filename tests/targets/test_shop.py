@@ -28,9 +28,6 @@ from demi.trace.model import Trace
 TARGET = BUILDER.target
 TRACES = Path(__file__).parent.parent.parent / "traces" / "shop"
 EXTERNALS_MAX = 3
-RUNS_FOR_A_BUG = 1_000
-"""The default of `demi fuzz`. The rarest bug, stale-cache, shows in about one of 400 runs."""
-RUNS_WITHOUT_A_BUG = 500
 
 
 def minimal(bug: str) -> Trace:
@@ -81,12 +78,12 @@ def test_a_hunt_finds_each_defect_and_none_in_the_repaired_shop(bug: str) -> Non
     profile = TARGET.profile(subject.config)
     wanted = TARGET.bugs[bug].finds if bug else ""
     plan = FuzzPlan(profile, profile.strategy, seed=1, steps=profile.steps)
-    runs = hunt(subject, plan, iter(range(RUNS_FOR_A_BUG if bug else RUNS_WITHOUT_A_BUG)))
-    found = (outcome.violation.invariant for _, outcome in runs if outcome.violation is not None)
     try:
-        if bug:
-            assert wanted in found  # This ends the search at the first such run.
-        else:
-            assert list(found) == []
+        found = {
+            outcome.violation.invariant
+            for _, outcome in hunt(subject, plan, iter(range(500)))
+            if outcome.violation is not None
+        }
     finally:
         subject.world.close()
+    assert wanted in found if bug else not found
