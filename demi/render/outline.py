@@ -5,7 +5,7 @@ line. In a minimized run, steps that only open or close a connection are hidden.
 remains, the view keeps the minimizer's chosen events, the accesses to shared data that conflict, the
 changes that the violation mentions, and the messages that led to them. Of a cluster's long run, it keeps
 the causal sequence that the minimizer has stored, or else the turning points.
-A run that fits on two screens loses only its polls without an effect.
+A run that fits on two screens loses only polls without an effect, and timers that lead to nothing shown.
 """
 
 from __future__ import annotations
@@ -230,7 +230,7 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
         return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
         if len(rest) > SHOWN_MAX:
-            rest -= _polling_steps(entries, steps).difference(needed)
+            rest -= _idle_steps(entries, steps, quiet).difference(needed)
         return Outline(rest) if len(rest) < len(entries) else Outline()
     work = [
         _effects_of_input(entries, step) - quiet for step in needed if entries[step - 1].is_external
@@ -252,8 +252,19 @@ def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     return Outline(shown)
 
 
+def _idle_steps(entries: Sequence[Entry], steps: Mapping[str, int], quiet: Set[int]) -> set[int]:
+    """Return the polls, and the timers whose rows would be empty because all that they send is hidden."""
+    polls = _polling_steps(entries, steps)
+    shown = {
+        event_id for event_id, step in steps.items() if step not in polls and step not in quiet
+    }
+    return polls | {
+        step for step, entry in enumerate(entries, 1) if _routine_template(entry, shown)
+    }
+
+
 def _polling_steps(entries: Sequence[Entry], steps: Mapping[str, int]) -> set[int]:
-    """Return the steps of polls that lead to nothing, such as the pings of a monitor, with their timers.
+    """Return the steps of polls that lead to nothing, such as the pings of a monitor.
 
     A poll consists of the messages that are sent to one node after a timer or on a new connection, and
     their replies. One of these messages must recur in the run, none may have a visible effect, and nothing
@@ -288,10 +299,7 @@ def _polling_steps(entries: Sequence[Entry], steps: Mapping[str, int]) -> set[in
             and not any(map(_has_effect, batch + replies))
         ):
             found |= {steps[entry.id] for entry in batch + replies}
-    others = {entry.id for entry in entries if steps[entry.id] not in found}
-    return found | {
-        step for step, entry in enumerate(entries, 1) if _routine_template(entry, others)
-    }
+    return found
 
 
 def _has_effect(entry: Entry) -> bool:

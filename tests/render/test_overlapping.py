@@ -142,6 +142,15 @@ def test_polls_without_an_effect_do_not_fill_a_second_screen() -> None:
     assert run.shown() == [*RACE[1:3], *(entry.id for entry in run.entries[polls:])]
 
 
+def test_a_timer_that_only_reconnects_is_hidden_with_its_connection() -> None:
+    run = Run()
+    run.ask("ann")
+    reconnects, works = run.add("shop!clock"), run.add("shop!clock")
+    run.talk("shop", "db", reconnects, *LOGIN[:2])
+    run.answer("ann", run.talk("shop", "db", works, *["SELECT", "ok"] * (SHOWN_MAX // 2)))
+    assert works in run.shown() and reconnects not in run.shown()
+
+
 def test_the_login_is_that_of_the_framing() -> None:
     asks, answers = Postgres().pair()
     labels = []
