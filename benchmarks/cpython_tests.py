@@ -214,6 +214,8 @@ def main() -> None:
         )
         groups: dict[str, list[str]] = {}
         for test in json.loads(listed.stdout.splitlines()[-1]):
+            if test.startswith("unittest.loader."):  # It stands for a module that failed to load.
+                sys.exit(f"{given.python} cannot load test.{module}. Name its tests with --tests.")
             groups.setdefault(test.rpartition(".")[0], []).append(test)
         count, asked = Count(), held(place, f"test.{module}.nothing").refused
         for group, tests in groups.items():
