@@ -89,6 +89,10 @@ MADE: list[ThreadsWorld] = []
 @pytest.fixture(autouse=True)
 def _closed() -> Iterator[None]:
     yield
+    close_all()
+
+
+def close_all() -> None:
     while MADE:
         MADE.pop().close()
 
@@ -175,6 +179,7 @@ def compared(path: Path, seeds: range) -> int:
             assert seen == truth, seed
             assert executions <= all_of_them, seed
             done += 1
+        close_all()  # Each world holds some megabytes.
     return done
 
 
