@@ -33,6 +33,7 @@ from demi.fuzzer.tactics import (
     LATENCY,
     MEETING,
     NONE,
+    OVERTAKE,
     PLAIN,
     RECOVERY,
     SECOND_FAULT,
@@ -236,6 +237,11 @@ def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program
     if disturbance.tactic is MEETING:  # Most meetings matter only if requests have piled up.
         is_full, _ = deal("pile", {True: 3, False: 1}, disturbance.turn)
         profile = without_spacing(replace(profile, items=(high if is_full else low, high)))
+    if disturbance.tactic is OVERTAKE:  # Among many kinds of inputs, few runs have both.
+        crossing = pick_in_turn(disturbance.targets, disturbance.turn)
+        labels = crossing.earlier, crossing.later
+        own = tuple(one for one in profile.choices if one.name in labels and one.weight)
+        profile = without_spacing(replace(profile, choices=own or profile.choices))
     enumerated = _enumerated_choices(terrain)
     if enumerated:
         drawn = tuple(one for one in profile.choices if one.name not in enumerated and one.weight)

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property, partial
-from itertools import islice
-from typing import Any
+from itertools import islice, permutations
+from typing import Any, NamedTuple
 
 from demi.core.events import INTERRUPT, Event, Kind, Program
 from demi.core.world import SupportsLoopTurns, SupportsPlaces, SupportsSharedClock, World, supports
@@ -27,6 +27,7 @@ from demi.scheduler.strategies.delays import (
     FaultPlacer,
     LoopStaller,
     OutageKeeper,
+    Overtaker,
     PreemptionDelayer,
     RecoveryBreaker,
     ThreadDelayer,
@@ -354,6 +355,33 @@ def _meet(inner: Strategy, move: Move) -> Strategy:
     return MeetingArranger(inner, meeting, after, shape, horizon, seconds, move.draws, move.numbers)
 
 
+class Crossing(NamedTuple):
+    """Two kinds of inputs that both lead to messages from one service to another."""
+
+    earlier: str
+    later: str
+    messages: list[StepKind]
+    """The kinds of those messages to which the earlier input leads."""
+
+
+def _crossings(terrain: Terrain) -> list[Crossing]:
+    """Return the crossings of asyncio services, which often rely on the order of a sender's messages."""
+    links: dict[tuple[int, int], dict[str, list[StepKind]]] = {}
+    for kind, stats in terrain.shape.kinds.items():
+        for origin in sorted(stats.origins) if kind[0] == Kind.DELIVER else ():
+            links.setdefault(kind[1:3], {}).setdefault(origin, []).append(kind)
+    return [
+        Crossing(earlier, later, messages[earlier])
+        for messages in links.values()
+        for earlier, later in permutations(filter(None, messages), 2)
+    ]
+
+
+def _overtake(inner: Strategy, move: Move) -> Strategy:
+    crossing = move.next_target()
+    return Overtaker(inner, move.anchor(move.draws.choice(crossing.messages)), crossing.later)
+
+
 def _interrupt_blindly(inner: Strategy, move: Move) -> Strategy:
     draws, profile = move.draws, move.terrain.plan.profile
     budget = 1 + draws.below(profile.interruptions)
@@ -501,6 +529,14 @@ MEETING = Tactic(
     _meetings,
     _meet,
 )
+OVERTAKE = Tactic(
+    "overtake",
+    _DISTURBANCE,
+    3,
+    "Let a later request of another kind overtake a message between two asyncio services",
+    _crossings,
+    _overtake,
+)
 BLIND = Tactic(
     "blind",
     _DISTURBANCE,
@@ -647,6 +683,7 @@ _ROWS = (
     MEETING,
     BLIND,
     SLOW_THREAD,
+    OVERTAKE,
     Tactic(
         "pause",
         _EXTRA,

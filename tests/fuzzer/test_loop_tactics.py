@@ -156,6 +156,55 @@ def test_the_input_that_is_kept_for_the_end_does_not_wait_for_all_heartbeats():
     assert LAST_INPUT_SECONDS - 1 in last
 
 
+def test_a_notice_overtakes_an_earlier_reply_of_the_same_service(monkeypatch):
+    async def tell(host, text):
+        reader, writer = await asyncio.open_connection(host, 700)
+        writer.write(text + b"\n")
+        return (await reader.readline()).strip()
+
+    async def store(host):
+        host.state = state = SimpleNamespace(reads=0)
+
+        async def session(reader, writer):
+            if await reader.readline() == b"get\n":
+                state.reads += 1
+                writer.write(b"value\n")
+            else:
+                await tell("cache", b"outdated" if state.reads else b"nothing was read")
+
+        await asyncio.start_server(session, "0.0.0.0", 700)
+
+    async def cache(host):
+        host.state = state = SimpleNamespace(heard=[])
+
+        async def session(reader, writer):
+            state.heard.append((await reader.readline()).strip())
+
+        await asyncio.start_server(session, "0.0.0.0", 700)
+
+    target = demi.services("aside", {"store": store, "cache": cache, "user": None}, items=(2, 2))
+
+    @target.input("cache")
+    async def read(host):
+        host.state.heard.append(await tell("store", b"get"))
+
+    @target.input("user")
+    async def write():
+        await tell("store", b"put")
+
+    @target.invariant
+    def in_order(view):
+        return "overtaken" if [*view["cache"].heard[:1]] == [b"outdated"] else None
+
+    def finds(tactic):
+        monkeypatch.setenv("DEMI_TACTICS", tactic)
+        plan = make_plan(target.target, {}, (), "", 3, 0)
+        with Subject(target.target, {}) as subject:
+            return sum(bool(one_run(subject, plan, seed).violation) for seed in range(1, 101))
+
+    assert finds("overtake") > 3 * max(finds("delay"), 1)
+
+
 def test_most_runs_of_a_target_without_inputs_have_a_single_fault():
     target = demi.services("faulty", {"echo": echo, "app": None}, faults=["crash"], items=(1, 8))
     plan = make_plan(target.target, {}, (), "", 3, 0)

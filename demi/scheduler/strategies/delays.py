@@ -157,6 +157,40 @@ class PreemptionDelayer(Delayer):
         self._waits_for_effects = False  # The preempter decides how much else happens first.
 
 
+class Overtaker(Wrapper):
+    """A strategy that lets later requests overtake one message, without any time passing.
+
+    The inputs with the label `later` wait until the message at `anchor` is in flight. That message then
+    waits until nothing else can happen at once.
+    """
+
+    def __init__(self, inner: Strategy, anchor: Anchor, later: str) -> None:
+        super().__init__(inner)
+        self._anchor, self._later = anchor, later
+        self._held: Event | None = None
+        self._is_over = False
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Let the inner strategy choose without what has to wait, unless only timers would be left."""
+        if self._is_over:
+            return self._inner.choose(enabled, last)
+        world = self._world
+        if self._held is None:
+            self._held = next((e for e in enabled if self._anchor.is_reached(world, e)), None)
+        if self._held is None:
+            waiting = [e for e in enabled if e[0] == Kind.INJECT and world.label(e) == self._later]
+        else:
+            waiting = [self._held]
+        others = [
+            event
+            for event in enabled
+            if event not in waiting
+            and (event[0] != Kind.TIMER or due_of(world, event) <= node_time_of(world, event[1]))
+        ]
+        self._is_over = self._held is not None and not (others and self._held in enabled)
+        return self._inner.choose(others if waiting and others else enabled, last)
+
+
 class _HasReadyThreads(Protocol):
     """A world of event loops that knows which events resume their threads."""
 

@@ -26,7 +26,7 @@ from demi.core.world import (
     node_time_of,
 )
 from demi.interpose.network.model import is_continuation
-from demi.scheduler.run_log import is_fault
+from demi.scheduler.run_log import is_fault, is_request
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.interruptions import MARGIN_SECONDS, MAX_TURNS
 from demi.scheduler.strategies.shape import (
@@ -77,6 +77,8 @@ class MeetingRecorder(ShapeRecorder):
         self._rivals: list[tuple[StepKind, bool]] = []  # The flag says that it could go first.
         self._is_program_step = False
         self._interrupted: set[int] = set()
+        self._origins: dict[Event, str] = {}  # the input that has led to each message and timer
+        self._origin = ""
 
     def began(self, boot: Step) -> None:
         """Start recording the turns of a run."""
@@ -89,6 +91,8 @@ class MeetingRecorder(ShapeRecorder):
         """Note which other events wait for the node of the chosen one."""
         super().before(event, enabled)
         world = self._world
+        is_input = event[0] >= FIRST_EXTERNAL and is_request(world.external(event))
+        self._origin = world.label(event) if is_input else self._origins.get(event, "")
         # The step of an interrupted node also does what was left of the one before.
         is_whole = event[1] not in self._interrupted and not is_continuation(event)
         self._is_program_step = is_whole and _runs_program(world, event)
@@ -105,8 +109,10 @@ class MeetingRecorder(ShapeRecorder):
         """Add the turns of a finished step, and the events that could have arrived between them."""
         super().after(step)
         kind, shape, turns = self._kind, self._shape, self._turns
+        self._origins.update(dict.fromkeys((*step.sent, *step.armed), self._origin))
         if kind is not None and self._is_program_step:
             stats = shape.kinds[kind]
+            stats.origins.add(self._origin)
             stats.cancels |= any(turn.cancels for turn in turns)
             stats.loop_turns = max(stats.loop_turns, min(len(turns) - 1, MAX_AIMED_TURN))
             for rival, could_go_first in self._rivals:

@@ -89,6 +89,8 @@ class KindStats:
     """The most turns of an event loop that it ran, in a process or an asyncio service."""
     cancels: bool = False
     """It has cancelled a task of an asyncio service."""
+    origins: set[str] = field(default_factory=set)
+    """In such a service: the labels of the inputs that have led to it, and "" if anything else has."""
 
 
 @dataclass(slots=True)
