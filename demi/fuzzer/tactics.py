@@ -23,6 +23,7 @@ from demi.scheduler.run_log import is_repair, is_request
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.delays import (
     MAX_DELAY_SECONDS,
+    WITHOUT_DATA,
     Delayer,
     FaultPlacer,
     LoopStaller,
@@ -368,12 +369,13 @@ def _crossings(terrain: Terrain) -> list[Crossing]:
     """Return the crossings of asyncio services, which often rely on the order of a sender's messages."""
     links: dict[tuple[int, int], dict[str, list[StepKind]]] = {}
     for kind, stats in terrain.shape.kinds.items():
-        for origin in sorted(stats.origins) if kind[0] == Kind.DELIVER else ():
+        has_data = kind[0] == Kind.DELIVER and kind[3] not in WITHOUT_DATA
+        for origin in sorted(stats.origins) if has_data else ():
             links.setdefault(kind[1:3], {}).setdefault(origin, []).append(kind)
     return [
         Crossing(earlier, later, messages[earlier])
         for messages in links.values()
-        for earlier, later in permutations(filter(None, messages), 2)
+        for earlier, later in permutations(messages, 2)
     ]
 
 

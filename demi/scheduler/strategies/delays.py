@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Sequence
+from itertools import filterfalse
 from typing import Protocol, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
@@ -27,6 +28,7 @@ STALLS_SECONDS = (0.002, 0.02, 0.1, 1.0, 5.0)
 
 _OPENINGS, _LOSSES = ("connect", "accepted"), ("refused", "fin", "closed", "reset")
 """The labels of the messages with which a connection begins and ends."""
+WITHOUT_DATA = (*_OPENINGS, *_LOSSES)
 _FIRST_EXTERNAL: Event = (FIRST_EXTERNAL, -1, -1, -1)
 
 
@@ -158,37 +160,44 @@ class PreemptionDelayer(Delayer):
 
 
 class Overtaker(Wrapper):
-    """A strategy that lets later requests overtake one message, without any time passing.
+    """A strategy that serves one request at a time, except that one overtakes a message of another.
 
     The inputs with the label `later` wait until the message at `anchor` is in flight. That message then
-    waits until nothing else can happen at once.
+    waits until one of them has had its effects. The remaining inputs show what damage this has done.
     """
 
     def __init__(self, inner: Strategy, anchor: Anchor, later: str) -> None:
         super().__init__(inner)
         self._anchor, self._later = anchor, later
         self._held: Event | None = None
-        self._is_over = False
+        self._has_overtaker = False
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """Let the inner strategy choose without what has to wait, unless only timers would be left."""
-        if self._is_over:
-            return self._inner.choose(enabled, last)
+        """Let the inner strategy choose among the most urgent events. No time passes while any is left."""
         world = self._world
         if self._held is None:
             self._held = next((e for e in enabled if self._anchor.is_reached(world, e)), None)
+        elif last is not None and self._is_later(last.event):
+            self._has_overtaker = True
+        work = [event for event in enabled if event != self._held and self._is_due(event)]
+        inputs = [event for event in enabled if event[0] >= FIRST_EXTERNAL]
         if self._held is None:
-            waiting = [e for e in enabled if e[0] == Kind.INJECT and world.label(e) == self._later]
+            first = [*filterfalse(self._is_later, inputs)]
+        elif self._held in enabled:
+            first = [] if self._has_overtaker else [*filter(self._is_later, inputs)]
+            first = first or [self._held]
         else:
-            waiting = [self._held]
-        others = [
-            event
-            for event in enabled
-            if event not in waiting
-            and (event[0] != Kind.TIMER or due_of(world, event) <= node_time_of(world, event[1]))
-        ]
-        self._is_over = self._held is not None and not (others and self._held in enabled)
-        return self._inner.choose(others if waiting and others else enabled, last)
+            first = []
+        return self._inner.choose(work or first or inputs or enabled, last)
+
+    def _is_later(self, event: Event) -> bool:
+        return event[0] == Kind.INJECT and self._world.label(event) == self._later
+
+    def _is_due(self, event: Event) -> bool:
+        """Return whether an event is a message, or a timer that has expired."""
+        if event[0] == Kind.TIMER:
+            return due_of(self._world, event) <= node_time_of(self._world, event[1])
+        return event[0] == Kind.DELIVER
 
 
 class _HasReadyThreads(Protocol):

@@ -91,11 +91,12 @@ class MeetingRecorder(ShapeRecorder):
         """Note which other events wait for the node of the chosen one."""
         super().before(event, enabled)
         world = self._world
-        is_input = event[0] >= FIRST_EXTERNAL and is_request(world.external(event))
-        self._origin = world.label(event) if is_input else self._origins.get(event, "")
         # The step of an interrupted node also does what was left of the one before.
         is_whole = event[1] not in self._interrupted and not is_continuation(event)
         self._is_program_step = is_whole and _runs_program(world, event)
+        is_input = event[0] >= FIRST_EXTERNAL and is_request(world.external(event))
+        origin = world.label(event) if is_input else self._origins.get(event, "")
+        self._origin = origin if is_whole else ""
         pending = _pending_at(world, event[1], enabled) if self._is_program_step else ()
         if self._is_program_step:
             pending = [*pending, *sorted(timer for timer in self._timers if timer[1] == event[1])]
@@ -112,7 +113,8 @@ class MeetingRecorder(ShapeRecorder):
         self._origins.update(dict.fromkeys((*step.sent, *step.armed), self._origin))
         if kind is not None and self._is_program_step:
             stats = shape.kinds[kind]
-            stats.origins.add(self._origin)
+            if self._origin:
+                stats.origins.add(self._origin)
             stats.cancels |= any(turn.cancels for turn in turns)
             stats.loop_turns = max(stats.loop_turns, min(len(turns) - 1, MAX_AIMED_TURN))
             for rival, could_go_first in self._rivals:
