@@ -265,6 +265,13 @@ def choose_recipe(terrain: Terrain, seed: int, draw: Callable[[Profile], Program
 
 def strategy_of(recipe: RunRecipe, terrain: Terrain) -> Strategy:
     """Return the plan's strategy, wrapped in the tactics of a recipe."""
+    strategy, profile = _add_tactics(recipe, terrain), terrain.plan.profile
+    prefix_length = _externals_before_last_wait(profile.prefix)
+    # This comes last, because a tactic may hold an input back or replace the chosen event.
+    return PrefixFirst(strategy, prefix_length) if prefix_length and profile.choices else strategy
+
+
+def _add_tactics(recipe: RunRecipe, terrain: Terrain) -> Strategy:
     plan, shape, seed = terrain.plan, terrain.shape, recipe.seed
     profile = plan.profile
     if shape.runs:
@@ -272,9 +279,6 @@ def strategy_of(recipe: RunRecipe, terrain: Terrain) -> Strategy:
         limit = max(profile.steps, shape.length) if shape.has_unfinished_programs else profile.steps
         profile = replace(profile, steps=min(limit, int(LENGTH_MARGIN * shape.length) + 4))
     strategy = make_strategy(plan.strategy, profile, plan.depth)
-    prefix_length = _externals_before_last_wait(profile.prefix)
-    if prefix_length and profile.choices:
-        strategy = PrefixFirst(strategy, prefix_length)
     if not (recipe.tactics or shape.late_starters):
         return strategy
     numbers, shared = InputNumbers(recipe.program.externals()), Draws(seed, EXTRA_STREAM)

@@ -205,6 +205,44 @@ def test_a_notice_overtakes_an_earlier_reply_of_the_same_service(monkeypatch):
     assert finds("overtake") > 3 * max(finds("delay"), 1)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("tactic", ["overtake", "meeting", "blind"])
+def test_no_request_overtakes_an_input_of_the_prefix(tactic, monkeypatch):
+    async def app(host):
+        host.state = SimpleNamespace(began=[])
+
+    async def call(host, text):
+        host.state.began.append(text)
+        _, writer = await asyncio.open_connection("echo", 700)
+        writer.write(f"{text}\n".encode())
+
+    prefix = [demi.input("app", "greet"), demi.input("app", "register"), demi.Wait(steps=1)]
+    target = demi.services("set-up", {"echo": echo, "app": app}, prefix=prefix)
+
+    @target.input("app", weight=0)
+    async def greet(host):
+        await call(host, "greet")
+
+    @target.input("app", weight=0)
+    async def register(host):
+        await call(host, "register")
+
+    @target.input("app")
+    async def order(host):
+        await call(host, "order")
+
+    @target.invariant
+    def registered_first(view):
+        began = view["app"].began
+        return "too early" if "order" in began and "register" not in began else None
+
+    monkeypatch.setenv("DEMI_TACTICS", tactic)
+    plan = make_plan(target.target, {}, (), "", 3, 0)
+    with Subject(target.target, {}) as subject:
+        assert prepare_run(subject, plan, 1)[0].disturbance.tactic.name == tactic
+        assert not any(one_run(subject, plan, seed).violation for seed in range(1, 301))
+
+
 def test_most_runs_of_a_target_without_inputs_have_a_single_fault():
     target = demi.services("faulty", {"echo": echo, "app": None}, faults=["crash"], items=(1, 8))
     plan = make_plan(target.target, {}, (), "", 3, 0)
