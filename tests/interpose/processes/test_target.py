@@ -76,7 +76,7 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
             *("echo 'do not start this as root'; exit 1", "it refuses root", 'user="NAME"'),
             marks=pytest.mark.skipif(os.getuid() != 0, reason="only root gets this advice"),
         ),
-        ("echo 'no /srv/root/x'; exit 1", "while starting: exit 1", "by hand"),
+        ("echo 'no data/root.db'; exit 1", "while starting: exit 1", "by hand"),
         (
             f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
             "family VSOCK",
