@@ -187,7 +187,9 @@ def firsts(
 def beside(python: str, words: Sequence[str]) -> dict[str, list[int]]:
     """The same by another release."""
     given = [python, os.path.abspath(__file__), "--all", "--json", *words]
-    done = subprocess.run(given, capture_output=True, text=True, check=True, env=_alone())
+    # A safe path leaves out the script's own folder, from which it imports.
+    environment = {**_alone(), "PYTHONPATH": os.path.dirname(os.path.abspath(__file__))}
+    done = subprocess.run(given, capture_output=True, text=True, check=True, env=environment)
     return dict(map(json.loads, done.stdout.splitlines()))
 
 
