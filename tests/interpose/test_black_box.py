@@ -6,17 +6,19 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import psutil
 import pytest
 
 import demi
-from demi.core.errors import TargetError
+from demi.core.errors import EnvironmentFailure, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.target import configure
-from demi.interpose.black_box import machines, process_tree
+from demi.interpose.black_box import addresses, machines, process_tree
 from demi.interpose.black_box.world import BlackBoxWorld
 from demi.interpose.processes import launch
 
@@ -102,6 +104,69 @@ def test_messages_of_real_programs_wait_for_their_order(world: BlackBoxWorld) ->
     assert len(children) >= 2
     world.close()
     assert not any(one.is_running() and one.status() != "zombie" for one in children)
+
+
+def test_a_world_with_another_temporary_folder_gets_other_addresses(tmp_path, monkeypatch):
+    target = demi.processes("one", {"n1": "sleep 99"}, black_box=True).target
+    with ExitStack() as stack:
+        used = set()
+        for name in ("first", "second"):
+            (tmp_path / name).mkdir()
+            monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / name))
+            world = stack.enter_context(closing(target.make(configure(target))))
+            world.reset(0)
+            used.add(world.addresses(0)["n1"])
+    assert len(used) == 2
+
+
+WORKER = """
+import demi
+from demi.core.target import configure
+
+target = demi.processes("one", {"n1": "sleep 99"}, black_box=True).target
+world = target.make(configure(target))
+world.reset(0)
+print(world.addresses(0)["n1"], flush=True)
+input()
+"""
+
+
+@pytest.mark.slow
+def test_the_addresses_of_a_killed_worker_stay_reserved_while_its_programs_run(monkeypatch):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", WORKER], text=True, **pipes) as worker:
+        block = int(worker.stdout.readline().split(".")[1])
+        children = psutil.Process(worker.pid).children()
+        (keeper,) = [one for one in children if one.cmdline()[-1].endswith("keeper.py")]
+        keeper.suspend()  # A busy machine delays it in the same way.
+        worker.kill()
+    monkeypatch.setattr(addresses, "BLOCKS", range(block, block + 1))
+    try:
+        with pytest.raises(EnvironmentFailure, match="all are in use"):
+            addresses.AddressBlock()
+    finally:
+        keeper.resume()
+
+
+KILLED_AT_ONCE = """
+import os, signal, subprocess
+from demi.interpose.black_box.keeper import Keeper
+
+class Fatal(subprocess.Popen):
+    def __init__(self, command, **options):
+        super().__init__(command, **options)
+        if command[0] == "sh":
+            os.kill(os.getpid(), signal.SIGKILL)
+
+subprocess.Popen = Fatal
+Keeper().start(["sh", "-c", "sleep 99; echo survived"])
+"""
+
+
+@pytest.mark.slow
+def test_a_program_ends_if_demi_is_killed_while_it_starts():
+    done = subprocess.run([sys.executable, "-c", KILLED_AT_ONCE], capture_output=True, check=False)
+    assert (done.returncode, done.stdout) == (-signal.SIGKILL, b"")
 
 
 def test_what_the_outside_cannot_do_is_refused(world: BlackBoxWorld) -> None:

@@ -1,7 +1,7 @@
 """A helper process that kills leftover children when demi dies: `python keeper.py`.
 
-Each line on its standard input is the pid of a process group leader, negated once that has ended. When
-the pipe closes, the remaining groups and their descendants are killed.
+A line `TICKET PID` on its standard input announces the leader of a process group, and a line `TICKET`
+says that the group has ended. When the pipe closes, the remaining groups and their descendants are killed.
 """
 
 from __future__ import annotations
@@ -11,77 +11,111 @@ import os
 import signal
 import subprocess
 import sys
-from typing import IO
+import time
+from collections.abc import Sequence
+from itertools import count
+from typing import IO, Any
+
+_GONE_SECONDS = 5.0  # The wait is limited, since a zombie stays if nobody reaps orphans.
+_POLL_SECONDS = 0.01
 
 
 class Keeper:
-    """A handle on a helper process that kills demi's child processes if demi dies. The helper is started
-    on first use.
+    """Starts child processes, and has a helper process kill them if demi dies.
+
+    Attributes:
+        held: Descriptors that the helper keeps open until the children are gone. Set them before `start`.
     """
 
     def __init__(self) -> None:
+        self.held: Sequence[int] = ()
         self._process: subprocess.Popen[bytes] | None = None
+        self._tickets = count()
+        self._ticket_by_pid: dict[int, int] = {}
 
-    def watch(self, pid: int) -> None:
-        """Have the keeper kill this child's process group if this process dies."""
-        if self._process is None:
+    def start(self, command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+        """Start a command in a session of its own, with these options of `Popen`. Raises OSError."""
+        self._start_helper()
+        ticket = next(self._tickets)
+        try:
+            # The child announces itself, because demi may be killed before `Popen` returns.
+            child = subprocess.Popen(
+                command,
+                start_new_session=True,
+                preexec_fn=lambda: self._tell(f"{ticket} {os.getpid()}"),  # noqa: PLW1509 - takes no lock
+                **options,
+            )
+        except OSError:
+            self._tell(f"{ticket}")
+            raise
+        self._ticket_by_pid[child.pid] = ticket
+        return child
+
+    def forget(self, pid: int) -> None:
+        """Tell the helper that a child has ended, so that it spares the next process with this id."""
+        if pid in self._ticket_by_pid:
+            self._tell(f"{self._ticket_by_pid.pop(pid)}")
+
+    def _start_helper(self) -> None:
+        """Start the helper, unless this process has one that still runs."""
+        if self._process is None or self._process.poll() is not None:
+            self.close()
             self._process = subprocess.Popen(
                 [sys.executable, "-I", __file__],
                 stdin=subprocess.PIPE,
                 start_new_session=True,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
+                pass_fds=self.held,
             )
-        self._tell(pid)
 
-    def forget(self, pid: int) -> None:
-        """Tell the keeper that a child has ended."""
-        self._tell(-pid)
-
-    def _tell(self, number: int) -> None:
-        """Write one pid line to the keeper."""
+    def _tell(self, line: str) -> None:
+        """Write a line to the helper. This takes no lock, so it is safe between `fork` and `exec`."""
         if self._process is not None and self._process.stdin is not None:
             with contextlib.suppress(BrokenPipeError):
-                self._process.stdin.write(b"%d\n" % number)
-                self._process.stdin.flush()
+                os.write(self._process.stdin.fileno(), f"{line}\n".encode())
 
     def close(self) -> None:
-        """Close the keeper's input, and wait for it to exit."""
+        """Close the helper's input, and wait for it to exit."""
         process, self._process = self._process, None
         if process is not None:
             assert process.stdin is not None
-            with contextlib.suppress(BrokenPipeError):
-                process.stdin.close()
+            process.stdin.close()
             process.wait()
 
 
 def _main(lines: IO[str]) -> None:
-    """Track the pids on the input, and kill those that remain when it ends."""
-    watched: dict[int, None] = {}
+    """Track the groups on the input. When it ends, kill those that remain and wait until they are gone."""
+    leaders: dict[str, int] = {}
     for line in lines:
-        number = int(line)
-        if number > 0:
-            watched[number] = None
+        ticket, _, pid = line.strip().partition(" ")
+        if pid:
+            leaders[ticket] = int(pid)
         else:
-            watched.pop(-number, None)
-    for pid in watched:
-        _end(pid)
+            leaders.pop(ticket, None)
+    killed = [victim for leader in leaders.values() for victim in _kill_tree(leader)]
+    deadline = time.monotonic() + _GONE_SECONDS
+    for victim in killed:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            while time.monotonic() < deadline:
+                os.kill(victim, 0)
+                time.sleep(_POLL_SECONDS)
 
 
-def _end(pid: int) -> None:
-    """Kill a process group and all descendants of its leader."""
+def _kill_tree(leader: int) -> list[int]:
+    """Kill a process group and all descendants of its leader. Return their ids as `os.kill` takes them."""
     tree = []
-    with contextlib.suppress(
-        Exception
-    ):  # without psutil, or when it is gone: the group is what is left
+    # Without psutil, or if the leader has ended, only the group can be found.
+    with contextlib.suppress(Exception):
         import psutil
 
-        tree = psutil.Process(pid).children(recursive=True)
+        tree = psutil.Process(leader).children(recursive=True)
     with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(pid, signal.SIGKILL)
+        os.killpg(leader, signal.SIGKILL)
     for process in tree:
         with contextlib.suppress(Exception):
             process.kill()
+    return [-leader, *(process.pid for process in tree)]
 
 
 if __name__ == "__main__":

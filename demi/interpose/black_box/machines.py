@@ -69,11 +69,10 @@ class BoxProgram:
     """A running program. `number` identifies its output, and `ended` is its wait status once it exits."""
 
     def __init__(self, child: subprocess.Popen[bytes], number: int, keeper: Keeper) -> None:
-        """Wrap a started child process, and have the keeper watch it."""
+        """Wrap a child process that `keeper` has started."""
         self.child, self.number, self._keeper = child, number, keeper
         self.ended: int | None = None
         self.outputs: dict[int, IO[bytes] | None] = {1: child.stdout, 2: child.stderr}
-        keeper.watch(child.pid)
 
     def kill(self) -> None:
         """Kill the program and all of its descendants."""
@@ -207,7 +206,7 @@ class BoxMachines:
         self.by_address = {key: host for host in self.hosts for key in (host.name, host.address)}
         self.selector = selectors.DefaultSelector()
         self._address, self._tell = address, tell
-        self._keeper = Keeper()
+        self.keeper = Keeper()
         self._wires: list[BoxWire] = []
         self._proxies: dict[tuple[int, int, int], socket.socket] = {}  # (src, dst, port)
         self._doors: dict[
@@ -230,7 +229,7 @@ class BoxMachines:
     def close(self) -> None:
         """Kill all programs, and release the keeper and the selector."""
         self.reset(0)
-        self._keeper.close()
+        self.keeper.close()
         self.selector.close()
 
     def now(self, host: Computer) -> float:
@@ -248,11 +247,10 @@ class BoxMachines:
     def start(self, host: Computer, command: Command, *, reads: bool) -> BoxProgram:
         """Start a program on a node, with a pipe as its input if `reads`. Raises TargetError."""
         try:
-            child = subprocess.Popen(
+            child = self.keeper.start(
                 command.argv,
                 cwd=command.folder,
                 env=command.environment,
-                start_new_session=True,
                 stdin=subprocess.PIPE if reads else subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -260,7 +258,7 @@ class BoxMachines:
             )
         except OSError as error:
             raise TargetError(f"{command.argv[0]} cannot be started: {error.strerror}") from None
-        program = BoxProgram(child, host.number(), self._keeper)
+        program = BoxProgram(child, host.number(), self.keeper)
         host.processes.append(program)  # type: ignore[arg-type]  # it can do what is asked of it here
         for number, output in program.outputs.items():
             assert output is not None

@@ -11,6 +11,7 @@ from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.locations import Suspension
 from demi.core.world import Capabilities, Step
+from demi.interpose.black_box.addresses import AddressBlock
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
 from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.processes.lifecycle import SKEW
@@ -29,6 +30,7 @@ class BlackBoxWorld(ProcessWorld):
     """A `ProcessWorld` that intercepts nothing but connections.  Its arguments are the same."""
 
     kernel: Any
+    _block: AddressBlock | None = None
 
     def __init__(self, *args: Any, **options: Any) -> None:
         """Initialize like `ProcessWorld`, and declare in the capabilities that runs cannot be replayed
@@ -47,8 +49,11 @@ class BlackBoxWorld(ProcessWorld):
 
     def _address(self, src: int, dst: int) -> str:
         """Return the loopback address at which node `src` sees node `dst`, unique to this world."""
-        assert self._place is not None
-        return f"127.{10 + int(self._place.path.name)}.{src + 1}.{dst + 1}"
+        if self._block is None:
+            self._block = AddressBlock()
+            # A search kills its workers, and their programs listen until the keeper has ended them.
+            self.kernel.keeper.held = [self._block.lock.fileno()]
+        return self._block.address(src, dst)
 
     def addresses(self, node: int) -> Mapping[str, str]:
         """Return the address at which a node sees each node, by name."""
@@ -143,6 +148,9 @@ class BlackBoxWorld(ProcessWorld):
         """Kill all programs, and release the world's resources."""
         super().close()
         self.kernel.close()
+        if self._block is not None:
+            self._block.lock.close()
+            self._block = None
 
 
 class BoxInput:

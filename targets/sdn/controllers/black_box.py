@@ -117,14 +117,13 @@ class BlackBox:
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - closed by _kill
         self._read = 0
         try:
-            self._child = subprocess.Popen(
+            self._child = self._keeper.start(
                 words,
                 stdin=subprocess.DEVNULL,
                 stdout=self._output,
                 stderr=self._output,
                 cwd=self._directory,
                 env=environ,
-                start_new_session=True,
             )
         except OSError as error:
             self._kill()
@@ -133,7 +132,6 @@ class BlackBox:
                 where=words[0],
                 remedy="check the command line",
             ) from error
-        self._keeper.watch(self._child.pid)
         self._await_port(words)
 
     def _await_port(self, words: list[str]) -> None:
