@@ -28,7 +28,7 @@ from demi.console.violation import (
     write_finding,
 )
 from demi.console.writer import Line, Message
-from demi.core.errors import DivergenceError
+from demi.core.errors import ContractError, DivergenceError, TargetError
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -230,7 +230,8 @@ class HuntReporter:
             return
         same_run = ["fuzz", spec, *self._prepared.options, "--strategy", event.job.plan.strategy]
         same_run += ["--seed", str(found.seed), "-n", "1"]
-        if is_reproducible:
+        # Another folder does not help if the target has failed when its run was repeated.
+        if is_reproducible and not isinstance(event.error, TargetError | ContractError):
             session.next_on_error = (command(*same_run, "--out", "ANOTHER/DIRECTORY"),)
         else:
             check = command("check", spec, *session.setting_options, "--seed", found.seed)

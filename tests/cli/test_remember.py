@@ -253,11 +253,43 @@ def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     )
     lost = with_full_disk(demi, 0, *HUNT, "--seed", 1, "-j", 1, "--out", "other").stdout
     assert re.search(r"^found     MutualExclusion with seed \d+, but cannot save it$", lost, re.M)
+    assert "ANOTHER/DIRECTORY" in lost
     assert with_full_disk(demi, 0, "findings").stdout.startswith("1  open  toy  MutualExclusion")
     again = with_full_disk(demi, 0, "again")
     assert again.returncode == 1
     assert re.search(r"^still     finding 1", again.stdout, re.M)
     assert "these results are not stored: " in again.stdout
+
+
+STARTS_ONLY_UNTIL_IT_FAILS = """
+from pathlib import Path
+
+import demi
+from demi.core.errors import TargetError
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Profile, Target
+from demi.interpose.actors.world import ActorWorld
+
+LEFTOVER = Path(__file__).with_name("leftover")
+
+class World(ActorWorld):
+    def reset(self, seed):
+        if LEFTOVER.exists():
+            raise TargetError("the address is in use")
+        return super().reset(seed)
+
+never = StateInvariant("Never", "", lambda view: LEFTOVER.touch() or Detail((), "it fails"))
+target = Target("once", "", lambda _: World({"n1": demi.Node}), lambda _: [never], lambda _: Profile())
+"""
+
+
+@pytest.mark.slow
+def test_another_folder_is_no_remedy_for_a_target_that_fails_to_start_again(demi, tmp_path):
+    (tmp_path / "once.py").write_text(STARTS_ONLY_UNTIL_IT_FAILS)
+    done = demi("fuzz", tmp_path / "once.py", "--seed", 1, "-j", 1, "--strategy", "random")
+    said = done.out + done.err
+    assert (done.code, "not saved" in said) == (2, True), said
+    assert "demi check" in said and "ANOTHER/DIRECTORY" not in said
 
 
 def test_what_cannot_be_compared_is_refused(demi: Demi) -> None:
