@@ -173,12 +173,14 @@ def violation_message(
     violation = mask_violation(masker_for(trace.header, trace.entries), violation)
     seed, detail = trace.header.seed, violation.detail.text
     before = before or len(trace)
-    step = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
-    where = f"seed {seed}, {step}, {plural(len(trace.header.nodes), 'node')}"
     only_if = violation.detail.condition or only_if
     cause = _cause_of(report.trace if report else trace, violation)
     told = _violation_with_story(report.trace) if report else None
-    lines = _violation_lines(told or _for_heading(trace, violation), where, only_if, cause)
+    # A story counts the steps of the minimized run, so its heading does too.
+    where = _describe_position(report.trace if report and told else trace, told or violation)
+    lines = _violation_lines(
+        told or _for_heading(trace, violation), f"seed {seed}, {where}", only_if, cause
+    )
     if is_known:
         lines[0] = replace(lines[0], head=KNOWN, style="warn")
     data: dict[str, Any] = {
@@ -279,6 +281,12 @@ def _grade_data(violation: Violation) -> dict[str, object]:
         "rows": rows,
         "behaviour": detail.behaviour and detail.behaviour._asdict(),
     }
+
+
+def _describe_position(trace: Trace, violation: Violation) -> str:
+    """Say at which step of a run its violation occurs, and how many nodes the run has."""
+    step = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
+    return f"{step}, {plural(len(trace.header.nodes), 'node')}"
 
 
 def _for_heading(trace: Trace, violation: Violation) -> Violation:

@@ -3,7 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
+from demi.console.messages import violation_message
 from demi.core.invariant import Detail
+from demi.minimizer.driver import Report
 from demi.render.value_story import summarize_story
 from demi.trace.codec import load
 from demi.trace.model import Entry
@@ -11,11 +13,28 @@ from demi.trace.model import Entry
 RECORDED = Path(__file__).parents[2] / "traces" / "processes" / "etcd.min.jsonl.gz"
 
 
-def story(*entries):
+def lost_write(*entries):
     trace = load(RECORDED)
     detail = Detail(("n3",), "n3 lacks 700001", "lost", rows=(("last read", "n3 read()", "lacks"),))
-    footer = replace(trace.footer, violation=replace(trace.violation, detail=detail))
-    return summarize_story(replace(trace, entries=entries, footer=footer))
+    violation = replace(trace.violation, detail=detail, step=len(entries) - 1)
+    return replace(trace, entries=entries, footer=replace(trace.footer, violation=violation))
+
+
+def story(*entries):
+    return summarize_story(lost_write(*entries))
+
+
+def test_the_heading_counts_the_same_steps_as_the_story():
+    minimized = lost_write(
+        Entry("c1!clock#1", log=("n1 add(700001) begins",)),
+        Entry("n1>n2:append#1", msg={"value": 700001}),
+        Entry("n1>c1:ok#1", log=("n1 add(700001) ok",)),
+    )
+    original = lost_write(Entry("n3!clock#1"), *minimized.entries)
+    report = Report(minimized, stages=(), replays=1, seconds=0, verified=1)
+    message = violation_message(original, original.violation, report=report)
+    assert "step 3 of 3" in " ".join(line.text for line in message.lines)
+    assert (message.data["step"], message.data["steps"]) == (4, 4)
 
 
 def test_faults_arrivals_and_elections_are_told_in_order():
