@@ -357,16 +357,21 @@ def _meet(inner: Strategy, move: Move) -> Strategy:
 
 
 class Crossing(NamedTuple):
-    """Two kinds of inputs that both lead to messages from one service to another."""
+    """Two kinds of inputs whose messages use the same link, so that one can overtake the other."""
 
     earlier: str
+    """The label of the input whose message is held back."""
     later: str
+    """The label of the input that is served in the meantime."""
     messages: list[StepKind]
-    """The kinds of those messages to which the earlier input leads."""
+    """The kinds of messages that the earlier input causes on that link."""
 
 
 def _crossings(terrain: Terrain) -> list[Crossing]:
-    """Return the crossings of asyncio services, which often rely on the order of a sender's messages."""
+    """Return each ordered pair of inputs that have both caused messages from one service to another.
+
+    A receiver often relies on the order in which they were sent, which separate connections do not keep.
+    """
     links: dict[tuple[int, int], dict[str, list[StepKind]]] = {}
     for kind, stats in terrain.shape.kinds.items():
         has_data = kind[0] == Kind.DELIVER and kind[3] not in WITHOUT_DATA

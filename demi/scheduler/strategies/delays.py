@@ -160,10 +160,11 @@ class PreemptionDelayer(Delayer):
 
 
 class Overtaker(Wrapper):
-    """A strategy that serves one request at a time, except that one overtakes a message of another.
+    """A strategy that holds back a message of one request until a later request has been served.
 
     The inputs with the label `later` wait until the message at `anchor` is in flight. That message then
-    waits until one of them has had its effects. The remaining inputs show what damage this has done.
+    waits until one of them has been served. All other requests are served one at a time, so that those
+    which remain can observe the result, such as a stale entry in a cache.
     """
 
     def __init__(self, inner: Strategy, anchor: Anchor, later: str) -> None:

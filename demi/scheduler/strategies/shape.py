@@ -90,7 +90,7 @@ class KindStats:
     cancels: bool = False
     """It has cancelled a task of an asyncio service."""
     origins: set[str] = field(default_factory=set)
-    """In such a service: the labels of the inputs that are known to have led to it."""
+    """The labels of the inputs that have caused a step of this kind. Only asyncio services record them."""
 
 
 @dataclass(slots=True)
