@@ -223,8 +223,9 @@ def test_some_random_programs() -> None:
 
 
 @pytest.mark.sweep
-def test_many_random_programs() -> None:
-    assert compared(range(100, 400)) > 100
+@pytest.mark.parametrize("first", range(100, 400, 60))
+def test_many_random_programs(first: int) -> None:
+    assert compared(range(first, first + 60)) > 20
 
 
 def test_a_timer_is_named_by_the_program_and_not_by_who_runs_it(

@@ -189,8 +189,9 @@ def test_some_random_programs(tmp_path: Path) -> None:
 
 
 @pytest.mark.sweep
-def test_many_random_programs(tmp_path: Path) -> None:
-    assert compared(tmp_path, range(100, 300)) > 50
+@pytest.mark.parametrize("first", range(100, 300, 20))
+def test_many_random_programs(tmp_path: Path, first: int) -> None:
+    assert compared(tmp_path, range(first, first + 20)) > 5
 
 
 LOCAL = """
