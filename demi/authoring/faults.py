@@ -15,7 +15,7 @@ from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
 from demi.core.events import ASSUMED, SILENT, External, Kind, valid_node_name
 from demi.faults import kinds
-from demi.faults.arguments import DAMAGES
+from demi.faults.arguments import DAMAGES, make_slow_disk
 from demi.faults.kinds import FaultKind, Runtime, Scope, declarable
 from demi.faults.recognize import is_supported, kind_of
 from demi.interpose.payload import to_json
@@ -208,9 +208,14 @@ def power_loss(node: str) -> External:
 
 
 @constructs(kinds.SLOW_DISK)
-def slow_disk(node: str) -> External:
-    """Return an event after which a node's syncs hang, until `fast_disk` or a crash. For processes."""
-    return kinds.SLOW_DISK.at(*_nodes("slow_disk", node))
+def slow_disk(node: str, after: int = 0) -> External:
+    """Return an event after which a node's syncs hang, until `fast_disk` or a crash. For processes.
+
+    The next `after` syncs still return, so that a crash can fall between any two of them.
+    """
+    if type(after) is not int or after < 0:
+        raise _argument_error("slow_disk", "after", "a number of syncs", after, "as in after=2")
+    return make_slow_disk(_nodes("slow_disk", node)[0], after)
 
 
 def fast_disk(node: str) -> External:

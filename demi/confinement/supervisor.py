@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import select
 import signal
-import struct
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -18,12 +16,9 @@ from types import FrameType
 from demi.confinement.blocked import BlockedConnection, BlockedLog
 from demi.confinement.channel import Channel
 from demi.confinement.decisions import Call, Referee, parent_of, process_of
+from demi.confinement.notifications import answer_call, receive_call
 from demi.linux.calls import NAMES
 
-_RECEIVE, _SEND = 0xC0502100, 0xC0182101
-_NOTIFICATION = struct.Struct("QIIiIQ6Q")
-_RESPONSE = struct.Struct("QqiI")
-_CONTINUE = 1
 _FORWARD_AFTER_SECONDS = 0.1
 _POLL_MILLISECONDS = 50
 
@@ -117,23 +112,16 @@ class Supervisor:
 
     def _answer_call(self, listener: int) -> None:
         """Receive one seccomp notification, let the referee decide it, and send the response."""
-        buffer = bytearray(_NOTIFICATION.size)
-        try:
-            fcntl.ioctl(listener, _RECEIVE, buffer)
-        except OSError:
-            return  # A signal has interrupted the caller meanwhile.
-        ticket, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(buffer)
-        decision = self.referee.decide(Call(thread, NAMES[number], arguments))
+        if (call := receive_call(listener)) is None:
+            return
+        thread = call.thread
+        decision = self.referee.decide(Call(thread, NAMES[call.number], call.arguments))
         if decision.blocked is not None and thread not in self._interrupted_calls:
             self._report(thread, decision.blocked)
         self._interrupted_calls.discard(thread)
-        flags = _CONTINUE if decision.error is None else 0
-        try:
-            fcntl.ioctl(listener, _SEND, _RESPONSE.pack(ticket, 0, -(decision.error or 0), flags))
-        except OSError:
-            # Before Linux 5.19 the report's own signal restarts the call, which must not be reported again.
-            if decision.blocked is not None:
-                self._interrupted_calls.add(thread)
+        # Before Linux 5.19 the report's own signal restarts the call, which must not be reported again.
+        if not answer_call(listener, call, decision.error) and decision.blocked is not None:
+            self._interrupted_calls.add(thread)
 
     def _report(self, thread: int, connection: BlockedConnection) -> None:
         """Log a blocked connection for the nearest process that is a fork of demi: the calling thread's

@@ -96,6 +96,20 @@ def grace_of(terminate: External) -> float:
     return float(given)
 
 
+def quick_syncs_of(slow_disk: External) -> int:
+    """Return how many syncs return before those of a slow disk hang."""
+    given = arguments_of(slow_disk).get(kinds.AFTER, 0)
+    if type(given) is not int or given < 0:
+        remedy = 'as in demi.slow_disk("n1", after=2)'
+        raise TargetError("`after` must be a number of syncs", where=slow_disk.id, remedy=remedy)
+    return given
+
+
+def make_slow_disk(node: str, quick_syncs: int) -> External:
+    """Return the event that lets so many syncs of a node return, and then none."""
+    return kinds.SLOW_DISK.at(node, args={kinds.AFTER: quick_syncs} if quick_syncs else None)
+
+
 def action_of(external: External) -> str:
     """Return the name of the administrative action that an event begins, or "" for any other event."""
     is_action = kind_of(external) is kinds.ADMIN

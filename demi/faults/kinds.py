@@ -29,6 +29,8 @@ PREFIX = "fault."
 """Begins the label of a new kind."""
 LOSES_NAMES = "loses_names"
 """The argument of a power loss that also takes each new file whose folder was not synced."""
+AFTER = "after"
+"""The argument that says how many syncs of a slow disk still return."""
 ACTION, GRACE = "action", "grace"
 """The arguments that name an administrative action, and give an orderly stop its seconds."""
 GRACE_SECONDS = 10.0
@@ -215,7 +217,12 @@ DISK_WORKS = add(
     )
 )
 FAST_DISK = add(
-    FaultKind(name="fast_disk", role=Role.REPAIR, sentence="the syncs of {node} return")
+    FaultKind(
+        name="fast_disk",
+        role=Role.REPAIR,
+        sentence="the syncs of {node} return",
+        native="fast_disk",
+    )
 )
 
 # ---- faults of a node
@@ -356,6 +363,7 @@ SLOW_DISK = add(
         effect="No sync returns, while the node's other threads go on. A crash ends it",
         sentence="the syncs of {node} hang",
         repair=FAST_DISK,
+        native="slow_disk",
     )
 )
 EMPTY_DISK = add(

@@ -29,6 +29,8 @@ def describe(kind: FaultKind, external: External) -> str:
     if kind in kinds.HOLDS and "line" in given:
         held = f"a thread of {node} is held before {given.get('file')}:{given['line']}"
         return f"{held} for {seconds} s" if seconds else held
+    if kind is kinds.SLOW_DISK and given.get(kinds.AFTER):
+        return f"after {given[kinds.AFTER]} more, {kind.sentence.format(node=node)}"
     return kind.sentence.format(node=node, peer=peer, seconds=seconds, action=action_of(external))
 
 

@@ -31,6 +31,7 @@ from demi.confinement import seccomp
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
+from demi.export.native.disks import Disk
 from demi.export.native.files import protect_files
 from demi.export.native.likeness import is_same_crash
 from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
@@ -43,12 +44,15 @@ CALM_SECONDS = 12.0
 ROLE_SECONDS = 2.0
 """The busiest server is judged by the traffic of so many seconds."""
 BUSIEST_FACTOR = 1.3
+SYNC_SECONDS = 2.5
+"""A crash on a slow disk waits for so long until a sync hangs."""
 _TICK_SECONDS = 0.05
 _KEPT_LINES = 2000
 _NEW_HOST_NAME = 0x04000000  # CLONE_NEWUTS
 _SIGNALS = {"pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 _OF_LINKS = "reset", "drop", "drop_one_way", "heal", "heal_one_way"
-ACTIONS = ("crash", *_SIGNALS, "terminate", "empty_disk", "restart", ADMIN, *_OF_LINKS)
+_OF_DISKS = "slow_disk", "fast_disk"
+ACTIONS = ("crash", *_SIGNALS, "terminate", "empty_disk", "restart", ADMIN, *_OF_DISKS, *_OF_LINKS)
 
 
 class _Over(Exception):
@@ -112,6 +116,7 @@ class Attempt:
         """When the grace period of each program that has got SIGTERM ends."""
         self._start_times: dict[str, float] = {}
         self._victim = ""
+        self._disks: dict[str, Disk] = {}
         self._selector = selectors.DefaultSelector()
         self._roles = {name: name for name in self._nodes}
         """The server that plays the part of each recorded one."""
@@ -181,6 +186,7 @@ class Attempt:
         user, group = self._owner
         as_owner = tool("unshare"), f"--map-user={user}", f"--map-group={group}"
         command = [*as_owner, find_program(node, folder), *node["command"][1:]]
+        disk = Disk() if any(fault["do"] in _OF_DISKS for fault in self._plan["faults"]) else None
         process = self._running[name] = subprocess.Popen(
             self._network.on(name, command),
             cwd=folder,
@@ -189,10 +195,14 @@ class Attempt:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             process_group=0,
-            preexec_fn=partial(_set_host_name, name),  # noqa: PLW1509 - this process has one thread
+            preexec_fn=partial(_prepare_child, name, disk),  # noqa: PLW1509 - this process has one thread
         )
         for stream in filter(None, (process.stdout, process.stderr)):
             self._selector.register(stream, selectors.EVENT_READ, (name, bytearray()))
+        if disk is not None:
+            disk.listen()
+            self._disks[name] = disk
+            self._selector.register(disk, selectors.EVENT_READ, disk)
 
     # ---- the parts of a run
 
@@ -223,7 +233,10 @@ class Attempt:
                 )
                 began = time.monotonic()
                 self._apply(fault, nodes)
-                if fault["do"] == "restart":  # It may have waited for a shutdown.
+                if fault["do"] in (
+                    "crash",
+                    "restart",
+                ):  # It may have waited for a sync or a shutdown.
                     zero += time.monotonic() - began
             self._victim = self._roles.get(fault.get("victim", ""), "")
             self._ledger.note_fault()
@@ -246,8 +259,10 @@ class Attempt:
 
     def _apply(self, fault: Mapping[str, Any], nodes: Sequence[str]) -> None:
         word, name = fault["do"], nodes[0]
-        network, ways = self._network, [nodes] if word.endswith("one_way") else [nodes, nodes[::-1]]
+        disk = self._disks.get(name)
         if word in ("crash", "empty_disk"):
+            if disk is not None:
+                self._wait_until(time.monotonic() + SYNC_SECONDS, lambda: not disk.expects_sync())
             self._down.add(name)
             self._kill(name)
             if word == "empty_disk":
@@ -267,11 +282,21 @@ class Attempt:
             orders = self._running[WORKLOAD_CLIENT].stdin
             assert orders is not None
             os.write(orders.fileno(), f"{name} {ADMIN} {fault['action']}\n".encode())
-        elif word == "reset":
-            network.reset(*nodes)
-        else:
-            for way in ways:
-                (network.heal if word.startswith("heal") else network.drop)(*way)
+        elif word == "slow_disk" and disk is not None:
+            disk.slow_down(fault.get("after", 0))
+        elif word == "fast_disk" and disk is not None:
+            disk.speed_up()
+        elif word in _OF_LINKS:
+            self._change_link(word, nodes)
+
+    def _change_link(self, word: str, nodes: Sequence[str]) -> None:
+        if word == "reset":
+            self._network.reset(*nodes)
+            return
+        change = self._network.heal if word.startswith("heal") else self._network.drop
+        change(*nodes)
+        if not word.endswith("one_way"):
+            change(*reversed(nodes))
 
     def _signal(self, name: str, number: int) -> None:
         if name in self._running:  # A spare has no program.
@@ -283,6 +308,9 @@ class Attempt:
         self._kill_times.pop(name, None)
         if name in self._running:
             self._running.pop(name).wait()
+        if (disk := self._disks.pop(name, None)) is not None:
+            self._selector.unregister(disk)
+            disk.close()
 
     def _replace_disk(self, name: str) -> None:
         shutil.rmtree(self._work / f"{name}.tmp", ignore_errors=True)
@@ -347,7 +375,8 @@ class Attempt:
 
     def _judge_crash(self, name: str, process: subprocess.Popen[bytes]) -> _Over:
         """Return the end of an attempt in which a program has exited or has printed a fatal line."""
-        for _ in range(20):  # Its last lines may still be on their way.
+        end = time.monotonic() + 1.0  # Its last lines may still be on their way.
+        while time.monotonic() < end:
             for key, _events in self._selector.select(_TICK_SECONDS):
                 if key.data is not None:
                     self._read(key)
@@ -363,6 +392,9 @@ class Attempt:
         return _Crashed(ANOTHER, text)
 
     def _read(self, key: selectors.SelectorKey) -> None:
+        if isinstance(key.data, Disk):
+            key.data.take_sync()
+            return
         name, pending = key.data
         data = os.read(key.fd, 1 << 16)
         if not data:
@@ -419,6 +451,8 @@ def _parent_of(pid: str) -> int:
     return 0
 
 
-def _set_host_name(name: str) -> None:
+def _prepare_child(name: str, disk: Disk | None) -> None:
+    if disk is not None:
+        disk.trap_syncs()
     if not ctypes.CDLL(None).unshare(_NEW_HOST_NAME):
         socket.sethostname(name)

@@ -12,7 +12,7 @@ from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.export.native.attempt import CALM_SECONDS, ROLE_SECONDS, find_busiest
 from demi.faults import kinds
-from demi.faults.arguments import action_of, grace_of
+from demi.faults.arguments import action_of, grace_of, quick_syncs_of
 from demi.faults.in_force import ends, faults_after, find_sole_victim
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import kind_of_entry
@@ -30,6 +30,7 @@ class TimedFault(NamedTuple):
         action: The name of an administrative action.
         grace: The seconds that an orderly stop may take.
         victim: The one server that has a fault from then on, if there is only one.
+        after: How many syncs of a slow disk still return.
     """
 
     at: float
@@ -39,6 +40,7 @@ class TimedFault(NamedTuple):
     action: str = ""
     grace: float = 0.0
     victim: str = ""
+    after: int = 0
 
 
 def require_native_faults(trace: Trace) -> None:
@@ -50,7 +52,7 @@ def require_native_faults(trace: Trace) -> None:
         if kind is None or not kind.native:
             word = entry.name.label or entry.name.kind.name.lower()
             raise UsageError(
-                f"{word} cannot be made on the real kernel, only stops, pauses, cuts and actions",
+                f"{word} cannot be made on the real kernel",
                 where=f"step {step}, {entry.id}",
                 remedy="minimize the trace, which may remove it, or search without that kind of event",
             )
@@ -69,7 +71,8 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
         nodes, external = entry.name.nodes, entry.external()
         seen = tuple(one for one in faults_after(seen, external, now) if one.until > now)
         grace = grace_of(external) if kind is kinds.TERMINATE else 0.0
-        details = action_of(external), grace, find_sole_victim(seen, servers)
+        after = quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0
+        details = action_of(external), grace, find_sole_victim(seen, servers), after
         busiest = "" if in_force else _busiest_before(trace, times, index)
         faults.append(TimedFault(round(now, 3), kind.native, nodes, busiest, *details))
         in_force = [fault for fault in in_force if not ends(kind, nodes, *fault)]

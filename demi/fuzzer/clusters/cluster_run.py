@@ -10,7 +10,7 @@ from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.target import Profile
 from demi.core.world import Step, SupportsFunctions, due_of, now_of, supports
 from demi.faults import kinds
-from demi.faults.arguments import arguments_of
+from demi.faults.arguments import arguments_of, make_slow_disk
 from demi.faults.recognize import is_repair, kind_of, kind_of_choice
 from demi.fuzzer.clusters.episode_draws import Action, EpisodeDraws
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, is_hang_check
@@ -28,6 +28,8 @@ AWAIT_SYNC_SECONDS = 2.5
 """For so long, half of the power losses wait for a sync into which they can fall."""
 SYNC_SECONDS = 0.05, 0.3
 """How long that sync has then been under way, which is not unusual for a busy disk."""
+QUICK_SYNCS = 0, 0, 0, 1, 2, 3
+"""How many syncs return before that one. A step can have several, with a state of the disk after each."""
 NAME_LOSS_INTERVAL = 4
 """One power loss in so many also takes the new files whose folders were not synced."""
 CALM_SECONDS = 1.0, 5.0
@@ -133,18 +135,24 @@ class ClusterRun:
         last_step = min(limit - len(nodes) - 16, self.session.steps + self.profile.steps)
         if self.session.steps >= last_step:
             return
+        quick_syncs = self.draws.choice(QUICK_SYNCS)
         for node in nodes:
-            yield from self.take(kinds.SLOW_DISK.at(node))
+            yield from self.take(make_slow_disk(node, quick_syncs))
+        yield from self.await_sync(last_step)
+
+    def await_sync(self, last_step: float) -> Generator[Event, None, bool]:
+        """Yield events until a sync on a slow disk has been under way for a moment. Return whether one is."""
         end, is_syncing = self.now() + AWAIT_SYNC_SECONDS, False
         while self.now() < end and self.session.steps < last_step:
             if (event := self.next_in_order()) is None:
-                return
+                break
             # The next timer may be far away, and the sync would then have hung for that long.
             if is_syncing and event[0] == Kind.TIMER and self._is_due_after(event, end):
-                return
+                break
             yield event
             if not is_syncing and SYNC_WAITS in self.last_step.log:
                 end, is_syncing = self.now() + self.draws.choice(SYNC_SECONDS), True
+        return is_syncing
 
     def _is_due_after(self, timer: Event, end: float) -> bool:
         return (due_of(self.world, timer) or 0.0) + STEP_SECONDS * self.session.steps > end

@@ -36,6 +36,8 @@ TIER_WEIGHTS = {"smallest": 3, "restarts": 1, "busiest": 1, "all": 1}
 whole cluster, any two faults on the busiest node, and any two faults on any nodes."""
 ACTION_RUN_WEIGHTS = {True: 1, False: 2}
 """If the target has actions, the shares of the runs with a script around those, and of all others."""
+INTERRUPTION_WEIGHTS = {False: 2, True: 1}
+"""Of those, the shares of the scripts with several actions, and of those that interrupt a single one."""
 MAX_SMALLEST_FAULTS = 3
 """A script of the first list has at most so many faults before its last."""
 BLOWS_WITH_ACTION = 2
@@ -65,6 +67,15 @@ class LoneAction(NamedTuple):
     action: str
 
 
+class InterruptedAction(NamedTuple):
+    """An administrative action is repeated, and each time its server crashes during another of its syncs.
+
+    An action often takes a single step, so no other fault falls into it.
+    """
+
+    action: str
+
+
 class RollingRestart(NamedTuple):
     """Each server is stopped by a kind of fault and restarted, and the cluster recovers before the next."""
 
@@ -77,7 +88,7 @@ class FullRestart(NamedTuple):
     kind: str
 
 
-Part = Blow | LoneAction | RollingRestart | FullRestart
+Part = Blow | LoneAction | InterruptedAction | RollingRestart | FullRestart
 
 
 def waits_until_ready(profile: Profile) -> bool:
@@ -154,7 +165,13 @@ def _list_restarts(kinds: Sequence[LongFault]) -> list[list[Part]]:
 def _choose_around_actions(
     kinds: Sequence[LongFault], actions: Sequence[str], turn: int
 ) -> list[Part]:
-    """Return faults that each have an action, then every action alone, and then a last fault."""
+    """Return faults that each have an action, then every action alone, and then a last fault. If the target
+    has the faults for it, some scripts interrupt one action instead.
+    """
+    if {table.CRASH.name, table.SLOW_DISK.name} <= {fault.kind for fault in kinds}:
+        is_interrupted, turn = deal("interrupted action", INTERRUPTION_WEIGHTS, turn, opens=True)
+        if is_interrupted:
+            return [InterruptedAction(pick_in_turn(actions, turn)), _choose_last(kinds)]
     alone = [
         LoneAction(pick_in_turn(actions, len(actions) * turn + at)) for at in range(len(actions))
     ]

@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf
+from typing import TypeVar
 
 from demi.core.events import Event, External
 from demi.core.world import now_of
 from demi.faults import kinds
+from demi.faults.arguments import make_slow_disk
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.clusters.plain_scripts import (
     Blow,
     FullRestart,
+    InterruptedAction,
     LoneAction,
     Part,
     RollingRestart,
@@ -34,6 +37,10 @@ INPUT_GAP_SECONDS = 0.2, 2.0
 NEAR_STEPS = 2, 32
 """How many steps a server takes from an action to the fault after it, or from its repair to the action.
 Receiving a request takes two."""
+MAX_SYNCS = 12
+"""An action is interrupted during each of its server's first so many syncs."""
+
+_Item = TypeVar("_Item")
 
 
 class ScriptRun:
@@ -64,6 +71,8 @@ class ScriptRun:
                     yield from self._strike(blow)
                 case LoneAction(action):
                     yield from self._administer(action, self._choose_node(self._toss()))
+                case InterruptedAction(action):
+                    yield from self._interrupt(action)
                 case RollingRestart(kind):
                     yield from self._restart_each(kind)
                 case FullRestart(kind):
@@ -94,8 +103,27 @@ class ScriptRun:
             yield from self._take_some_steps(node)
             yield from self._administer(blow.action, node if self._toss() else other)
 
+    def _interrupt(self, action: str) -> Iterator[Event]:
+        run, slowed = self._run, self._list_faults(kinds.SLOW_DISK.name)
+        crashes = {fault.begin[0].nodes: fault for fault in self._list_faults(kinds.CRASH.name)}
+        # The order is random, since an action such as a change of members works only once.
+        counts = self._shuffle(range(MAX_SYNCS))
+        while counts and self._has_room():
+            quick_syncs, node = counts.pop(), self._choose_node(self._toss())
+            crash = crashes.get((node,))
+            if crash is None or not any(node in fault.begin[0].nodes for fault in slowed):
+                continue
+            yield from run.take(make_slow_disk(node, quick_syncs))
+            yield from self._administer(action, node)
+            if not (yield from run.await_sync(LAST_EPISODE_AT * self._limit)):
+                counts = [count for count in counts if count < quick_syncs]
+            repairs = yield from run.begin_action([*crash.begin, *crash.repair], self._limit)
+            yield from self._repair(repairs or [kinds.FAST_DISK.at(node)])
+            yield from self._work(SETTLING_SECONDS)
+            yield from run.recover()
+
     def _restart_each(self, kind: str) -> Iterator[Event]:
-        for fault in self._list_stops(kind):
+        for fault in self._list_faults(kind):
             if self._has_room():
                 events = [*fault.begin, *fault.repair]
                 repairs = yield from self._run.begin_action(events, self._limit)
@@ -104,7 +132,7 @@ class ScriptRun:
                 yield from self._run.recover()
 
     def _restart_all(self, kind: str) -> Iterator[Event]:
-        faults = self._list_stops(kind)
+        faults = self._list_faults(kind)
         yield from self._age_before(faults[0])
         stops = {event.stem: event for fault in faults for event in fault.begin}
         restarts = {event.nodes[0]: event for fault in faults for event in fault.repair}
@@ -180,13 +208,13 @@ class ScriptRun:
         others = [name for name in servers if name != busiest]
         return self._draws.choice(others) if others and not is_busiest else busiest
 
-    def _list_stops(self, kind: str) -> list[LongFault]:
+    def _list_faults(self, kind: str) -> list[LongFault]:
         """Return each server's fault of a kind, in a random order."""
         order = self._shuffle(self._servers)
         return [fault for node in order for fault in self._faults[node] if fault.kind == kind]
 
-    def _shuffle(self, names: Sequence[str]) -> list[str]:
-        return sorted(names, key=lambda _: self._draws.unit())
+    def _shuffle(self, items: Sequence[_Item]) -> list[_Item]:
+        return sorted(items, key=lambda _: self._draws.unit())
 
     def _toss(self) -> bool:
         return bool(self._draws.below(2))

@@ -84,6 +84,7 @@ def _begin_action(world: FaultyWorld, host: ProcessNode, fault: External) -> Non
 
 def _slow_disk_down(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
     host.has_slow_disk = True
+    host.quick_syncs = arguments.quick_syncs_of(fault)
 
 
 def _speed_disk_up(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
@@ -170,6 +171,8 @@ def check_fault(world: FaultyWorld, kind: FaultKind, fault: External) -> None:
         arguments.check_interrupt(fault)
     elif kind is kinds.DAMAGE_FILE:
         arguments.damage_of(fault)
+    elif kind is kinds.SLOW_DISK:
+        arguments.quick_syncs_of(fault)
     elif kind is kinds.TERMINATE:
         arguments.grace_of(fault)
     elif kind is kinds.ADMIN and (name := arguments.action_of(fault)) not in world.actions:

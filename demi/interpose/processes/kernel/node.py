@@ -260,6 +260,7 @@ class ProcessNode(NodeHost):
         self.tells: dict[str, None] = {}  # files that it read and that describe the host
         self.skew = 0
         self.has_slow_disk = False
+        self.quick_syncs = 0  # those that still return although the disk is slow
         self.part: dict[tuple[int, int], bytes] = {}  # unfinished lines, by process and stream
         self.output: Callable[[str, int, int], None] = lambda line, process, stream: None
         self.over: Callable[[Process], None] = lambda process: None
@@ -292,6 +293,9 @@ class ProcessNode(NodeHost):
 
     def waits_for_disk(self, thread: Thread) -> bool:
         """Return whether a thread's sync has to wait for a slow disk, and if so name its wait."""
+        if self.has_slow_disk and self.quick_syncs:
+            self.quick_syncs -= 1
+            return False
         if self.has_slow_disk:
             if not self._syncing_threads():
                 self.stall_notes.append(SYNC_WAITS)

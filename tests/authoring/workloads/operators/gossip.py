@@ -35,6 +35,10 @@ def compact(host):
     ask(host, "compact")
 
 
+def rewrite(host):
+    ask(host, "rewrite")
+
+
 def admit(host):
     ask(host, "write", 0)
 
@@ -88,6 +92,15 @@ class Store:
         time.sleep(1.5)
         save(name, self.entries, "w")
         os.rename(name, "journal")
+
+    def rewrite(self):
+        """Takes one step, and only a crash during its third sync can lose anything."""
+        save("backup", self.entries, "w")
+        save("draft", self.entries, "w")
+        if self.defect == "removes before it renames":
+            os.remove("journal")
+        save("backup", [], "w")
+        os.rename("draft", "journal")
 
     def exit(self):
         os._exit(1)

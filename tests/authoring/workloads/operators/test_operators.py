@@ -26,6 +26,12 @@ CHANGES = {
 DEFECTS = {
     # the defect: its servers, the options that find it, those that do not, and the violation
     "compacts in place": ("n1", {"admin": COMPACT}, {"faults": ["crash"]}, "nothing_lost/"),
+    "removes before it renames": (
+        "n1",
+        {"faults": ["crash", "slow_disk"]},
+        {"admin": {"rewrite": "gossip.py:rewrite"}, "faults": ["crash"]},
+        "nothing_lost/",
+    ),
     "sends no history": (
         "n1 spare",
         {"admin": {"admit": CHANGES["admit"]}, "spares": ["spare"]},
@@ -101,7 +107,7 @@ def test_its_corrected_twin_passes(defect):
     hunt = demi.fuzz(store(servers, **usual | feature), seed=1, runs=8, minimize=False)
     assert not [found.violation for found in hunt.violations]
     assert hunt.activity.inconclusive is None
-    assert [*hunt.activity.count_effects(FAULT)] == (usual | feature)["faults"]
+    assert sorted(hunt.activity.count_effects(FAULT)) == (usual | feature)["faults"]
     assert hunt.activity.count_effects(ACTION).keys() >= feature.get("admin", {}).keys()
 
 
@@ -110,6 +116,7 @@ def test_its_corrected_twin_passes(defect):
     [
         ("compacts in place", ["admin", "crash", "restart"]),
         ("saves only news", ["terminate", "restart"] * 2),
+        ("removes before it renames", ["slow_disk", "admin", "crash", "restart"]),
         ("needs all", ["pause"]),
     ],
 )
@@ -244,16 +251,21 @@ admit = { run = "gossip.py:admit", adds = "spare" }
 """
 
 
-def test_an_action_in_toml_is_shown_and_repeated_natively(tmp_path):
+@pytest.fixture
+def run(tmp_path):
     if obstacle := find_obstacle():
         pytest.skip(obstacle)
     shutil.copy(Path(__file__).with_name("gossip.py"), tmp_path)
-    (tmp_path / "store.toml").write_text(IN_TOML)
 
     def run(*words):
         command = [sys.executable, *words]
         return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
+    return run
+
+
+def test_an_action_in_toml_is_shown_and_repeated_natively(run, tmp_path):
+    (tmp_path / "store.toml").write_text(IN_TOML)
     assert run("-m", "demi", "fuzz", "store.toml", "--seed", "1", "-j", "1").returncode == 1
     assert "the operator runs admit on" in run("-m", "demi", "view").stdout
     assert run("-m", "demi", "export", "--to", "native", "-o", "native").returncode == 0
@@ -264,3 +276,32 @@ def test_an_action_in_toml_is_shown_and_repeated_natively(tmp_path):
     plan["faults"] = [{**first, "do": "terminate"}, {**first, "do": "restart"}, admit]
     path.write_text(json.dumps(plan))
     assert "reproduced in 1 of 1" in run("native/run.py", "-n", "1").stdout
+
+
+INTERRUPTED = """
+faults = ["crash", "slow_disk"]
+[servers.n1]
+command = "python3 -S gossip.py 'removes before it renames'"
+[workload]
+add = "gossip.py:add"
+read = "gossip.py:read"
+recovery = 5
+period = 2
+[workload.admin]
+rewrite = "gossip.py:rewrite"
+"""
+
+
+def test_a_crash_between_two_syncs_is_shown_and_repeated_natively(run, tmp_path):
+    (tmp_path / "store.toml").write_text(INTERRUPTED)
+    assert run("-m", "demi", "fuzz", "store.toml", "--seed", "1", "-j", "1").returncode == 1
+    assert "more, the syncs of n1 hang" in run("-m", "demi", "view").stdout
+    assert run("-m", "demi", "export", "--to", "native", "-o", "native").returncode == 0
+    # In real time, a client's write can come between the fault and the action.
+    assert run("native/run.py", "-n", "3").returncode == 1
+
+
+@pytest.mark.parametrize("after", [-1, 1.5, True, "2"])
+def test_a_slow_disk_counts_whole_syncs(after):
+    with pytest.raises(demi.UsageError, match="a number of syncs"):
+        demi.slow_disk("n1", after=after)
