@@ -116,5 +116,5 @@ def pytest_runtest_protocol(item: pytest.Item):
     """Also skip a test that declares no need, as soon as it asks whether processes can be traced."""
     with pytest.MonkeyPatch.context() as patch:
         if _is_untried(item):
-            patch.setattr(launch, "_probe_tracing", lambda: pytest.skip(UNTRIED))
+            patch.setattr(launch, "_probe_tracing", functools.cache(lambda: pytest.skip(UNTRIED)))
         return (yield)
