@@ -106,7 +106,7 @@ def test_arm64_has_every_name_that_other_code_uses():
     assert len(used) > 40
     assert not [one for one in used if not hasattr(module_of("arm64", one[0]), one[1])]
     first, second = (module_of(name, "registers").Registers for name in PROCESSORS)
-    assert {*dir(first(0))} - {*dir(second(0))} == {"__slots__"}
+    assert {*dir(first(0))} <= {*dir(second(0))}
 
 
 def test_a_step_passes_a_whole_atomic_sequence_of_arm64():
@@ -133,7 +133,7 @@ def test_no_other_file_names_a_register_or_holds_machine_code() -> None:
         for folder in folders
         for path in sorted((PACKAGE / folder).rglob("*"))
         if path.suffix in (".py", ".c", ".S") and path.parent.name not in PROCESSORS
-        if path.name not in ("processor.py", "generate.py", "machine_code.py")
+        if path.name not in ("processor.py", "generate.py", "machine_code.py", "registers.py")
     ]
     found = [
         f"{path.relative_to(PACKAGE)}: {match[0]}"

@@ -1,4 +1,4 @@
-"""Present the general registers of a stopped thread by their roles."""
+"""Assign the general registers of arm64 to their roles."""
 
 from __future__ import annotations
 
@@ -18,16 +18,15 @@ from demi.interpose.processes.tracer.arm64.transfer import (
     PSTATE,
     SKIPPED,
     SP,
-    WORDS,
     X0,
     X8,
     Transfer,
     read_instruction,
 )
 from demi.interpose.processes.tracer.register_sets import read_set
+from demi.interpose.processes.tracer.registers import GeneralRegisters, Register, register
 from demi.linux.constants import PTRACE_GETREGSET, PTRACE_SETREGSET
 
-_ARGUMENTS = FIRST_ARGUMENT, 1, 2, 3, 4, 5
 _NT_PRSTATUS = 1
 ZERO_REGISTER = 31
 """As the destination of an instruction, this number discards the value."""
@@ -45,26 +44,23 @@ CALL = _Words(3, 5, 4, 2, 1, FIRST_ARGUMENT, NUMBER)
 CALL_SITE = _Words(FIRST_ARGUMENT, NUMBER, PC)
 
 
-def _register(position: int) -> Any:
-    """Return a property for one of the words."""
-    return property(
-        lambda self: self.regs[position], lambda self, value: self.regs.__setitem__(position, value)
-    )
+class Registers(GeneralRegisters):
+    """The words of the kernel's `struct user_pt_regs`, and the two that `Transfer` adds."""
 
+    WORDS = NUMBER + 1
+    ARGUMENTS = FIRST_ARGUMENT, 1, 2, 3, 4, 5
+    SYSCALL_BYTES = SIZE
 
-class Registers:
-    """A copy of the registers of a stopped thread."""
-
-    pc: int = _register(PC)
-    sp: int = _register(SP)
-    frame_pointer: int = _register(FP)
-    link: int = _register(LR)
-    number: int = _register(NUMBER)
-    breakpoint_address: int = _register(PC)
+    pc: Register = register(PC)
+    sp: Register = register(SP)
+    frame_pointer: Register = register(FP)
+    link: int = register(LR)
+    number: Register = register(NUMBER)
+    result: Register = register(RESULT, is_signed=True)
+    breakpoint_address: int = register(PC)
 
     def __init__(self, tid: int) -> None:
-        self.tid = tid
-        self.regs: Any = (ctypes.c_ulonglong * WORDS)()
+        super().__init__(tid)
         self._vector = (ctypes.c_ulonglong * 2)(
             ctypes.addressof(self.regs), GENERAL_REGISTERS_BYTES
         )
@@ -86,58 +82,20 @@ class Registers:
     def thread_pointer(self) -> int:
         return int.from_bytes(read_set(self.tid, NT_ARM_TLS)[:8], "little")
 
-    @property
-    def result(self) -> int:
-        value: int = self.regs[X0]
-        return value - (1 << 64) if value >> 63 else value
-
-    @result.setter
-    def result(self, value: int) -> None:
-        self.regs[X0] = value
-
-    @property
-    def call_site(self) -> int:
-        return self.pc - SIZE
-
     def is_at_fatal_trap(self) -> bool:
         return is_foreign_trap(read_instruction(self.tid, self.pc))
 
-    def argument(self, position: int) -> int:
-        value: int = self.regs[_ARGUMENTS[position]]
-        return value
-
-    def arguments(self) -> list[int]:
-        return [self.regs[register] for register in _ARGUMENTS]
-
     def set_argument(self, position: int, value: int) -> None:
-        self.regs[_ARGUMENTS[position]] = value
+        super().set_argument(position, value)
         if not position and self.number == SKIPPED:  # The call has yet to be made.
             self.regs[X0] = value
-
-    def set_arguments(self, values: Sequence[int]) -> None:
-        for position, value in enumerate(values):
-            self.set_argument(position, value)
-
-    def skip(self) -> None:
-        self.number = SKIPPED
 
     def prepare_call(self, number: int) -> None:
         self.regs[X8], self.regs[X0] = number, self.regs[FIRST_ARGUMENT]
         self.skip()
 
-    def restart(self, number: int | None = None) -> None:
-        self.pc -= SIZE
-        self.prepare_call(self.number if number is None else number)
-
     def may_begin_call(self) -> bool:
         return bool(self.regs[X0] == self.regs[FIRST_ARGUMENT])
-
-    def save(self) -> list[int]:
-        values: list[int] = self.regs[:]
-        return values
-
-    def restore(self, saved: Sequence[int]) -> None:
-        self.regs[:] = saved
 
     def identify_moment(self) -> list[int]:
         return self.save()[:PSTATE]

@@ -36,7 +36,6 @@ from demi.linux.constants import (
 # The positions in `struct user_pt_regs`, and those of two further words.
 X0, X7, X8, FP, LR, SP, PC, PSTATE = 0, 7, 8, 29, 30, 31, 32, 33
 FIRST_ARGUMENT, NUMBER = 34, 35
-WORDS = 36
 SKIPPED = (1 << 64) - 1
 
 _WRITE, _RESUME, _WAIT, _READ = range(4)
