@@ -18,7 +18,7 @@ from demi.debugger.gdb_packets import INTERRUPT, PACKET_MAX, PacketSocket, escap
 from demi.debugger.program_visit import EarlierState, ResumeCommand, StopEvent, VisitOver
 from demi.debugger.thread_locals import address_of
 from demi.interpose.processes.kernel.process import Thread, mapped
-from demi.interpose.processes.tracer.processor import gdb
+from demi.interpose.processes.tracer.processor import gdb, watchpoints
 
 _NUMBERS: dict[int, int] = {
     signal.SIGBUS: 10,
@@ -275,6 +275,10 @@ class GdbServer:
                 stepped = self._threads.get(_parse_thread_id(whom), thread) if whom else thread
                 if how[0] == "r":
                     span = range(*(int(digits, 16) for digits in how[1:].split(",")))
+        if stepped and watchpoints.STOPS_BEFORE_ACCESS and "watch:" in self._stopped.why:
+            # gdb steps over the watched access, which the thread has already made.
+            self._stopped = StopEvent(self._stopped.thread, signal.SIGTRAP)
+            return self._stop_reply()
         return ResumeCommand(stepped=stepped, span=span, passes=passes)
 
 

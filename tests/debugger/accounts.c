@@ -5,7 +5,7 @@
 
 struct account { int balance; char name[4]; };
 static struct account all[2] = {{100, "ann"}, {100, "bob"}};
-static int given; static __thread int gifts = 1;
+static int given; __thread int gifts = 1; /* On arm64, gdb finds no static one. */
 
 int twice(int n) { return 2 * n; }
 

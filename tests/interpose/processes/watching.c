@@ -12,9 +12,9 @@
 
 static int watch;
 
-static void tell(void) {
+static void tell_at_most(size_t bytes) {
     char text[4096] __attribute__((aligned(8)));
-    long size = read(watch, text, sizeof text);
+    long size = read(watch, text, bytes);
     if (size < 0) printf("read: %s\n", strerror(errno));
     for (char *at = text; at < text + size;) {
         struct inotify_event *one = (void *)at;
@@ -22,6 +22,8 @@ static void tell(void) {
         at += sizeof *one + one->len;
     }
 }
+
+static void tell(void) { tell_at_most(4096); }
 
 int main(void) {
     setvbuf(stdout, 0, _IOLBF, 0);
@@ -40,7 +42,8 @@ int main(void) {
     wait(0);
     printf("nothing more %d\n", poll(&asked, 1, 100));
     if (!fork()) usleep(60000), rmdir("seen"), _exit(0);
-    tell(), wait(0);
+    /* Linux may wake the reader between the two events of a removal. */
+    tell_at_most(sizeof(struct inotify_event)), wait(0), tell();
     printf("gone %d %s\n", inotify_rm_watch(watch, 1), strerror(errno));
     printf("and %d\n", inotify_rm_watch(watch, 2)), tell();
     fcntl(watch, F_SETFL, O_NONBLOCK), tell();

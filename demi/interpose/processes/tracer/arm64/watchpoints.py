@@ -15,6 +15,7 @@ from demi.interpose.processes.tracer.register_sets import read_set, write_set
 from demi.linux.constants import PTRACE_GETSIGINFO, PTRACE_SINGLESTEP
 
 MOST = 4
+STOPS_BEFORE_ACCESS = True
 _NT_ARM_HW_WATCH, _TRAP_HWBKPT, _WALL = 0x403, 4, 0x40000000
 _HEADER_BYTES, _SLOT = 8, struct.Struct("<QI4x")
 _ENABLED_FOR_USER, _ON_READ, _ON_WRITE = 0b101, 1 << 3, 1 << 4

@@ -11,6 +11,8 @@ from demi.interpose.processes.tracer.c_library import libc
 from demi.linux.constants import PTRACE_PEEKUSR, PTRACE_POKEUSR
 
 MOST = 4
+STOPS_BEFORE_ACCESS = False
+"""Whether the processor stops before a watched access. After `take_hits`, it is done in any case."""
 _DEBUG_REGISTERS = 848  # their offset in `struct user`
 _STATUS, _CONTROL = 6, 7
 _LENGTHS = {1: 0, 2: 1, 4: 3, 8: 2}
