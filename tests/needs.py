@@ -2,7 +2,8 @@
 
 `@pytest.mark.needs("postgres", "ptrace")` skips a test, with the reason, where one of these is absent.
 Each need is also a marker, so `-m postgres` selects the tests that need PostgreSQL. A fixture that is named
-like a need implies it.
+like a need implies it. A helper or a single case calls `require` instead. No test skips by itself for one
+of these, since `--require-needs` would not notice that.
 
 On arm64, a test of processes is skipped unless `arm64.txt` lists it as having passed there.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import functools
 import shutil
+import subprocess
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -27,6 +29,22 @@ def _program(*names: str) -> Callable[[], str]:
     return lambda: "" if any(map(installed, names)) else f"{names[0]} is not installed"
 
 
+def _command(name: str) -> Callable[[], str]:
+    return lambda: "" if shutil.which(name) else f"{name} is not on the PATH"
+
+
+def _go_raft() -> str:
+    from demi.targets.hashicorp_raft.build import find_missing
+
+    return "Go or HashiCorp's Raft library is not installed" if find_missing() else ""
+
+
+def _rust() -> str:
+    # rustup's commands exist even for a user who has no toolchain.
+    failed = subprocess.run("cargo -V", shell=True, capture_output=True, check=False).returncode
+    return "this user has no Rust toolchain" if failed else ""
+
+
 NEEDS: dict[str, Callable[[], str]] = {
     "ptrace": lambda: missing()[0],
     "postgres": _program("postgres"),
@@ -34,7 +52,15 @@ NEEDS: dict[str, Callable[[], str]] = {
     "redis": _program("redis-server"),
     "openvswitch": _program("ovs-vswitchd"),
     "cc": _program("cc", "gcc"),
-    "go": lambda: "" if shutil.which("go") else "Go is not installed",
+    "cxx": _command("c++"),
+    "perl": _command("perl"),
+    "go": _command("go"),
+    "go_raft": _go_raft,
+    "rust": _rust,
+    "java": _command("javac"),
+    "gdb": _command("gdb"),
+    "openssl": _command("openssl"),
+    "ss": _command("ss"),
     "node": _program("node"),
     "browser": _program("chromium", "chromium-browser", "chrome"),
     "install": lambda: "",  # A package index; only the installation itself can tell.
@@ -45,6 +71,21 @@ NEEDS: dict[str, Callable[[], str]] = {
 @functools.cache
 def why_absent(need: str) -> str:
     return NEEDS[need]()
+
+
+_when_absent = [pytest.skip]
+
+
+def require(*needs: str) -> None:
+    """Skip the current test if one of these needs is absent, or fail it under `--require-needs`."""
+    for reason in filter(None, map(why_absent, needs)):
+        _when_absent[0](reason)
+
+
+def require_program(program: str) -> None:
+    """Do the same for the need that provides a program."""
+    other_names = {"mariadbd": "mariadb", "redis-server": "redis", "c++": "cxx", "rustc": "rust"}
+    require(other_names.get(program, program))
 
 
 def needs_of(item: pytest.Item) -> list[str]:
@@ -63,6 +104,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--require-needs"):
+        _when_absent[0] = lambda why: pytest.fail(f"{why}; run .ci/install-servers", pytrace=False)
     for need in NEEDS:
         config.addinivalue_line("markers", f"{need}: set by needs({need!r})")
 
@@ -89,10 +132,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         *getattr(item, "fixturenames", ()),
     }:
         pytest.skip(UNTRIED)
-    for reason in filter(None, map(why_absent, needs_of(item))):
-        if item.config.getoption("--require-needs"):
-            pytest.fail(f"{reason}; run .ci/install-servers", pytrace=False)
-        pytest.skip(reason)
+    require(*needs_of(item))
 
 
 UNTRIED = "this test of processes has not passed on arm64 yet; --untried runs it"

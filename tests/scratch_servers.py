@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from getpass import getuser
 from pathlib import Path
 
-import pytest
+from needs import require_program
 
 from demi.interpose.processes.programs.launch import ids_of
 from demi.servers.data_folders import Data, cached_folder
@@ -30,7 +30,8 @@ def scratch_server(name: str, checks_rights: bool = False) -> Iterator[list[str]
     MariaDB lets everyone do everything, unless it `checks_rights`.
     """
     kind = DATABASES[name]
-    program = installed(kind.program) or pytest.skip(f"{kind.program} is not installed")
+    require_program(kind.program)
+    program = installed(kind.program)
     with tempfile.TemporaryDirectory() as path:
         folder = Path(path)
         if kind.initialize is not None:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 from marks import mostly_slow
+from needs import require
 
 from demi import fuzz
 from demi.cli.commands.start import KINDS
-from demi.interpose.processes.programs.launch import missing
 
 from .conftest import Demi, in_folder
 
@@ -33,8 +33,8 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Demi:
 def test_each_skeleton_finds_its_bug_and_is_clean_when_repaired(installed: Demi, kind: str) -> None:
     if importlib.util.find_spec(NEEDS.get(kind, "demi")) is None:
         pytest.skip(f"needs {NEEDS[kind]}")
-    if kind in ("process", "cluster") and missing()[0]:
-        pytest.skip(missing()[0])
+    if kind in ("process", "cluster"):
+        require("ptrace")
     written = installed("init", kind, "mine.py")
     assert written.code == 0, written.text
     assert max(map(len, written.text.splitlines())) <= 80

@@ -10,8 +10,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from needs import require
 
-from demi.interpose.processes.programs.launch import missing
 from demi.webapp.multiprocess.project import copy_project
 
 pytestmark = pytest.mark.slow
@@ -57,8 +57,8 @@ def test_a_full_temporary_disk_is_reported_as_that(site, source, size):
         [*unshare, "true"], stderr=subprocess.DEVNULL
     ):
         pytest.skip("a small disk needs a mount namespace")
-    if source != IN_PROCESS and (missing()[0] or not shutil.which("redis-server")):
-        pytest.skip("it needs traced processes and their servers")
+    if source != IN_PROCESS:
+        require("ptrace", "redis")
     (site.project / "app.py").write_text(source)
     if source == BESIDE_REDIS:
         site.environment["REDIS_URL"] = "redis://localhost/0"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from marks import one_in
+from needs import require
 
 from demi.confinement import landlock, shadow
 from demi.core.errors import EnvironmentFailure
@@ -118,8 +118,7 @@ def clear():
 
 def write_uploads(site) -> None:
     pytest.importorskip("flask"), pytest.importorskip("redis")
-    if not shutil.which("redis-server"):
-        pytest.skip("Redis is not installed")
+    require("redis")
     (site.project / "app.py").write_text(UPLOADS)
     (site.project / ".env").write_text("REDIS_URL=redis://localhost/0\nSECRET=very\n")
     (site.data / "mine.txt").write_text("kept")

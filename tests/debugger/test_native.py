@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from msgspec import structs
+from needs import require
 from starter import run_demi
 
 import demi
@@ -24,7 +25,6 @@ from demi.debugger.breakpoints import Cause, TracedProgram
 from demi.debugger.visits import Visit
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
-from demi.interpose.processes.programs.launch import missing
 from demi.linux.calls import IS_ARM64
 from demi.scheduler.execute import Subject, record
 from demi.scheduler.replay import Driver, replay
@@ -37,10 +37,8 @@ LINES = ("g 1", "g 2", "f 7", "s", "g 3")  # each is a step
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The program, with debug symbols and without."""
-    why, _ = missing()
+    require("ptrace", "cc")
     compiler = shutil.which("cc") or shutil.which("gcc")
-    if why or compiler is None:
-        pytest.skip(why or "no C compiler")
     made = tmp_path_factory.mktemp("accounts")
     for name, option in (("accounts", "-g"), ("stripped", "-s")):
         words = [compiler, "-O0", "-w", option, str(HERE / "accounts.c"), "-o", str(made / name)]
@@ -73,9 +71,6 @@ def recorded(subject: Subject, lines: Sequence[str], node: str = "n") -> Trace:
     return driver.trace()
 
 
-needs_gdb = pytest.mark.skipif(not native.has_gdb(), reason="gdb is not installed")
-
-
 def said(text: str) -> list[str]:
     """What gdb said, without paths, addresses, source lines and what other releases of it word otherwise."""
     text = re.sub("Reached end of recorded history.*", "No more reverse-execution history.", text)
@@ -99,7 +94,7 @@ def said(text: str) -> list[str]:
 
 
 @pytest.mark.slow
-@needs_gdb
+@pytest.mark.needs("gdb")
 @pytest.mark.parametrize(
     ("lines", "at", "commands", "expected"),
     [
@@ -158,9 +153,15 @@ def said(text: str) -> list[str]:
                 "step 1 of 2  ext:say(n)#1  {text: g 1}",
                 "Old value = 2",
                 "New value = 0",
-                "step 2 of 2  ext:say(n)#2  {text: g 2}",
-                "Old value = 0",
-                "New value = 4",
+                *(  # On arm64, gdb has stepped back over the first write, which thus comes again.
+                    ["Old value = 0", "New value = 2"]
+                    if IS_ARM64
+                    else [
+                        "step 2 of 2  ext:say(n)#2  {text: g 2}",
+                        "Old value = 0",
+                        "New value = 4",
+                    ]
+                ),
             ],
         ),
         (  # a crash stops at its line
@@ -220,7 +221,7 @@ def test_gdb(
 
 
 @pytest.mark.slow
-@needs_gdb
+@pytest.mark.needs("gdb")
 def test_going_back_continues_from_checkpoints(folder: Path) -> None:
     with make(folder, "accounts") as subject:
         trace, world = recorded(subject, ["g 1", "g 2", *["s"] * 20, "g 3"]), subject.world
@@ -304,7 +305,7 @@ GIVE = ("give (accounts.c:14)", "main (accounts.c:24)")
 
 
 @pytest.mark.slow_after(1)
-@needs_gdb
+@pytest.mark.needs("gdb")
 @pytest.mark.parametrize(
     ("variable", "expected"),
     [
@@ -336,7 +337,7 @@ def test_who_wrote_to_a_variable(subject: Subject, variable: str, expected: obje
 
 
 @pytest.mark.slow
-@needs_gdb
+@pytest.mark.needs("gdb")
 def test_writes_of_another_run_than_the_recorded_one_are_refused(subject: Subject) -> None:
     trace = recorded(subject, ("g 1", "e 3"))
     first, last = trace.entries
@@ -345,7 +346,7 @@ def test_writes_of_another_run_than_the_recorded_one_are_refused(subject: Subjec
         writes.list_writes(subject, other, "n", "given")
 
 
-@needs_gdb
+@pytest.mark.needs("gdb")
 @pytest.mark.slow
 def test_a_program_without_symbols_is_watched_by_address(subject: Subject, folder: Path) -> None:
     text = native.run_gdb_commands(
@@ -368,7 +369,7 @@ def test_gdb_is_missing(subject: Subject, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.slow
-@needs_gdb
+@pytest.mark.needs("gdb")
 def test_the_commands(folder: Path, tmp_path: Path) -> None:
     """A hunt names the line of a crash, and the command that stops there."""
     (tmp_path / "target.py").write_text(
@@ -402,7 +403,7 @@ def say(text):
 
 
 @pytest.mark.slow
-@needs_gdb
+@pytest.mark.needs("gdb")
 def test_gdb_shows_floating_point_and_vector_registers(subject: Subject) -> None:
     commands = ["p/x $ftag", "p sizeof($xmm0.v2_double)", "p sizeof($ymm0)"]
     text = native.run_gdb_commands(

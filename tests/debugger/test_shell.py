@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 from starter import run_demi
 
 import demi
@@ -23,7 +23,6 @@ from demi.debugger.http_question import HttpQuestion
 from demi.debugger.stopped_system import StoppedSystem
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.threads.program import Program
 from demi.scheduler.execute import Subject
@@ -48,9 +47,7 @@ CLIENT = (
 
 @pytest.fixture(scope="module")
 def subject() -> Iterator[Subject]:
-    why, _ = missing()
-    if why:
-        pytest.skip(why)
+    require("ptrace")
     server = Server([sys.executable, "-S", "-u", "server.py"], files={"server.py": SERVER})
     builder = demi.processes("notes", {"web": server, "other": None})
 
@@ -114,9 +111,7 @@ def note(text):
 
 @pytest.mark.slow
 def test_a_question_that_ends_a_node_says_so(tmp_path: Path) -> None:
-    why, _ = missing()
-    if why:
-        pytest.skip(why)
+    require("ptrace")
     server = "import os, socket; socket.create_server(('', 80)).accept()[0].recv(9); os.abort()"
     (tmp_path / "target.py").write_text(
         f"""import sys, demi
@@ -145,7 +140,7 @@ def note(text):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(shutil.which("gdb") is None, reason="gdb is not installed")
+@pytest.mark.needs("gdb")
 def test_gdb_reads_the_threads_of_a_core_file(
     subject: Subject, trace: Trace, tmp_path: Path
 ) -> None:

@@ -8,10 +8,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.errors import UnknownTargetError
-from demi.interpose.processes.programs.launch import missing
 from demi.testing import FailedTest, HuntRequest, PytestOptions, hunt_for
 from demi.trace.codec import digest, load
 
@@ -124,8 +124,8 @@ def hit():
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["seats_app.py", "seats_app:app", "uvicorn served:app"])
 def test_a_web_application(project_folder: Path, name: str) -> None:
-    if " " in name and (missing()[0] or not shutil.which("redis-server")):
-        pytest.skip("it needs native processes and Redis")
+    if " " in name:
+        require("ptrace", "redis")
     shutil.copy(TESTS.parent / "examples" / "seats_app.py", project_folder)
     (project_folder / "served.py").write_text(SERVED, "utf-8")
     (project_folder / ".env").write_text("REDIS_URL=redis://localhost/0\n" * (" " in name), "utf-8")

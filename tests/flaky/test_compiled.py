@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import re
-import shutil
 
 import pytest
+from needs import require
 
 from .conftest import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
-
-
-def require(program: str) -> None:
-    if shutil.which(program) is None:
-        pytest.skip(f"{program} is not installed")
 
 
 @pytest.mark.needs("go")
@@ -94,7 +89,7 @@ def test_a_failure_in_the_first_step_is_a_result(project: Project) -> None:
 
 
 def test_cpp(project: Project) -> None:
-    require("c++")
+    require("cxx")
     project.add("publish.cpp")
     project.natively("c++", "-g", "-pthread", "publish.cpp", "-o", "publish")
     (hold,) = project.search("./publish").finding["holds"]
@@ -102,17 +97,16 @@ def test_cpp(project: Project) -> None:
 
 
 def test_the_tests_of_a_rust_binary_are_listed(project: Project) -> None:
-    require("rustc")
+    require("rust")
     project.add("tickets.rs")
-    if project.natively("rustc", "--test", "-g", "tickets.rs", check=False):
-        pytest.skip("this user has no Rust toolchain")
+    project.natively("rustc", "--test", "-g", "tickets.rs")
     answer = project.search("./tickets", options="-n 40")
     assert answer.statuses == {"counts_both": "flaky", "counts_one": "passed"}
     assert answer.held_lines == ["next.store(ticket + 1, SeqCst);"]
 
 
 def test_java_is_scheduled_from_outside_and_the_answer_says_so(project: Project) -> None:
-    require("javac")
+    require("java")
     project.add("Handoff.java")
     project.natively("javac", "Handoff.java")
     answer = project.search("java", "-Xint", "Handoff", options="-n 100")

@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require
 
 from demi.confinement.apart import run_apart
 from demi.interpose.processes.kernel.file_times import FileTimes
@@ -154,8 +155,7 @@ def test_a_hard_limit_is_named(project: Project) -> None:
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
 def test_a_jvm_exits_while_a_thread_waits_for_a_connection(project: Project) -> None:
-    if shutil.which("javac") is None:
-        pytest.skip("javac is not installed")
+    require("java")
     project.add(
         "Leave.java",
         "class Leave { public static void main(String[] words) throws Exception {"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 
 import pytest
+from needs import require
 
 from demi.flaky import go_names
 from demi.flaky.commands import Harness, Program
@@ -145,8 +145,7 @@ def test_go_test_below_a_wrapper_is_searched_with_its_folder_and_variables(
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
 def test_cargo_gives_its_variables_and_runs_nothing_itself(project: Project) -> None:
-    if shutil.which("cargo") is None or project.natively("cargo", "-V", check=False):
-        pytest.skip("this user has no Rust toolchain")
+    require("rust")
     manifest = '[package]\nname = "one"\nversion = "1.2.3"\n[lib]\npath = "lib.rs"\n'
     project.add("Cargo.toml", manifest)
     write = 'std::fs::write("written", "").unwrap();'

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.errors import UsageError
@@ -14,7 +14,6 @@ from demi.core.exercise import EXCHANGE
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
-from demi.interpose.processes.programs.launch import missing
 from demi.minimizer.episodes.roles import find_replicas
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.base import Draws
@@ -26,8 +25,7 @@ NODES = ("n1", "n2", "n3")
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory) -> Path:
-    if missing()[0] or not shutil.which("cc"):
-        pytest.skip(missing()[0] or "no C compiler")
+    require("ptrace", "cc")
     path = tmp_path_factory.mktemp("cluster") / "primary"
     subprocess.run(["cc", "-w", Path(__file__).with_name("primary.c"), "-o", path], check=True)
     return path

@@ -7,11 +7,11 @@ import sys
 from types import SimpleNamespace
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.errors import TargetError
 from demi.core.invariant import Severity
-from demi.interpose.processes.programs.launch import missing
 
 
 class Poller(demi.Node):
@@ -182,8 +182,8 @@ def main():
     "runtime", ["services", "programs", pytest.param("processes", marks=pytest.mark.slow)]
 )
 def test_every_runtime_reports_a_hang_beside_a_heartbeat(runtime, tmp_path):
-    if runtime == "processes" and missing()[0]:
-        pytest.skip(missing()[0])
+    if runtime == "processes":
+        require("ptrace")
     (tmp_path / "sleeper.py").write_text(SLEEPER)
     node = {
         "services": beating,

@@ -6,6 +6,7 @@ import sys
 from dataclasses import dataclass
 
 import pytest
+from needs import require
 
 import demi
 from demi.authoring.builder import TargetBuilder
@@ -13,7 +14,6 @@ from demi.core.errors import TargetError
 from demi.core.target import configure, restrict_invariants
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes.programs.launch import missing
 from demi.scheduler.execute import Subject
 
 ANSWERS = "Serial/answers: add"
@@ -251,8 +251,8 @@ def processes(folder) -> TargetBuilder:
 @pytest.mark.slow
 @pytest.mark.parametrize("make", [asyncio_services, threads, processes])
 def test_a_lost_addition_is_found_and_repeats(make, tmp_path) -> None:
-    if make is processes and missing()[0]:
-        pytest.skip(missing()[0])
+    if make is processes:
+        require("ptrace")
     target = make(tmp_path)
     (found,) = demi.fuzz(target, runs=60, seed=1, minimize=False).violations
     assert found.violation.fingerprint == ANSWERS

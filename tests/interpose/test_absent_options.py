@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 
 from demi.core.errors import ContractError
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.world import AsyncioWorld
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
@@ -56,8 +56,7 @@ def test_services_and_threads_end_with_the_line(program: Path) -> None:
 
 
 def test_processes_get_an_error_and_a_notice(program: Path) -> None:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     program.write_text(f"{PROGRAM}\ntry:\n    main()\nexcept OSError as error:\n    print(error)\n")
     world = ProcessWorld({"n1": Server([sys.executable, "-S", str(program)], ends=True)})
     try:

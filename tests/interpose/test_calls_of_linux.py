@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
@@ -119,8 +119,7 @@ def by_threads(file: Path, name: str) -> Any:
 
 
 def by_processes(file: Path, name: str) -> Any:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     world = ProcessWorld({"n1": Server([sys.executable, "-S", str(file), name], ends=True)})
     try:
         world.reset(0)

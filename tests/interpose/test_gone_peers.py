@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 
 from demi.core.events import Event, External, Kind
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
@@ -119,8 +119,7 @@ def threads(file: Path, *commands: list[str]) -> ThreadsWorld:
 
 
 def processes(file: Path, *commands: list[str]) -> ProcessWorld:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     start = [sys.executable, "-S", str(file), "1"]
     return ProcessWorld({f"n{at}": Server([*start, *one]) for at, one in enumerate(commands)})
 

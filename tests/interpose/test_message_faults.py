@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.events import Event, External, Kind
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.world import AsyncioWorld
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
@@ -119,8 +119,7 @@ def threads(folder: Path, one: str, other: str) -> ThreadsWorld:
 
 
 def processes(folder: Path, one: str, other: str) -> ProcessWorld:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     made = {}
     for name, call in (("n0", f"{one}()"), ("n1", f"{other}('n0')")):
         file = folder / f"process_{name}.py"

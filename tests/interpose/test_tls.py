@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import ssl
 import subprocess
 from pathlib import Path
@@ -15,7 +14,7 @@ from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.world import ThreadsWorld
 
-pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+pytestmark = pytest.mark.needs("openssl")
 SELF_SIGNED, WRONG_NAME = 18, 62  # OpenSSL's verification codes
 
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from needs import require
 
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
@@ -43,8 +43,7 @@ def by_threads() -> list[str]:
 
 
 def by_processes() -> list[str]:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     command = [sys.executable, "-S", str(CALLS), "0", str(SEEDS), "0"]
     world = ProcessWorld({"n1": Server(command, ends=True), "n2": Server()})
     try:

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require_program
 
 import demi
 from demi.core.locations import SENDS, UNUSUAL, WRITES, CodePoint, Suspension
@@ -55,8 +56,8 @@ def project(tmp_path, monkeypatch):
 
 def build(language, mode="forgets"):
     command, program = BUILDS[language]
-    if command and not shutil.which(command.split()[0]):
-        pytest.skip(f"{command.split()[0]} is not installed")
+    if command:
+        require_program(command.split()[0])
     subprocess.run(command, shell=True, check=True)
     Path("command").write_text(f"{program} {mode}")
 
@@ -167,7 +168,7 @@ def test_all_views_begin_at_the_lead():
     assert shown[0] == lead.line and {line.function for line in shown} == {"renew", "expire"}
 
 
-@pytest.mark.skipif(not shutil.which("gdb"), reason="gdb is not installed")
+@pytest.mark.needs("gdb")
 @pytest.mark.parametrize("language", ["python", "c", "go"])
 def test_the_result_is_announced_early_and_the_debugger_stops_at_the_lead(language):
     build(language)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -86,7 +85,7 @@ def test_a_late_response_names_the_await_that_timed_out_and_its_timer(
     assert describe_exit(trace, trace.violation) == "app ends with exit 1: AssertionError"
 
 
-@pytest.mark.skipif(not shutil.which("node"), reason="Node is not installed")
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("has_timer", [True, False])
 def test_a_hang_of_node_names_its_await_and_the_listener_that_ignores_the_fault(
     tmp_path: Path, has_timer: bool

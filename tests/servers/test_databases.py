@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require_program
 
 import demi
 from demi.core.events import External, Kind
@@ -17,7 +18,6 @@ from demi.interpose.processes.programs.project_files import copy_data
 from demi.scheduler.execute import Subject
 from demi.servers.data_folders import Data
 from demi.servers.databases import DatabaseAddress, DatabaseKind, database_kind
-from demi.servers.installed import installed
 
 pytestmark = pytest.mark.needs("ptrace")
 
@@ -82,8 +82,7 @@ CHANGES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [database_kind(name) for name in CHANGES], ids=[*CHANGES])
 def test_rows_come_back_with_their_numbers(kind: DatabaseKind) -> None:
-    if installed(kind.program) is None:
-        pytest.skip(f"{kind.program} is not installed")
+    require_program(kind.program)
     data = Data("ann", "shop")
     nodes = {"db": kind.server(data), "client": demi.Server(kind.asking("{db}", 0, data))}
     target = demi.processes("rows", nodes)

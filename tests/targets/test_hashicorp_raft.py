@@ -5,14 +5,10 @@ from __future__ import annotations
 import pytest
 
 import demi
-from demi.interpose.processes.programs.launch import missing
-from demi.targets.hashicorp_raft.build import find_missing
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(
-        bool(missing()[0] or find_missing()), reason="needs ptrace, Go and the library"
-    ),
+    pytest.mark.needs("ptrace", "go_raft"),
 ]
 
 

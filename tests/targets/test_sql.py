@@ -7,13 +7,13 @@ from random import Random
 from typing import Any
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.errors import TargetError
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes.programs.launch import missing
 from demi.scheduler.execute import Subject
 from demi.targets.sql import client, failover, postgres, transactions
 
@@ -32,6 +32,7 @@ DOCTORS: dict[str, Any] = {
 
 
 @pytest.mark.slow
+@pytest.mark.needs("ptrace", "postgres")
 def test_write_skew_is_found_where_the_level_allows_it() -> None:
     target = postgres("doctors", **DOCTORS).target
     found, runs = {}, 30
@@ -45,8 +46,6 @@ def test_write_skew_is_found_where_the_level_allows_it() -> None:
             while len(violations) < runs and not any(violations):
                 violations.append(one_run(subject, plan, len(violations)).violation)
             runs = len(violations)  # The stricter level gets the runs that broke the weaker one.
-        except TargetError as error:
-            pytest.skip(str(error.what))
         finally:
             subject.world.close()
         found[level] = [one.fingerprint for one in violations if one]
@@ -57,12 +56,8 @@ def test_write_skew_is_found_where_the_level_allows_it() -> None:
 def _hunt(**changed: Any) -> demi.Hunt:
     """One short run of the doctors."""
     target = postgres("doctors", **{**DOCTORS, **changed}, clients=1, items=(4, 4))
-    try:
-        return demi.fuzz(target, runs=1, seed=1, workers=1)
-    except TargetError as error:
-        if "is not installed" in error.what:
-            pytest.skip(error.what)
-        raise
+    require("ptrace", "postgres")
+    return demi.fuzz(target, runs=1, seed=1, workers=1)
 
 
 @pytest.mark.slow
@@ -87,8 +82,7 @@ def test_a_typo_in_never_is_an_error_in_the_target() -> None:
 def test_a_missing_server_is_named_with_the_command_that_installs_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("demi.servers.installed.glob", lambda pattern: [])
     monkeypatch.setattr("demi.servers.installed.SYSTEM_FOLDERS", ())
@@ -125,8 +119,7 @@ def test_each_random_transaction_writes_what_it_has_read_and_no_value_twice() ->
 def test_an_unknown_level_and_a_wrong_schema_are_named() -> None:
     with pytest.raises(TargetError, match="level called 'snapshot'"):
         postgres("t", schema="", transactions={}, level="snapshot")
-    if missing()[0]:
-        pytest.skip(missing()[0])
+    require("ptrace")
     target = postgres("t", schema="create tabel t()", transactions={"a": ["select 1"]}).target
     with pytest.raises(TargetError, match=r"is not installed|refuses the schema: .*tabel"):
         target.make(configure(target)).reset(0)

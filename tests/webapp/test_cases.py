@@ -7,9 +7,7 @@ import subprocess
 import sys
 
 import pytest
-
-from demi.interpose.processes.programs.launch import missing
-from demi.servers.installed import installed
+from needs import require, require_program
 
 from .conftest import findings
 
@@ -57,8 +55,8 @@ WITH_SERVER = {
 
 
 def needs(server):
-    if missing()[0] or installed(server) is None:
-        pytest.skip(missing()[0] or f"{server} is not installed")
+    require("ptrace")
+    require_program(server)
 
 
 def check(done, grade):

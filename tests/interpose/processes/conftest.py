@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from needs import require
 
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.shortcuts import rounds, syscall_buffer
 from demi.linux.calls import IS_ARM64
 
@@ -29,12 +29,8 @@ def without_machine_code(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="session")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with every program of this folder, compiled."""
-    why, _ = missing()
-    if why:
-        pytest.skip(why)
+    require("ptrace", "cc")
     compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        pytest.skip("no C compiler")
     folder = tmp_path_factory.mktemp("programs")
     for source in sorted(HERE.glob("*.c")):
         if source.stem in ONLY_X86_64 and IS_ARM64:

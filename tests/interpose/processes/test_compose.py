@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
 from demi.fuzzer.plan import generate
@@ -148,8 +149,7 @@ def test_what_a_dockerfile_runs_is_proposed(target: str, words: list[str], tmp_p
 def test_an_image_of_a_known_server_is_the_installed_one(
     image: str, words: list[str], options: list[str] | None
 ) -> None:
-    if shutil.which("redis-server") is None:
-        pytest.skip("redis-server is not installed")
+    require("redis")
     made = server_of(image, words, {})
     assert (made and made["command"][1:]) == options
 
@@ -184,8 +184,7 @@ x-demi:
 def test_databases_have_what_their_variables_name(
     program: str, client: str, answer: str, tmp_path: Path
 ) -> None:
-    if any(shutil.which(one) is None for one in ("postgres", "mariadbd")):
-        pytest.skip(f"{program} is not installed")
+    require("postgres", "mariadb")
     (tmp_path / "compose.yaml").write_text(DATABASES.format(client), "utf-8")
     command = [sys.executable, "-m", "demi", "run", "./compose.yaml", "--seed", "3"]
     subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
@@ -203,8 +202,7 @@ services:
 
 
 def test_a_service_with_its_database_needs_no_word_for_demi(tmp_path: Path) -> None:
-    if shutil.which("redis-server") is None:
-        pytest.skip("redis-server is not installed")
+    require("redis")
     (tmp_path / "compose.yaml").write_text(SHOP, "utf-8")
     (tmp_path / "Dockerfile").write_text('FROM python\nCMD ["python", "a.py", "--reload"]\n')
     (tmp_path / "a.py").write_text("", "utf-8")

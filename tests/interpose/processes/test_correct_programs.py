@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from needs import require
 
 from demi.core.invariant import Failure
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
@@ -248,8 +248,7 @@ def test_assertions_are_read_however_their_lines_end(file: str, between: str, en
 @pytest.fixture
 def certificate(tmp_path: Path) -> Path:
     """A certificate that is valid from today, in a folder that the target does not name."""
-    if shutil.which("openssl") is None:
-        pytest.skip("openssl is not installed")
+    require("openssl")
     command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -keyout key -out own.pem"
     subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
     return tmp_path

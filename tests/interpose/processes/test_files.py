@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 import sys
 from collections.abc import Iterator
 from functools import partial
@@ -12,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.events import Kind
-from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.programs.project_files import copy_files
 from demi.interpose.processes.world import ProcessWorld
@@ -69,9 +68,7 @@ class Node:
 
 @pytest.fixture
 def node() -> Iterator[Node]:
-    why, _ = missing()
-    if why:
-        pytest.skip(why)
+    require("ptrace")
     made = Node()
     made.world.reset(0)
     yield made
@@ -202,9 +199,7 @@ def test_bytes_that_are_set_aside_are_those_that_come_next() -> None:
 def test_a_redis_whose_disk_fails_acknowledges_one_write_or_ends(
     sync: str, left: int | None
 ) -> None:
-    why, _ = missing()
-    if why or not (shutil.which("redis-server") and shutil.which("redis-cli")):
-        pytest.skip(why or "no redis")
+    require("redis")
     server = f'redis-server --save "" --appendonly yes --appendfsync {sync} --protected-mode no'
     world = ProcessWorld(
         {"r": Server(server), "c": Server("")},

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
 from demi.core.errors import TargetError
@@ -71,8 +71,7 @@ def test_a_stall_counts_once_it_holds_a_thread_and_prints_nothing(programs, func
 
 
 def compile_go(source: Path, folder: Path, mode: str = "exe") -> Path:
-    if shutil.which("go") is None:
-        pytest.skip("Go is not installed")
+    require("go")
     program = folder / "steps"
     settings = {"GO111MODULE": "off", "CGO_ENABLED": "0"}
     command = ["go", "build", f"-buildmode={mode}", "-ldflags=-s", "-o", program, source]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from needs import require
 
 from demi.authoring.faults import pause, resume
 from demi.core.events import External, Kind
@@ -37,8 +37,7 @@ def _run(folder: Path) -> tuple[list[str], int, list[object]]:
 
 @pytest.fixture(scope="module")
 def ticking(programs: Path) -> None:
-    if shutil.which("go") is None:
-        pytest.skip("Go is not installed")
+    require("go")
     source = Path(__file__).with_name("ticking.go")
     subprocess.run(["go", "build", "-o", programs / "ticking", source], check=True)
 

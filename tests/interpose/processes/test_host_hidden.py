@@ -164,7 +164,7 @@ def test_a_shell_finds_programs_on_the_users_path_with_the_same_addresses(tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(shutil.which("node") is None, reason="Node.js is not installed")
+@pytest.mark.needs("node")
 def test_a_script_finds_the_node_modules_beside_it(tmp_path):
     (tmp_path / "node_modules").mkdir()
     (tmp_path / "node_modules" / "answer.js").write_text("module.exports = 42")

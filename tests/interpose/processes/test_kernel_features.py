@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from contextlib import closing
@@ -67,13 +66,13 @@ def test_proc_lists_the_sockets_of_a_node() -> None:
     ]
 
 
-@pytest.mark.skipif(shutil.which("ss") is None, reason="ss is not installed")
+@pytest.mark.needs("ss")
 def test_ss_lists_the_ports_that_a_node_listens_at() -> None:
     ports = [row[3].rpartition(":")[2] for row in listed_by("ss -ltn") if row[0] == "LISTEN"]
     assert ports == ["47311", "80"]
 
 
-@pytest.mark.skipif(shutil.which("ss") is None, reason="ss is not installed")
+@pytest.mark.needs("ss")
 def test_ss_names_the_process_that_listens() -> None:
     """Galera's state transfer waits until `ss` shows its own rsync at the port."""
     (row,) = [row for row in listed_by("ss -ltnp sport = :47311") if row[0] == "LISTEN"]

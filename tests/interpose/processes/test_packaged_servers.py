@@ -1,7 +1,6 @@
 """What packaged servers do while they start."""
 
 import os
-import shutil
 import sys
 from contextlib import closing
 
@@ -83,7 +82,7 @@ def test_a_server_has_the_usual_limits_and_settings():
     assert output_of_start(["sh", "-c", script]) == ("65536", "unlimited", "9000", "1048576")
 
 
-@pytest.mark.skipif(not shutil.which("java"), reason="needs Java")
+@pytest.mark.needs("java")
 @pytest.mark.parametrize(("own", "level"), [("", 1), ("-XX:TieredStopAtLevel=3", 3)])
 def test_a_jvm_behind_a_script_gets_options_and_its_own_win(own, level):
     script = f"env -i $(command -v java) {own} -XX:+PrintCommandLineFlags -version; read x"
