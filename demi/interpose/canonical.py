@@ -334,12 +334,17 @@ def canonical(value: object) -> str:
 def _text(value: Any) -> str:
     """Return the canonical text of a value, with shortcuts for common atoms and no check for cycles."""
     kind = type(value)
-    if kind is int or kind is str or kind is bool or value is None:
+    if kind is int or kind is str or kind is bool or value is None or kind is bytes:
         return repr(value)
     if kind is dict and len(value) == 1:
         ((key, part),) = value.items()
         if type(key) in _PLAIN and type(part) in _PLAIN:
             return f"{{{key!r}:{part!r}}}"
+    if kind is list:
+        return f"[{','.join(map(_text, value))}]"
+    if kind is dict and type(next(iter(value), None)) is str:
+        pairs = sorted(zip(map(_text, value), map(_text, value.values()), strict=True))
+        return f"{{{','.join(map(':'.join, pairs))}}}"
     return _compound(value, kind, _text)
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+import gc
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -14,6 +15,7 @@ from demi.core.target import EPISODES
 from demi.core.world import supports
 from demi.minimizer.certificate import (
     EXPLANATION,
+    NOT_JUDGED,
     RemovalResult,
     add_certificate,
     build_explanation,
@@ -51,6 +53,8 @@ RECORDING_SHARE = (
     0.05  # of the time, for saving the intermediate results of a system with checkpoints
 )
 
+FULL_COLLECTION_INTERVAL = 200  # collections of younger objects; Python's default is 10
+
 SHRINKING_SHARE = 0.65  # of the budget for a run in episodes; the rest is for testing its steps
 
 
@@ -87,6 +91,18 @@ Keep = Callable[[Trace], None]
 """A function that receives each better trace immediately, so that it survives a killed process."""
 
 
+@contextmanager
+def _collecting_seldom() -> Iterator[None]:
+    """Put off full garbage collections, which keep looking through the remembered steps of long runs."""
+    young, middle, old = gc.get_threshold()
+    gc.set_threshold(young, middle, max(old, FULL_COLLECTION_INTERVAL))
+    try:
+        yield
+    finally:
+        gc.set_threshold(young, middle, old)
+
+
+@_collecting_seldom()
 def minimize(
     subject: Subject,
     trace: Trace,
@@ -143,6 +159,7 @@ def minimize(
         except BudgetSpent:
             exhausted = True
         problem.limit_spending(1.0)
+        whys = _undo_growth(problem, whys)
         if is_scripted(problem):
             tester = StepTester(problem, findings, recorder.keep_certified(whys, findings))
             if progress:
@@ -156,10 +173,7 @@ def minimize(
         interrupted = True
     finally:
         engine.close()
-    # The reader of a causal sequence sees its faults, and not the heartbeats between them.
-    if problem.has_grown and not is_scripted(problem):
-        problem.undo_growth()
-        whys = ()
+    whys = _undo_growth(problem, whys)
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
@@ -185,6 +199,15 @@ def minimize(
         problem.accepted,
         _count_events_early(trace, first),
     )
+
+
+def _undo_growth(
+    problem: Problem, whys: Sequence[RemovalResult | None]
+) -> Sequence[RemovalResult | None]:
+    """Give up a best run that is longer than the original, and return the certificate that remains."""
+    remaining = () if problem.has_grown else whys
+    problem.forbid_growth()
+    return remaining
 
 
 def _test_steps(
@@ -235,7 +258,11 @@ class RecordedRun:
 
     def keep_certified(self, whys: Sequence[RemovalResult | None], findings: Findings) -> Trace:
         """Return the best run without locations, and pass it to `keep` with its faults as its sequence."""
-        findings.evidence = {at: "needed" for at, why in enumerate(whys) if why is not None}
+        findings.evidence = {
+            at: "untested" if why.result == NOT_JUDGED else "needed"
+            for at, why in enumerate(whys)
+            if why is not None
+        }
         trace = _record_result(self._problem, self._problem.best, self._original, locate=False)
         if self._keep is not None:
             self._keep(

@@ -19,7 +19,7 @@ from random import Random
 from demi.core.events import External, number
 from demi.core.target import EPISODES, Profile
 from demi.faults.recognize import is_disturbance, is_interrupt, is_request
-from demi.minimizer.engine import Asking, Plans, Questioning, smaller_than
+from demi.minimizer.engine import Asking, Plans, Questioning
 from demi.minimizer.episodes.groups import group_repeats, groups_of, join_repeats, pair_faults
 from demi.minimizer.episodes.roles import find_replicas
 from demi.minimizer.episodes.script import (
@@ -53,10 +53,10 @@ PLAIN_PAIRS, RETIMINGS = 5, 8
 MAX_RETIMED_ACTS = 8
 MAX_ROUNDS = 6
 SMALL_ACTS = 4
-"""A larger run gets a second round even if the first has gained nothing."""
+"""Only a larger run gets further rounds, and a second one even if the first has gained nothing."""
 MAX_ORIGINAL_SUBSETS = 24
 """A result with replaced faults is compared with so many smaller subsets of the original's faults."""
-SHORTER_SHARES = 0.3, 0.6
+SHORTER_SHARES = 0.3, 0.6, 0.8, 1.0
 """To these shares of its duration an episode is shortened, while the run is longer than its original."""
 EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
@@ -89,23 +89,40 @@ def _is_preemption(external: External) -> bool:
     return is_interrupt(external) and not is_disturbance(external)
 
 
+def _has_requests(acts: Iterable[Chosen]) -> bool:
+    return any(act.external and is_request(act.external) for act in acts)
+
+
 def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     """Remove and replace the inputs and faults of a run in episodes."""
     acts = [act for act in run.moments if act.external is not None]
     groups = groups_of([act for act in acts if act.external and not is_interrupt(act.external)])
     is_long = profile_of(problem).strategy == EPISODES or len(groups) > LONG_RUN_GROUPS
     has_clock = bool(acts) and acts[-1].moment[0] > 0
-    if is_long and has_clock:
-        setting = setting_of(problem)
-        # Deviations from the default order do not carry over to another run, so this one may pass.
-        observed = Directed([*exactly(acts), Recover(_seconds_to_fail(problem))], setting)
-        problem.experiment(observed)
-        if observed.course.episodes:
-            rebuilder = _Rebuilder(problem, setting, observed.course)
-            yield from rebuilder.rebuild()
-            yield from rebuilder.prefer_original_faults()
-            yield from rebuilder.shorten_faults()
+    if not (is_long and has_clock):
+        return problem.best
+    setting = setting_of(problem)
+    yield from _rebuild_best(problem, setting)
+    if is_scripted(problem):
+        has_grown = problem.has_grown
+        problem.forbid_growth()
+        if has_grown:
+            yield from _rebuild_best(problem, replace(setting, steps=len(problem.first.plan)))
     return problem.best
+
+
+def _rebuild_best(problem: Problem, setting: Setting) -> Questioning[None]:
+    acts = [act for act in problem.best.moments if act.external is not None]
+    # Deviations from the default order do not carry over to another run, so this one may pass.
+    observed = Directed([*exactly(acts), Recover(_seconds_to_fail(problem))], setting)
+    if (course := problem.best.course) is None:
+        problem.experiment(observed)
+        course = observed.course
+    if course.episodes:
+        rebuilder = _Rebuilder(problem, setting, course)
+        yield from rebuilder.rebuild()
+        yield from rebuilder.prefer_original_faults()
+        yield from rebuilder.shorten_faults()
 
 
 def _seconds_to_fail(problem: Problem) -> float:
@@ -128,7 +145,7 @@ class _Rebuilder:
     def __init__(self, problem: Problem, setting: Setting, course: Course) -> None:
         self._problem, self._setting = problem, setting
         self._episodes, self._calm = course.episodes, course.calm_seconds
-        self._original = [act for episode in course.episodes for act in episode.acts]
+        self._original = self._acts
         self._healthy = course.episodes[0].acts[0].moment
         fixed = [act for act in problem.best.moments if act.name in setting.fixed]
         self._prefix = [act for act in fixed if act.moment < self._healthy]
@@ -139,11 +156,17 @@ class _Rebuilder:
         self._long_faults = find_long_faults(choices, problem.subject.world.names)
         self._tried: set[object] = set()
         self._random = Random(0)
-        self._round = self._groups = 0
+        self._round = 0
+        self._new_groups: set[str] = set()
+        self._was_replaced = problem.known.is_replaced
+
+    @property
+    def _acts(self) -> list[Chosen]:
+        return [act for episode in self._episodes for act in episode.acts]
 
     @property
     def _size(self) -> int:
-        return sum(len(episode.acts) for episode in self._episodes)
+        return len(self._acts)
 
     def _is_plain(self) -> bool:
         return all(len(groups_of(episode.acts)) == 1 for episode in self._episodes)
@@ -151,32 +174,35 @@ class _Rebuilder:
     def rebuild(self) -> Questioning[None]:
         """Shrink the run in rounds, each with other delays and roles, until one gains nothing."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
-            yield from self._ask([exactly(act for one in self._episodes for act in one.acts)])
-        yield from self._ask([[Until((self._episodes[-1].end, 0))]])  # without any fault
+            yield from self._ask([exactly(self._acts)])
         for self._round in range(MAX_ROUNDS):
             size = self._size
-            if not size:
-                return
-            if len(self._episodes) > 1:
-                yield from self._attempt(len(self._episodes) - 2, [], is_first=True)
-            # Of faults that are plain already, one is more likely needless than all are replaceable.
-            index = 0
-            while index < len(self._episodes) - 1 and self._is_plain():
-                index += not (yield from self._attempt(index, []))
-            yield from self._try_single_faults()
+            yield from self._make_round()
+            if self._size <= SMALL_ACTS or (self._round and self._size == size):
+                break
+        # With a single group, the certificate makes the run without any fault.
+        if len(groups_of(self._acts)) > 1:
+            yield from self._ask([[Until((self._episodes[-1].end, 0))]])
+
+    def _make_round(self) -> Questioning[None]:
+        yield from self._try_episodes_alone()
+        # Of faults that are plain already, one is more likely needless than all are replaceable.
+        index = 0
+        while index < len(self._episodes) - 1 and self._is_plain():
+            index += not (yield from self._attempt(index, []))
+        yield from self._try_single_faults()
+        if len(self._episodes) > 1 and (self._round or not self._is_plain()):
             yield from self._try_plain_pairs()
-            done = 0
-            while done < len(self._episodes):
-                done += not (yield from self._improve(len(self._episodes) - 1 - done))
-            yield from self._retime(self._episodes)
-            if self._size == size and (self._round or size <= SMALL_ACTS):
-                return
+        done = 0
+        while done < len(self._episodes):
+            done += not (yield from self._improve(len(self._episodes) - 1 - done))
+        yield from self._retime(self._episodes)
 
     def prefer_original_faults(self) -> Questioning[None]:
         """Try the subsets of the original's inputs and faults that are smaller than a result with
         replaced ones, the smallest first. A replacement may have ended the removal of faults too early.
         """
-        if not self._problem.known.is_replaced:
+        if not any(act.external and act.external.group in self._new_groups for act in self._acts):
             return
         groups, size = groups_of(self._original), self._size
         # Late faults come first, since they are nearest to the violation.
@@ -187,21 +213,26 @@ class _Rebuilder:
             for count in range(1, most + 1)
             for subset in islice(combinations(usable, count), MAX_ORIGINAL_SUBSETS**2)
         )
-        smaller = islice((acts for acts in subsets if len(acts) < size), MAX_ORIGINAL_SUBSETS)
+        distinct: dict[tuple[str, ...], list[Chosen]] = {}
+        for acts in (acts for acts in subsets if len(acts) < size):
+            distinct.setdefault(tuple(act.name.rpartition("#")[0] for act in acts), acts)
+        smaller = islice(distinct.values(), MAX_ORIGINAL_SUBSETS)
         if (yield from self._ask(map(exactly, smaller))):
-            self._problem.known.is_replaced = False
+            self._problem.known.is_replaced = self._was_replaced
 
     def shorten_faults(self) -> Questioning[None]:
         """Shorten the episodes, the last one first, until the run has no more events than its original."""
-        for index in reversed(range(len(self._episodes))):
-            if not self._problem.has_grown or index >= len(self._episodes):
-                return
+        done = 0
+        while self._problem.has_grown and done < len(self._episodes):
+            index = len(self._episodes) - 1 - done
             before, (episode, *after) = self._episodes[:index], self._episodes[index:]
-            yield from self._ask(
+            can_move = bool(before) or episode.acts[0].moment > self._healthy
+            scripts = (
                 self._write(before, [_shorten(episode, share), *after], stays, 0)
                 for share in SHORTER_SHARES
-                for stays in ((False, True) if index else (True,))
+                for stays in ((False, True) if can_move else (True,))
             )
+            done += not (yield from self._ask(scripts))
 
     # ---- asking
 
@@ -216,9 +247,10 @@ class _Rebuilder:
         known = self._problem.known
         # A smaller run is saved before this method hears of it.
         known.is_replacing = is_replaced
+        best = self._problem.best
         found = yield Plans(
             plans,
-            fits=smaller_than(self._problem.best),
+            fits=lambda plan, run: self._problem.best is not best,
             follow=lambda orders: Directed(orders, self._setting),
         )
         known.is_replacing = False
@@ -260,7 +292,7 @@ class _Rebuilder:
             return False
         self._tried.add(key)
         stays = bool(acts) and not is_first
-        probes = range(PROBES if after or is_replaced else 1)
+        probes = range(PROBES if after or (is_replaced and before) else 1)
         scripts = (self._write(before, moved, stays, probe) for probe in probes)
         return (yield from self._ask(scripts, is_replaced))
 
@@ -303,8 +335,11 @@ class _Rebuilder:
             return True
         if (yield from self._attempt(index, [])):
             return True
-        summaries = [*self._summarize(episode)] if self._is_new("summary", index) else []
-        for acts, times in [*((acts, 1) for acts in summaries), *((a, 2) for a in summaries[:1])]:
+        is_summarized = self._is_new("summary", index) and (count > 1 or not self._round)
+        summaries = [*self._summarize(episode)] if is_summarized else []
+        # Two faults may stand for a storm, but hardly for inputs.
+        doubled = () if _has_requests(episode.acts) else summaries[:1]
+        for acts, times in [*((acts, 1) for acts in summaries), *((acts, 2) for acts in doubled)]:
             if (yield from self._attempt(index, acts, is_replaced=True, times=times)):
                 return True
         if (yield from self._attempt(index, join_repeats(episode.acts))):
@@ -375,13 +410,27 @@ class _Rebuilder:
     def _in_new_group(self, fault: LongFault) -> tuple[list[External], list[External]]:
         """Return the beginning and the repair of a fault in an atomic group that the run does not have."""
         used = {act.external.group for act in self._problem.best.moments if act.external}
-        self._groups += 1
-        while (group := f"fault#{self._groups}") in used:
-            self._groups += 1
+        serial = len(self._new_groups) + 1
+        while (group := f"fault#{serial}") in used | self._new_groups:
+            serial += 1
+        self._new_groups.add(group)
         begin = [replace(event, group=group) for event in fault.begin]
         return begin, [replace(event, group=group) for event in fault.repair]
 
     # ---- the whole run
+
+    def _try_episodes_alone(self) -> Questioning[None]:
+        """Replace the whole run by its last episode, or else by another. Those runs are short."""
+        count = len(self._episodes)
+        if count < 2 or (yield from self._attempt(count - 2, [], is_first=True)):
+            return
+        # `_try_single_faults` has the plain ones.
+        others = [one for one in self._episodes[-2::-1] if len(groups_of(one.acts)) > 1]
+        yield from self._ask(
+            self._write((), [episode], False, probe)
+            for probe in range(PROBES)
+            for episode in others
+        )
 
     def _retime(self, episodes: Sequence[Episode]) -> Questioning[bool]:
         """Try the largest of some episodes alone, with its gaps drawn anew, if it is small."""
@@ -402,8 +451,7 @@ class _Rebuilder:
 
     def _find_plain_faults(self) -> list[LongFault]:
         """Return the faults on the busiest node that may replace a whole run, unless that has inputs."""
-        externals = [act.external for one in self._episodes for act in one.acts if act.external]
-        if any(map(is_request, externals)):
+        if not self._size or _has_requests(self._acts):
             return []
         ranked = rank_by_traffic(self._episodes[0].traffic)
         node = next((node for node in ranked if self._long_faults[node]), None)

@@ -38,7 +38,12 @@ from demi.core.events import (
 from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.faults.recognize import is_interrupt, passes_time
-from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal
+from demi.minimizer.certificate import (
+    NOT_JUDGED,
+    RemovalResult,
+    positions_without,
+    summarize_removal,
+)
 from demi.minimizer.engine import (
     Asking,
     Pass,
@@ -484,12 +489,15 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     else:
         rests = ([one for one in events if one not in group] for group in groups)
         plans = Plans(enumerate(rests), follow=follow)
-    if (yield plans._replace(fits=smaller_than(problem.best), ends=ends)):
+    size = problem.best.size
+    if (yield plans._replace(fits=lambda plan, run: problem.best.size < size, ends=ends)):
         return None
     whys: list[RemovalResult | None] = [None] * len(best.plan)
     for number, group in enumerate(groups):
         kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
         why = summarize_removal(ends[number].trial, kept, False, whole.states, ends[number].states)
+        if (rest := ends[number].trial.run) is not None and not problem.allows(rest):
+            why = RemovalResult(NOT_JUDGED)  # It still fails, but only later than the original.
         for at in set(positions) - set(kept):
             whys[at] = why
     return tuple(whys)

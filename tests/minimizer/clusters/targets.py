@@ -76,3 +76,18 @@ chatty.fault("pause")
 @chatty.invariant
 def one_owner(view):
     return "a shard has two owners" if any(node.owners for node in view) else None
+
+
+parts = {
+    "part": demi.Server("python3 -S wear.py", shows={"worn": "^worn (out)"}),
+    "clock": demi.Server(["python3", "-S", "-c", "import time\nwhile True: time.sleep(0.2)"]),
+}
+wear = demi.processes("wear", parts, prefix=[demi.Wait(seconds=1)], strategy="episodes", steps=200)
+wear.fault("crash", "part")
+
+
+@wear.invariant
+def lasts(view):
+    return (
+        "the part is worn out" if any(node.name == "part" and node.worn for node in view) else None
+    )

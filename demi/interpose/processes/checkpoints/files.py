@@ -29,6 +29,8 @@ Blocks = dict[int, bytes]
 
 def _data_offsets(descriptor: int) -> Iterator[int]:
     """Yield the offset of each block that is not a hole."""
+    # Allocated space counts as a hole only while it is not cached, so read-ahead would feed itself.
+    os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_RANDOM)
     offset = 0
     with suppress(OSError):  # ENXIO says that only holes follow.
         while True:
