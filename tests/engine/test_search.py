@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import os
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,7 @@ from demi.engine.search import HuntFinished, hunt
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntProgress
 from demi.fuzzer.run import drain_events
+from demi.scheduler.workers import Workers
 from demi.trace.model import Trace
 
 
@@ -59,8 +61,11 @@ def test_a_hunt_tells_what_happens_in_order() -> None:
 
 
 @pytest.mark.parametrize("stop_at", [HuntProgress, SearchStopped, FindingReported])
-def test_ctrl_c_ends_a_hunt_in_one_way_wherever_it_comes(stop_at: type) -> None:
+def test_ctrl_c_ends_a_hunt_in_one_way_wherever_it_comes(stop_at: type, monkeypatch) -> None:
     """The runs of a block are made before they are told, so what it found is there each time."""
+    monkeypatch.setattr(
+        Workers, "task_seconds", math.inf
+    )  # A busy machine would cut the block short.
     seen, ended = happened(job(), stop_at)
     assert ended.result.interrupted
     assert [kind for kind in seen if kind is not HuntProgress] == [
