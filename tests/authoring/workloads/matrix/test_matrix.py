@@ -1,4 +1,4 @@
-"""Planted defects by where the data lies and by workload. Each pair of those three occurs in some cell."""
+"""Planted defects by where the data lies and by workload. Every cell has a corrected twin."""
 
 from itertools import product
 
@@ -27,11 +27,8 @@ POWER_FAILS_DURING_A_SYNC = [
     demi.power_loss("n1"),
     demi.restart("n1"),
 ]
-CELLS = [
-    (defect, workload, FOLDERS[(row + column) % 3])
-    for (row, defect), (column, workload) in product(enumerate(DEFECTS), enumerate(WORKLOADS))
-    if (defect, workload) != ("no replication", "queue")  # Separate queues lose nothing.
-]
+# Separate queues lose nothing as long as each server keeps its own.
+SECOND_DISK_IS_REPLACED = [demi.Wait(seconds=2), demi.empty_disk("n2"), demi.restart("n2")]
 
 
 @pytest.fixture(autouse=True)
@@ -51,22 +48,24 @@ def store(functions, folder="data", defect="", **options):
     )
 
 
-@pytest.mark.parametrize(("defect", "workload", "folder"), CELLS)
+@pytest.mark.parametrize(("defect", "workload", "folder"), [*product(DEFECTS, WORKLOADS, FOLDERS)])
 def test_a_defect_is_seen(defect, workload, folder):
-    needs_fault = defect in ("no sync", "early acknowledgement")
-    faults = POWER_FAILS_DURING_A_SYNC * needs_fault
+    loses_power = defect in ("no sync", "early acknowledgement")
+    loses_disk = (defect, workload) == ("no replication", "queue")
+    faults = POWER_FAILS_DURING_A_SYNC * loses_power + SECOND_DISK_IS_REPLACED * loses_disk
     target = store(WORKLOADS[workload], folder, defect, prefix=faults).target
     with Subject(target, dict(target.defaults)) as subject:
         session = subject.session(1)
         strategy = episodes.Episodes(session, target, target.profile(subject.config), 0)
         violation = execute(subject, strategy, 1, steps=3000, session=session).violation
         assert violation is not None and violation.invariant not in ("available", "crash")
-        assert bool(subject.world.kernel.hosts[0].unsynced) == needs_fault
+        assert bool(subject.world.kernel.hosts[0].unsynced) == loses_power
 
 
-@pytest.mark.parametrize(("workload", "folder"), [*zip(WORKLOADS, FOLDERS * 2, strict=False)])
+@pytest.mark.parametrize(("workload", "folder"), [*product(WORKLOADS, FOLDERS)])
 def test_the_corrected_twin_passes_and_its_control_is_noticed(workload, folder):
-    target = store(WORKLOADS[workload], folder, prefix=POWER_FAILS_DURING_A_SYNC)
+    faults = POWER_FAILS_DURING_A_SYNC + SECOND_DISK_IS_REPLACED * (workload == "queue")
+    target = store(WORKLOADS[workload], folder, prefix=faults)
     hunt = demi.fuzz(target, seed=1, runs=1, minimize=False)
     record = hunt.activity
     assert not [found.violation for found in hunt.violations]
