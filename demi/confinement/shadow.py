@@ -87,6 +87,13 @@ class Shadow:
         """Return whether an entry below the shadow's root only stands for a real one."""
         return physical.removeprefix(self._root) in self._placeholders
 
+    def locate_plain(self, path: str) -> str:
+        """Return where a virtual or physical path without `..` lies, if no link is followed."""
+        physical = self._physical(path)
+        if is_inside(physical, self._root):  # It may name a placeholder.
+            return self._physical(physical.removeprefix(self._root) or "/")
+        return physical
+
     def redirect(self, path: str, access: Access, *, follow: bool, pid: int) -> str | None:
         """Return the physical path for a call, or None if the call may go ahead as it is.
 

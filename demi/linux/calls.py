@@ -391,7 +391,7 @@ TABLE = (
     Call("memfd_create", 319, 279, IN_KERNEL),
     Call("kexec_file_load", 320, 294),
     Call("bpf", 321, 280, ABSENT),
-    Call("execveat", 322, 281),
+    Call("execveat", 322, 281, paths=[Path(1, READ, folder=0, flags=4)]),
     Call("userfaultfd", 323, 282, ABSENT),
     Call("membarrier", 324, 283, IN_KERNEL),
     Call("mlock2", 325, 284, IN_KERNEL),

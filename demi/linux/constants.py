@@ -174,6 +174,7 @@ MS_PRIVATE = 0x40000
 MOUNT_ATTR_RDONLY = 1
 
 # <linux/openat2.h>
+RESOLVE_NO_SYMLINKS = 0x04
 RESOLVE_IN_ROOT = 0x10
 
 # <linux/personality.h>

@@ -34,7 +34,8 @@ class Rules:
     overlooks_files_in_shell: bool = False
     """A file beside the target is not copied to a node whose command names it only inside `sh -c`."""
     shows_hosts_init: bool = False
-    """`/proc/1` is the first process of the host."""
+    """`/proc/1` is the first process of the host. Other processes of the host can be reached through links,
+    and by calls such as `access`. The path of `execveat` is not translated."""
     arms_idle_clocks: bool = False
     """With the shortcut `rounds`, a node's last timeout arms its clock and cancels it again."""
     delays_outlast_senders: bool = False

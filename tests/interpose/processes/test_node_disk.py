@@ -13,8 +13,10 @@ from demi.confinement import shadow
 from demi.core.events import Kind
 from demi.faults import kinds
 from demi.interpose.processes.kernel.proc_links import spell_plainly
-from demi.interpose.processes.syscalls.proc import below_first_process, translate
+from demi.interpose.processes.syscalls.file_status import with_real_ids
+from demi.interpose.processes.syscalls.proc import translate
 from demi.interpose.processes.world import ProcessWorld
+from demi.linux.calls import NUMBERS
 from demi.linux.traits import Access
 from demi.machine.rules import use_machine
 from demi.machine.synced import SYNC_WAITS
@@ -152,32 +154,74 @@ def test_the_first_process_is_the_program_of_the_node(start):
     host = nodes.world.kernel.hosts[0]
     # Nothing below is asked unless demi's own translation leads away from the host's process.
     assert translate(host, host.main, "/proc/1/cwd") == "/proc/self/cwd"
-    assert below_first_process(host.main, "/proc/1/cwd") == f"/proc/{host.main.pid}/cwd"
+    assert with_real_ids(host.main.threads[host.main.pid], "/proc/1/cwd") == "/proc/self/cwd"
     assert nodes.do("os.readlink('/proc/1/cwd') == os.getcwd()")
     assert nodes.do("os.stat('/proc/1/cwd/do.py').st_size") == len(PROGRAM)
     assert nodes.do("os.access('/proc/1/cwd/do.py', os.R_OK)")
 
 
+@pytest.fixture
+def links():
+    """A folder of the host with links to the first process and to this one."""
+    with TemporaryDirectory(dir="/var/tmp") as links:
+        for number in (1, os.getpid()):
+            os.mkdir(folder := f"{links}/of-{number}")
+            os.symlink(f"/proc/{number}", f"{folder}/direct")
+            os.symlink("direct", f"{folder}/chained")
+            os.symlink("/proc", f"{folder}/all")
+            os.symlink(f"all/{number}", f"{folder}/in-two-parts")
+            os.symlink(f"{folder}/direct", f"{links}/to-{number}")
+        yield links
+
+
+def spell_in_many_ways(nodes, links, number):
+    """Return paths that lead to the folder of a process, through links of the host and of the node."""
+    folder = f"{links}/of-{number}"
+    nodes.do(f"os.symlink('/proc/{number}', 'own-{number}')")
+    nodes.do(f"os.symlink('{links}/to-{number}', 'to-host-{number}')")
+    nodes.do(f"os.symlink('{links}/to-{number}', '{links}/new-{number}')")
+    here = nodes.do("os.getcwd()")
+    return [
+        *(f"{start}/{number}" for start in ("/proc", "//proc/.", "/usr/../proc", "/proc/self/..")),
+        *(f"/proc/{way}/{number}" for way in ("net/../..", "thread-self/../../..")),
+        f"/proc/self/root/proc/{number}",
+        f"/dev/fd/../../{number}",
+        *(f"{folder}/{name}" for name in ("direct", "chained", "in-two-parts")),
+        *(f"{links}/{name}-{number}" for name in ("to", "new")),
+        *(f"{here}/{name}-{number}" for name in ("own", "to-host")),
+    ]
+
+
 @pytest.mark.parametrize("has_private_files", [False, True])
-def test_every_spelling_of_the_first_process_leads_to_the_node(start, has_private_files):
+def test_no_spelling_of_a_path_leads_to_a_process_of_the_host(start, links, has_private_files):
     nodes = start()
     if not has_private_files:
         nodes.world.replicas, nodes.world.kernel.hosts[0].shadow = (), None
         nodes.world.reset(0)
     main, here = nodes.world.kernel.hosts[0].main, nodes.do("os.getcwd()")
-    for path in (
-        "//proc/./1",
-        "/usr/../proc/1",
-        "/proc/self/../1",
-        "/proc/1/root/proc/1",
-        f"{here}/init",
-    ):
-        if path.endswith("init"):
-            nodes.do("os.symlink('/proc/1', 'init')")
-        # The program asks only once demi's own translation has led away from the host's process.
+    # This test's own process stands in for the host's first one, until others have proved to be hidden.
+    assert os.getpid() != main.number
+    for path in spell_in_many_ways(nodes, links, os.getpid()):
+        assert spell_plainly(main, f"{path}/cmdline", follow=True) == f"/proc/{os.getpid()}/cmdline"
+        assert nodes.do(f"os.access('{path}/cmdline', os.F_OK)") is False
+        for call in ("os.stat", "open", "os.chdir", "os.statvfs", "os.readlink"):
+            assert nodes.do(f"{call}('{path}/cwd')") == "FileNotFoundError"
+    for path in spell_in_many_ways(nodes, links, 1):
         assert spell_plainly(main, f"{path}/cwd", follow=True) == here
         assert nodes.do(f"os.access('{path}/cwd/do.py', os.R_OK)")
         assert nodes.do(f"os.chdir('{path}/cwd'), read('{path}/stat').split()[0]") == (None, "100")
+    nodes.do(f"__import__('_socket').socket(1).bind('{links}/to-1/cwd/socket')")
+    assert "socket" in nodes.do("os.listdir()")
+    nodes.do(f"os.chdir('{links}')")
+    assert nodes.do("read('to-1/stat').split()[0]") == "100"
+
+
+def test_execveat_finds_a_program_among_the_private_files(start):
+    nodes = start()
+    nodes.do(f"write('{DATA}', '#!/bin/sh\\necho 7'), os.chmod('{DATA}', 0o755)")
+    call = f"__import__('ctypes').CDLL(None).syscall({NUMBERS['execveat']}, -100, b'{DATA}', None, None, 0)"
+    step = nodes.take(demi.input("a", "do", f"os.wait() if os.fork() else os._exit({call})"))
+    assert "7" in step.log
 
 
 @pytest.mark.parametrize("is_synced", [False, True])

@@ -193,7 +193,6 @@ class ProcessNode(NodeHost):
         self.speaks_maelstrom = False  # whether a line that it prints may be a message
         self.prints_lines = False  # see `line_buffering.py`
         self.containers: Any = None  # the `Containers` of its run, if any node has an image
-        self.links_to_proc = False  # whether it has made a link that may lead to `/proc/1`
         self.changed = False  # whether it has changed a file in this run
         self.function_pattern = ""  # see `Server.functions`
         self.function_coverage: dict[str, bool] = {}  # of the whole run, shared by all nodes

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import re
+import struct
 from functools import partial
 from typing import Any
 
 from demi.interpose.processes.images.root import DEVICES, MACHINE_FILES
 from demi.interpose.processes.kernel.process import Process
-from demi.linux.constants import AT_FDCWD
+from demi.interpose.processes.tracer.c_library import libc
+from demi.linux.calls import NUMBERS
+from demi.linux.constants import AT_FDCWD, O_PATH, RESOLVE_IN_ROOT, RESOLVE_NO_SYMLINKS
 from demi.linux.paths import link_target, resolve_links
-from demi.linux.traits import Access
 
+PROCESS_FOLDER = re.compile(r"/proc/(\d+)(?=/|$)")
 _LINK = re.compile(r"/proc/(self|thread-self|\d+)(?:/task/\d+)?/(cwd|root|exe|fd/(\d+))")
+_HOW = struct.Struct("QQQ")  # the flags, mode and `resolve` of `struct open_how`
+_HOW_SIZE = ctypes.c_long(_HOW.size)
 
 
 def find_process(own: Process, name: str) -> Process | None:
@@ -51,22 +57,66 @@ def with_virtual_id(own: Process, path: str) -> str:
     return path
 
 
-def spell_plainly(own: Process, path: str, *, follow: bool) -> str | None:
-    """Return where an absolute path leads if it passes through `/proc/1`, or else None. Raises OSError."""
+def open_in_root(process: Process, path: str, flags: int = 0, resolve: int = 0) -> int:
+    """Return an `O_PATH` descriptor for an absolute path in a process's mounts, or a negative errno."""
+    root = os.open(f"/proc/{process.pid}/root", O_PATH | os.O_CLOEXEC)
+    try:
+        return _open_at(root, path, flags, resolve | RESOLVE_IN_ROOT)
+    finally:
+        os.close(root)
+
+
+def _open_at(folder: int, path: str, flags: int, resolve: int) -> int:
+    """Return an `O_PATH` descriptor from `openat2`, which Linux has since 5.6, or a negative errno."""
+    how = _HOW.pack(flags | O_PATH | os.O_CLOEXEC, 0, resolve)
+    file: int = libc().syscall(NUMBERS["openat2"], folder, os.fsencode(path), how, _HOW_SIZE)
+    return file if file >= 0 else -ctypes.get_errno()
+
+
+def _is_direct(own: Process, path: str, *, follow: bool) -> bool:
+    """Return whether an absolute path certainly stays out of `/proc` and passes no link.
+
+    Most paths do, and the kernel can tell that in one call, which follows no link.
+    """
+    if "/../" in f"{path}/":
+        return False
+    plain = os.path.normpath(f"/{path.lstrip('/')}")
+    if plain.startswith("/proc/"):
+        return False
     node: Any = own.host
-    visited = []
+    physical = plain if node.shadow is None else node.shadow.locate_plain(plain)
+    flags = 0 if follow or path.endswith(("/", "/.")) else os.O_NOFOLLOW
+    if physical.startswith(node.own):  # Only there can its mounts differ from demi's.
+        file = open_in_root(own, physical, flags, RESOLVE_NO_SYMLINKS)
+    else:
+        file = _open_at(AT_FDCWD, physical, flags, RESOLVE_NO_SYMLINKS)
+    if file >= 0:
+        os.close(file)
+    return file >= 0 or file == -errno.ENOENT
+
+
+def spell_plainly(own: Process, path: str, *, follow: bool) -> str | None:
+    """Return where an absolute path leads if it passes through `/proc/NUMBER`, or else None.
+
+    The kernel would take that number for a process of the host. Raises OSError.
+    """
+    if _is_direct(own, path, follow=follow):
+        return None
+    node: Any = own.host
+    # A `..` behind one of these does not lead back to `/proc`.
+    deeper = {"/proc/net": "self/net", "/proc/thread-self": f"self/task/{own.pid}"}
+    names_process = False
 
     def target_of(candidate: str) -> str:
-        visited.append(candidate)
+        nonlocal names_process
         if candidate.startswith("/proc/"):
-            return proc_link_target(own, candidate)
-        copy = node.shadow and node.shadow.redirect(
-            candidate, Access.READ, follow=False, pid=own.pid
-        )
-        return link_target(f"/proc/{own.pid}/root{copy or candidate}")
+            names_process |= PROCESS_FOLDER.match(candidate) is not None
+            return deeper.get(candidate) or proc_link_target(own, candidate)
+        physical = candidate if node.shadow is None else node.shadow.locate_plain(candidate)
+        return link_target(f"/proc/{own.pid}/root{physical}")
 
     plain = resolve_links(path, target_of, follow=follow)
-    return plain if "/proc/1" in (plain, *visited) else None
+    return plain if names_process or PROCESS_FOLDER.match(plain) else None
 
 
 def path_in_image(own: Process, physical: str) -> str:

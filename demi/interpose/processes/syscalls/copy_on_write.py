@@ -24,14 +24,13 @@ from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.programs.launch import Command
 from demi.interpose.processes.syscalls import image_calls, image_exec, image_users
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
-from demi.interpose.processes.syscalls.file_status import read_link
+from demi.interpose.processes.syscalls.file_status import read_link, with_real_ids
 from demi.interpose.processes.syscalls.path_arguments import (
     TRANSLATES_IDS,
     path_of_descriptor,
     paths_of,
     replaced,
 )
-from demi.interpose.processes.syscalls.proc import below_first_process
 from demi.linux.calls import CALLS, NAMES, NUMBERS, names_with, numbers_of
 from demi.linux.constants import (
     AT_FDCWD,
@@ -67,7 +66,7 @@ def with_copy_on_write(name: str, handler: Handler) -> Handler:
     """Wrap the handler of the system call `name` so that its path arguments are redirected to the node's
     copy-on-write view of the host's files. A handler of a call without paths is returned unchanged.
     """
-    if not (CALLS[name].paths or name == "execveat"):
+    if not CALLS[name].paths:
         return handler
 
     def redirected(thread: Thread, *arguments: int) -> int | None:
@@ -110,10 +109,11 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
         if name in _IN_IMAGES:
             return _IN_IMAGES[name](thread, *arguments)
         return image_calls.answer(thread, name, handler, arguments)
+    is_old = node.network.rules.shows_hosts_init
+    if is_old and name == "execveat":
+        return handler(thread, *arguments)
     try:
-        plain = (
-            {} if node.network.rules.shows_hosts_init else _through_init(thread, name, arguments)
-        )
+        plain = {} if is_old else _through_process_folders(thread, name, arguments)
     except OSError as error:
         return -(error.errno or errno.ENOENT)
     if node.shadow is not None:
@@ -121,28 +121,21 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
     return _answer_with(thread, name, handler, arguments, plain)
 
 
-def _through_init(thread: Thread, name: str, arguments: Sequence[int]) -> dict[int, str]:
-    """Return the replacements, by position, for those paths of a call that pass through `/proc/1`."""
-    node, process, found = node_of(thread), thread.process, dict[int, str]()
-    for index, path in enumerate(CALLS[name].paths):
-        if path.argument is None:
+def _through_process_folders(thread: Thread, name: str, arguments: Sequence[int]) -> dict[int, str]:
+    """Return the replacements, by position, for those paths of a call that pass through `/proc/NUMBER`."""
+    process, found = thread.process, dict[int, str]()
+    for path in paths_of(name, arguments):
+        if path.argument is None or not arguments[path.argument]:
             continue
         try:
-            if name.startswith("symlink"):
-                node.links_to_proc |= "/1/" in f"/{process.text(arguments[0])}/"
-            text = process.text(arguments[path.argument])
-            if not (text and ("/1/" in f"/{text}/" or node.links_to_proc)):
-                continue
-            folder = AT_FDCWD if path.folder is None else number(arguments[path.folder])
-            start = "" if text.startswith("/") else path_of_descriptor(process, folder)
+            whole = text = process.text(arguments[path.argument])
+            if text and not text.startswith("/"):
+                folder = AT_FDCWD if path.folder is None else number(arguments[path.folder])
+                whole = f"{with_virtual_id(process, path_of_descriptor(process, folder))}/{text}"
         except (OSError, OverflowError):  # The call gets its usual error.
             continue
-        follows = [*paths_of(name, arguments)][index].follows
-        if plain := spell_plainly(
-            process, f"{with_virtual_id(process, start)}/{text}", follow=follows
-        ):
-            real = None if name in TRANSLATES_IDS else below_first_process(process, plain)
-            found[path.argument] = real or plain
+        if whole.startswith("/") and (plain := spell_plainly(process, whole, follow=path.follows)):
+            found[path.argument] = plain if name in TRANSLATES_IDS else with_real_ids(thread, plain)
     return found
 
 
@@ -199,8 +192,9 @@ def _answer_with(
     """Answer a call with other paths at some positions of its arguments."""
     if not physical:
         return handler(thread, *arguments)
-    if name == "execve":
-        return _execute(thread, physical[0], handler, arguments)
+    if name.startswith("execve"):
+        ((position, program),) = physical.items()
+        return _execute(thread, position, program, handler, arguments)
     with replaced(thread, arguments, physical) as changed:
         result = handler(thread, *changed)
         return thread.tracee.perform() if result == PASS else result
@@ -239,7 +233,7 @@ def _through_one_mount(node: ProcessNode, paths: dict[int, str]) -> dict[int, st
 
 
 def _execute(
-    thread: Thread, program: str, handler: Handler, arguments: Sequence[int]
+    thread: Thread, position: int, program: str, handler: Handler, arguments: Sequence[int]
 ) -> int | None:
     """Answer an `execve` with its path replaced by `program`, the file's real location on the host.
 
@@ -247,7 +241,7 @@ def _execute(
     """
     text = os.fsencode(program) + b"\0"
     with thread.holding(text) as address:
-        thread.tracee.set_argument(0, address)
+        thread.tracee.set_argument(position, address)
     thread.process.write(address, text)
     thread.tracee.put()
-    return handler(thread, address, *arguments[1:])
+    return handler(thread, *[*arguments[:position], address, *arguments[position + 1 :]])

@@ -12,7 +12,10 @@ from demi.linux.constants import AT_FDCWD, AT_REMOVEDIR, AT_SYMLINK_FOLLOW, AT_S
 from demi.linux.traits import Access, PathArgument, Trait
 
 _READS_LINK = names_with(Trait.READS_LINK)
-TRANSLATES_IDS = {"open", "openat", "creat", "stat", "lstat", "statx", "newfstatat", *_READS_LINK}
+TRANSLATES_IDS = {
+    *("open", "openat", "creat", "stat", "lstat", "statx", "newfstatat", "inotify_add_watch"),
+    *_READS_LINK,
+}
 """The calls whose handlers translate the process ids in `/proc` themselves."""
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 import shutil
 from pathlib import Path
-from typing import Any
 
 from demi.interpose.processes.kernel.machine_files import SAME_EVERYWHERE
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -81,14 +80,6 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
             node.generated_files[place] = text
         return place
     return f"/proc/{'self' if wanted is own else wanted.pid}{rest}"
-
-
-def below_first_process(own: Process, path: str) -> str | None:
-    """Return the real path for one in `/proc/1`, or None for any other."""
-    node: Any = own.host
-    if not f"{path}/".startswith(f"/proc/{_FIRST}/") or node.network.rules.shows_hosts_init:
-        return None
-    return f"/proc/{(node.main or own).pid}{path.removeprefix(f'/proc/{_FIRST}')}"
 
 
 def _parent_id(process: Process) -> int:

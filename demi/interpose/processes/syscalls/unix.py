@@ -7,7 +7,6 @@ unix(7).
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import stat
@@ -19,14 +18,19 @@ from typing import Any
 from demi.confinement.shadow import Shadow
 from demi.interpose.processes.kernel.file_identity import inode_numbers, portable_path
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.proc_links import resolve_in_image, spell_plainly
+from demi.interpose.processes.kernel.proc_links import (
+    PROCESS_FOLDER,
+    find_process,
+    open_in_root,
+    resolve_in_image,
+    spell_plainly,
+)
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.syscalls.passing import Parcel
-from demi.interpose.processes.syscalls.proc import below_first_process
-from demi.interpose.processes.tracer.c_library import libc
-from demi.linux.calls import NUMBERS
-from demi.linux.constants import AT_FDCWD, O_PATH, RESOLVE_IN_ROOT
+from demi.interpose.processes.syscalls.path_arguments import path_of_descriptor
+from demi.interpose.processes.syscalls.proc import NOWHERE
+from demi.linux.constants import AT_FDCWD, O_PATH
 from demi.linux.traits import Access
 from demi.machine.unix import UnixSocket
 
@@ -109,7 +113,7 @@ def find(process: Process, name: str) -> Any:
     """Return the key for a Unix socket's name, or None if no such file exists."""
     if not name or name.startswith("\0") or isinstance(name, SocketFile):
         return name
-    with suppress(OSError), opened_path(process, name) as opened:
+    with suppress(OSError), opened_path(process, _plain(process, name, follow=True)) as opened:
         node: Any = process.host
         # The real inode would not do, since a checkpoint may replace the file by a copy.
         path = portable_path(os.readlink(f"/proc/self/fd/{opened}"), node.own[:2])
@@ -124,33 +128,25 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
     """Yield a descriptor of this process for a path as another process resolves it, with its mounts."""
     if not path.startswith("/"):
         path = f"{os.readlink(f'/proc/{process.pid}/cwd')}/{path}"
-    node: Any = process.host
-    if (
-        process.root is None
-        and ("/1/" in f"{path}/" or node.links_to_proc)
-        and not node.network.rules.shows_hosts_init
-    ):
-        path = spell_plainly(process, path, follow=not flags & os.O_NOFOLLOW) or path
-        path = below_first_process(process, path) or path
     path = _physical(process, path, Access.READ, follow=not flags & os.O_NOFOLLOW)
-    flags |= O_PATH | os.O_CLOEXEC
-    root = os.open(f"/proc/{process.pid}/root", O_PATH | os.O_CLOEXEC)
-    try:
-        how = ctypes.create_string_buffer(struct.pack("QQQ", flags, 0, RESOLVE_IN_ROOT))
-        text = os.fsencode(path)
-        file = int(libc().syscall(NUMBERS["openat2"], root, text, how, ctypes.c_long(24)))
-        if file < 0:
-            code = ctypes.get_errno()
-            if code != errno.ENOSYS:
-                raise OSError(code, os.strerror(code))
-            # Linux before 5.6 has no `openat2`.
-            file = os.open(f"/proc/{process.pid}/root{path}", flags)
-    finally:
-        os.close(root)
+    file = open_in_root(process, path, flags)
+    if file == -errno.ENOSYS:
+        file = os.open(f"/proc/{process.pid}/root{path}", flags | O_PATH | os.O_CLOEXEC)
+    elif file < 0:
+        raise OSError(-file, os.strerror(-file))
     try:
         yield file
     finally:
         os.close(file)
+
+
+def _plain(process: Process, path: str, *, follow: bool) -> str:
+    """Return a socket's path as `copy_on_write.py` would pass it on if it were an argument of the call."""
+    node: Any = process.host
+    if process.root is not None or node.network.rules.shows_hosts_init:
+        return path
+    absolute = os.path.join(path_of_descriptor(process, AT_FDCWD), path)
+    return spell_plainly(process, absolute, follow=follow) or path
 
 
 def _physical(process: Process, path: str, access: Access, *, follow: bool) -> str:
@@ -162,10 +158,13 @@ def _physical(process: Process, path: str, access: Access, *, follow: bool) -> s
             resolve_in_image(process, root.virtual(path) or path, follow=follow), access
         )
     node: Any = process.host
+    if (found := PROCESS_FOLDER.match(path)) and not node.network.rules.shows_hosts_init:
+        named = find_process(process, found[1])
+        return f"/proc/{named.pid}{path[found.end() :]}" if named else NOWHERE
     shadow: Shadow | None = node.shadow
     if shadow is None or (access is Access.READ and shadow.is_empty):
         return path
-    absolute = os.path.join(os.readlink(f"/proc/{process.pid}/cwd"), path)
+    absolute = os.path.join(path_of_descriptor(process, AT_FDCWD), path)
     return shadow.redirect(absolute, access, follow=follow, pid=process.pid) or path
 
 
@@ -173,7 +172,9 @@ def make(thread: Thread, path: str) -> SocketFile | int:
     """Create the socket file for a `bind`, and return its key or a negative errno."""
     process = thread.process
     try:
-        physical = _physical(process, path, Access.CREATE, follow=False)
+        physical = _physical(
+            process, _plain(process, path, follow=False), Access.CREATE, follow=False
+        )
     except OSError as error:
         return -errno.EADDRINUSE if error.errno == errno.EEXIST else -(error.errno or errno.ENOENT)
     with thread.holding(os.fsencode(physical) + b"\0") as address:
