@@ -112,7 +112,7 @@ def measure(case: Case, seeds: int, seconds: float) -> Runs:
                     left -= cpu_seconds() - began
                 tactics = [recipe.variant, recipe.disturbance.tactic.name, *recipe.tactics]
                 if recipe.is_episode:
-                    faults = find_plain_faults(plan.profile, own.world.names)
+                    faults = find_plain_faults(plan.profile, own.world.names, 0)
                     is_plain = choose_plain_script(faults, recipe.seed)
                     tactics = [PLAIN_SCRIPT if is_plain else RANDOM_EPISODES]
             runs.append((tactics, is_found))

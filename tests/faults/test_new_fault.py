@@ -77,7 +77,7 @@ def test_episodes_hold_it_in_force(evict):
 
 
 def test_plain_scripts_take_a_server_down_with_it(evict):
-    faults = find_plain_faults(cluster_profile(), SERVERS)
+    faults = find_plain_faults(cluster_profile(), SERVERS, 0)
     (fault,) = faults["n1"]
     assert fault.kind == "evict" and fault.stops_node
     assert any(choose_plain_script(faults, seed) for seed in range(8))

@@ -14,6 +14,7 @@ from demi.fuzzer.clusters.plain_scripts import (
     RollingRestart,
     Timing,
     choose_plain_script,
+    find_plain_faults,
 )
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.scheduler.strategies.roles import RecentTraffic, rank_by_traffic
@@ -52,6 +53,18 @@ def test_a_power_loss_is_a_long_fault_only_if_the_target_names_it():
 
     assert "crash" in kinds() and "power_loss" not in kinds()
     assert kinds(faults=["power_loss"]) == {"power_loss"}
+
+
+def test_the_scripts_of_different_runs_vary_what_a_kind_of_fault_leaves_open():
+    servers, faults = dict.fromkeys(SERVERS, "sleep 1"), ["cut", "damage_file"]
+    target = demi.replicated("store", servers, add="true", read="true", faults=faults).target
+    runs = [find_plain_faults(target.profile({}), (*SERVERS, "client"), seed) for seed in range(24)]
+    damages, cuts = zip(*([fault.begin[0] for fault in run["n1"]] for run in runs), strict=True)
+    assert {one.args["how"] for one in damages} == {"truncate", "flip", "remove"}
+    assert len({one.args["choice"] for one in damages}) == len(runs)
+    assert {(one.nodes[1], bool(one.args)) for one in cuts} == {
+        (other, is_silent) for other in ("n2", "n3") for is_silent in (False, True)
+    }
 
 
 def test_a_short_search_follows_each_small_fault_with_a_failover():

@@ -99,7 +99,7 @@ class Episodes:
         has_outages = has_clients or self._may_finish or (is_awaited and is_outage_run)
         self._episodes = EpisodeDraws(world, profile.choices, self._draws, has_outages, has_clients)
         self._cluster = ClusterRun(self._session, profile, self._draws, self._episodes, boot)
-        faults, actions = find_plain_faults(profile, world.names), [*self._episodes.actions]
+        faults, actions = find_plain_faults(profile, world.names, seed), [*self._episodes.actions]
         self._parts = choose_plain_script(faults, self._session.seed, actions, needs_inputs)
         self._script = ScriptRun(self._cluster, self._parts, faults)
         self._events = self._run()

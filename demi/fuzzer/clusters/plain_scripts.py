@@ -98,9 +98,11 @@ def waits_until_ready(profile: Profile) -> bool:
     return (has_condition or ends_with_wait) and not profile.scripts
 
 
-def find_plain_faults(profile: Profile, names: Sequence[str]) -> dict[str, list[LongFault]]:
-    """Return the faults that scripts may use on each node."""
-    return find_long_faults(profile.choices, names) if waits_until_ready(profile) else {}
+def find_plain_faults(
+    profile: Profile, names: Sequence[str], seed: int
+) -> dict[str, list[LongFault]]:
+    """Return the faults that the script of a run may use on each node."""
+    return find_long_faults(profile.choices, names, seed) if waits_until_ready(profile) else {}
 
 
 def choose_plain_script(

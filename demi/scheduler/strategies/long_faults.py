@@ -42,12 +42,15 @@ class LongFault(NamedTuple):
         return len(self.begin) + len(self.repair), len(nodes)
 
 
-def find_long_faults(choices: Sequence[Choice], names: Sequence[str]) -> dict[str, list[LongFault]]:
+def find_long_faults(
+    choices: Sequence[Choice], names: Sequence[str], seed: int = 0
+) -> dict[str, list[LongFault]]:
     """Return for each node the declared faults that concentrate on it, the smallest first.
 
-    Each kind is listed once, or once for each direction if it has one.
+    Each kind is listed once, or once for each direction if it has one. The seed decides what a kind
+    leaves open, such as the other end of a cut, whether it is silent, or which file is damaged.
     """
-    below = Draws(0).below
+    below = Draws(seed).below
     found: dict[str, list[LongFault]] = {name: [] for name in names}
     for choice in choices:
         actions = (offer(choice, below, names, 0) for _ in range(SAMPLES_PER_CHOICE))
