@@ -36,6 +36,8 @@ class Rules:
     shows_hosts_init: bool = False
     """`/proc/1` is the first process of the host. Other processes of the host can be reached through links,
     and by calls such as `access`. The path of `execveat` is not translated."""
+    never_counts_path_calls: bool = False
+    """Calls such as `access` never end a turn, however many of them a step makes."""
     arms_idle_clocks: bool = False
     """With the shortcut `rounds`, a node's last timeout arms its clock and cancels it again."""
     delays_outlast_senders: bool = False
@@ -218,6 +220,7 @@ _VERSION_5 = Rules(
     shares_outside_files=True,
     overlooks_files_in_shell=True,
     shows_hosts_init=True,
+    never_counts_path_calls=True,
     arms_idle_clocks=True,
     delays_outlast_senders=True,
     ignores_sync_flags=True,

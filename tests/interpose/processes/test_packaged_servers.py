@@ -11,6 +11,7 @@ from demi.core import phase
 from demi.core.locations import WORKLOAD_FILE
 from demi.fuzzer import warm_up
 from demi.interpose.processes import supervisor
+from demi.interpose.processes.preemption import floods
 from demi.interpose.processes.programs.project_files import write_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine import synced
@@ -42,13 +43,41 @@ def test_the_main_thread_can_replace_a_process_that_has_others():
     assert output_of_start(python(EXEC_BESIDE_A_THREAD)) == ("replaced",)
 
 
-def test_a_long_start_is_refused_only_if_it_does_not_end(monkeypatch):
-    monkeypatch.setattr(supervisor, "FLOOD", 500)
-    finite = "import os\nfor _ in range(3000): os.stat('.')\nprint('up', flush=True)\ninput()"
-    assert output_of_start(python(finite)) == ("up",)
-    monkeypatch.setattr(supervisor, "FLOOD_SECONDS", 0.1)
+@pytest.mark.parametrize(
+    "call",
+    [
+        "os.stat('.')",
+        "os.access('.', 0)",
+        "open(f'{i}', 'w').close(), open(f'./{i}').close(), os.remove(f'{i}')",
+    ],
+)
+def test_a_long_start_is_refused_only_if_it_does_not_end(monkeypatch, call):
+    monkeypatch.setattr(floods, "FLOOD", 500)
+    monkeypatch.setattr(supervisor, "UNCOUNTED_MAX", 100)
+    script = "import os\nfor i in range({}): {}\nprint('up', flush=True)\ninput()"
+    assert output_of_start(python(script.format(1500, call))) == ("up",)
+    monkeypatch.setattr(floods, "FLOOD_SECONDS", 0.1)
     with pytest.raises(demi.TargetError, match="without stopping"):
-        output_of_start(python("import os\nwhile True: os.stat('.')"))
+        output_of_start(python(script.format(10**12, call)))
+
+
+def test_a_start_may_go_on_for_as_long_as_it_opens_installed_files(monkeypatch, tmp_path):
+    monkeypatch.setattr(floods, "FLOOD_SECONDS", 0.0)
+    for number in range(10):
+        (tmp_path / f"{number}").touch()
+    load = f"for i in range(10): open(f'{tmp_path}/{{i}}'), [os.stat('.') for _ in range(400)]"
+    assert output_of_start(python(f"import os\n{load}\nprint('up', flush=True)\ninput()")) == (
+        "up",
+    )
+
+
+def test_a_thread_that_polls_with_access_lets_the_others_run(monkeypatch):
+    monkeypatch.setattr(supervisor, "UNCOUNTED_MAX", 100)
+    script = (
+        "import _thread, os\n_thread.start_new_thread(os.mkdir, ('flag',))\n"
+        "while not os.access('flag', 0): pass\nprint('up', flush=True)\ninput()"
+    )
+    assert output_of_start(python(script)) == ("up",)
 
 
 def test_a_file_that_a_shell_command_names_is_there(tmp_path):

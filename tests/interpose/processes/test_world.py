@@ -21,9 +21,8 @@ import pytest
 import demi
 from demi.core.events import External, Kind, Program
 from demi.interpose.framing.base import Lines
-from demi.interpose.processes import supervisor
 from demi.interpose.processes.kernel import node
-from demi.interpose.processes.preemption import spinning
+from demi.interpose.processes.preemption import floods, spinning
 from demi.interpose.processes.programs import launch, mounts
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.syscalls import stops
@@ -306,7 +305,7 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
 def test_a_program_that_cannot_be_served_is_named_with_its_place(
     does: str, said: str, where: str, programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(supervisor, "FLOOD", 1000)
+    monkeypatch.setattr(floods, "FLOOD", 1000)
     monkeypatch.setattr(node, "FLOOD", 1 << 20)
     monkeypatch.setattr(node, "PROCESSES", 8)
     world = ProcessWorld({"n1": Server(f"./bad {does}")}, beside=programs)

@@ -246,6 +246,8 @@ class ProcessNode(NodeHost):
         self.rounds = 0
         self.work = Work()
         self.opened: set[str] = set()  # the paths opened in this step
+        self.busy_since = 0  # the real time from which new files no longer renew its `FloodLimit`
+        self.uncounted = 0  # the calls of this step that usually do not count toward a turn
         self.last = ""  # the last line printed
         self.lacks: dict[str, None] = {}  # missing features that may explain an exit
         self.denied: dict[str, int] = {}  # the errno of each feature that was refused in this step
@@ -268,6 +270,10 @@ class ProcessNode(NodeHost):
     def has_server_settings(self) -> bool:
         """Whether it has the limits, kernel settings and runtime options that packaged servers need."""
         return self.is_packaged and not self.network.rules.has_hosts_limits
+
+    def processor_seconds(self) -> float:
+        """Return the real CPU time of its processes."""
+        return sum(process.processor_seconds() for process in self.processes)
 
     def reseed(self, seed: int) -> None:
         """Draw all further random numbers from streams that this run has not used yet."""

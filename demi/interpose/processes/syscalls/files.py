@@ -36,7 +36,7 @@ from demi.interpose.processes.syscalls.pipes import fifo, has_fifos, keep_fifo, 
 from demi.interpose.processes.syscalls.proc import NOWHERE, list_processes, translate
 from demi.interpose.processes.syscalls.refusals import refuse
 from demi.interpose.processes.syscalls.socket_tables import TCP_TABLES, write_tcp_table
-from demi.interpose.processes.syscalls.unix import find
+from demi.interpose.processes.syscalls.unix import find, opened_path
 from demi.interpose.processes.tracer.ptrace import limit
 from demi.interpose.processes.tracer.seccomp import FIRST_FD, MORE_FILES, MOST_FILES
 from demi.linux.calls import CALLS, NAMES, names_with
@@ -87,7 +87,8 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     """
     process, node = thread.process, node_of(thread)
     given = process.text(path)
-    node.opened.add(given)
+    if given not in node.opened and not (node.busy_since and _is_new(thread, folder, given)):
+        node.opened.add(given)
     asked = _resolve_path(node, process, given)
     if asked == "/dev/tty":
         node.lacks["a terminal"] = None
@@ -121,6 +122,14 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     if other is None:
         return _open_real_file(thread, flags, strays)
     return _open_instead(thread, position, other)
+
+
+def _is_new(thread: Thread, folder: int, path: str) -> bool:
+    """Return whether a file did not exist when its node got busy. A loop can name any number of those."""
+    process = thread.process
+    with suppress(OSError), opened_path(process, _absolute_path(process, folder, path)) as file:
+        return os.fstat(file).st_ctime_ns > node_of(thread).busy_since
+    return True
 
 
 def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:

@@ -1,0 +1,61 @@
+"""Refuse a step in which a node keeps making system calls, and so never becomes idle."""
+
+from __future__ import annotations
+
+import time
+
+from demi.core.errors import TargetError
+from demi.core.real_time import SLOWDOWN
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.languages.stacks import stack_of
+
+FLOOD = 100_000
+"""The most calls of a step without opening another file. Most large programs need 7,000 to start."""
+FLOOD_SECONDS = 45.0 * SLOWDOWN
+"""A packaged server is limited by CPU time instead, since Erlang makes more calls to load its code."""
+_CALLS_PER_CHECK = 1000
+
+
+class FloodLimit:
+    """The limit of one step. Opening another file renews it, since that is how a start proceeds.
+
+    Attributes:
+        next_check: The number of calls of the run after which `check` is due.
+    """
+
+    __slots__ = ("_node", "_opened", "_renewed", "next_check")
+
+    def __init__(self, node: ProcessNode, calls: int) -> None:
+        """Begin a step of a node, when all nodes together have made `calls` calls."""
+        node.opened.clear()
+        node.busy_since = 0
+        self._node, self._opened, self._renewed = node, -1, 0.0
+        self.next_check = calls + (_CALLS_PER_CHECK if node.is_packaged else FLOOD)
+
+    def check(self, calls: int, thread: Thread) -> None:
+        """Raise TargetError if the step has gone on for too long; `thread` is the next one to run."""
+        node = self._node
+        has_opened, self._opened = len(node.opened) > self._opened, len(node.opened)
+        if not node.is_packaged:
+            self.next_check = calls + FLOOD
+            if not (has_opened and node.opened):
+                raise _refuse(thread, f"{node.name} made {FLOOD:,} system calls in one step")
+            return
+        self.next_check = calls + _CALLS_PER_CHECK
+        node.busy_since = node.busy_since or time.time_ns()
+        used = time.process_time() + node.processor_seconds()
+        if has_opened:
+            self._renewed = used
+        elif used - self._renewed > FLOOD_SECONDS:
+            raise _refuse(
+                thread, f"{node.name} made system calls for {FLOOD_SECONDS:g} s of CPU time"
+            )
+
+
+def _refuse(thread: Thread, what: str) -> TargetError:
+    return TargetError(
+        f"a program of {what} without stopping",
+        where=stack_of(thread),
+        remedy="a program must eventually wait for a message or for time to pass",
+    )
