@@ -246,7 +246,7 @@ class ProcessNode(NodeHost):
         self.rounds = 0
         self.work = Work()
         self.opened: set[str] = set()  # the paths opened in this step
-        self.busy_since = 0  # the real time from which new files no longer renew its `FloodLimit`
+        self.busy_since = 0  # the file time from which new files no longer renew its `FloodLimit`
         self.uncounted = 0  # the calls of this step that usually do not count toward a turn
         self.last = ""  # the last line printed
         self.lacks: dict[str, None] = {}  # missing features that may explain an exit

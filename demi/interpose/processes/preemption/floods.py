@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 
 from demi.core.errors import TargetError
 from demi.core.real_time import SLOWDOWN
@@ -43,7 +44,11 @@ class FloodLimit:
                 raise _refuse(thread, f"{node.name} made {FLOOD:,} system calls in one step")
             return
         self.next_check = calls + _CALLS_PER_CHECK
-        node.busy_since = node.busy_since or time.time_ns()
+        if (
+            not node.busy_since
+        ):  # As for `Workspace.born`, only a file tells the file system's time.
+            (marker := Path(node.room("busy"))).touch()
+            node.busy_since = marker.stat().st_ctime_ns
         used = time.process_time() + node.processor_seconds()
         if has_opened:
             self._renewed = used
