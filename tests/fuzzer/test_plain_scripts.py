@@ -12,6 +12,7 @@ from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
     LoneAction,
     RollingRestart,
+    StaleMajority,
     Timing,
     choose_plain_script,
     find_plain_faults,
@@ -98,6 +99,20 @@ def test_restarts_use_only_the_declared_faults(faults, rolling, full):
     parts = [part for script in list_scripts(faults, 64) for part in script]
     assert {part.kind for part in parts if isinstance(part, RollingRestart)} == rolling
     assert {part.kind for part in parts if isinstance(part, FullRestart)} == full
+
+
+@pytest.mark.parametrize(
+    ("faults", "expected"),
+    [
+        (["crash", "power_loss"], {("crash", "power_loss")}),
+        (["terminate", "torn_write", "empty_disk"], {("terminate", "torn_write")}),
+        ({"crash": ["n1", "n2"], "power_loss": 1}, set()),
+        (["crash", "pause"], set()),
+    ],
+)
+def test_a_stale_majority_needs_a_stop_and_a_power_loss_for_every_server(faults, expected):
+    parts = [part for script in list_scripts(faults, 32) for part in script]
+    assert {part for part in parts if isinstance(part, StaleMajority)} == expected
 
 
 def test_each_action_comes_alone_and_at_each_moment_of_a_fault():

@@ -6,8 +6,9 @@ before the next begins, so a script also covers its own beginnings.
 What a fault has damaged on one server often shows only when that server takes over. So a script ends by
 taking down the busiest node, or by repeating its last fault.
 
-Other scripts restart the whole cluster as an operator does, or put administrative actions around the faults.
-They use only the faults that the target declares. `script_run.py` carries a script out.
+Other scripts restart the whole cluster as an operator does, put administrative actions around the faults, or
+leave the cluster to those servers that may lack a write. They use only the faults that the target declares.
+`script_run.py` carries a script out.
 """
 
 from __future__ import annotations
@@ -31,9 +32,10 @@ RUN_WEIGHTS_WITH_INPUTS = {False: 15, True: 1}
 chosen with `benchmarks/failing_runs.py`. Such a target has as few runs with outages."""
 RUNS_IN_A_ROW = 4
 """Runs of one sort come together, so that a row of plain scripts has several lists."""
-TIER_WEIGHTS = {"smallest": 3, "restarts": 1, "busiest": 1, "all": 1}
-"""The shares of four lists: all of the smallest faults on the busiest node in each order, restarts of the
-whole cluster, any two faults on the busiest node, and any two faults on any nodes."""
+TIER_WEIGHTS = {"smallest": 3, "restarts": 1, "busiest": 1, "all": 1, "stale majorities": 2}
+"""The shares of five lists: all of the smallest faults on the busiest node in each order, restarts of the
+whole cluster, any two faults on the busiest node, any two faults on any nodes, and `StaleMajority`. The last
+share is a guess."""
 ACTION_RUN_WEIGHTS = {True: 1, False: 2}
 """If the target has actions, the shares of the runs with a script around those, and of all others."""
 INTERRUPTION_WEIGHTS = {False: 2, True: 1}
@@ -88,7 +90,23 @@ class FullRestart(NamedTuple):
     kind: str
 
 
-Part = Blow | LoneAction | InterruptedAction | RollingRestart | FullRestart
+class StaleMajority(NamedTuple):
+    """A minority is down while the others write, and one of those then loses power. That server and the
+    minority return as a majority, while the rest is down.
+
+    Any two majorities share a server. Here it is the one that has lost its unsynced writes, which the others
+    would conceal after a power loss alone.
+
+    Attributes:
+        stop: The kind of fault that takes a server down and leaves its disk alone.
+        loss: The kind of fault by which one loses power.
+    """
+
+    stop: str
+    loss: str
+
+
+Part = Blow | LoneAction | InterruptedAction | RollingRestart | FullRestart | StaleMajority
 
 
 def waits_until_ready(profile: Profile) -> bool:
@@ -121,15 +139,18 @@ def choose_plain_script(
     is_plain, turn = deal("plain script", weights, turn, opens=True, row=row)
     if not (is_plain and kinds):
         return []
-    restarts = _list_restarts(kinds)
-    tiers = {name: share for name, share in TIER_WEIGHTS.items() if restarts or name != "restarts"}
+    optional = {
+        "restarts": _list_restarts(kinds),
+        "stale majorities": _list_stale_majorities(faults),
+    }
+    tiers = {name: share for name, share in TIER_WEIGHTS.items() if optional.get(name, True)}
     tier, turn = deal("plain tier", tiers, turn, opens=True)
     if tier == "smallest":
         smallest = _list_smallest(kinds)
         orders = [*permutations(smallest, min(len(smallest), MAX_SMALLEST_FAULTS))]
         return [*pick_in_turn(orders, turn), _choose_last(kinds)]
-    if tier == "restarts":
-        return pick_in_turn(restarts, turn)
+    if tier in optional:
+        return pick_in_turn(optional[tier], turn)
     roles = (True, False) if tier == "all" else (True,)
     blows = [Blow(position, role) for position in range(len(kinds)) for role in roles]
     first, second = pick_in_turn([*product(blows, blows)], turn)
@@ -149,16 +170,31 @@ def _choose_last(kinds: Sequence[LongFault]) -> Blow:
     return next((blow for blow in smallest if kinds[blow.fault].stops_node), smallest[0])
 
 
+def _find_kinds(faults: Sequence[LongFault], *rows: table.FaultKind, hits_one: bool) -> list[str]:
+    """Return the declared names of the faults that consist of these rows, on one node or on several."""
+    fitting = (fault for fault in faults if (len(fault.begin) == 1) == hits_one)
+    return [fault.kind for fault in fitting if all(kind_of(one) in rows for one in fault.begin)]
+
+
+def _list_stale_majorities(faults: Mapping[str, Sequence[LongFault]]) -> list[list[Part]]:
+    """Return those scripts if there are three or more servers, with faults that each of them may get."""
+    servers = [own for own in faults.values() if own]
+
+    def find_common(*rows: table.FaultKind) -> list[str]:
+        first, *others = (_find_kinds(own, *rows, hits_one=True) for own in servers)
+        return [kind for kind in first if all(kind in kinds for kinds in others)]
+
+    stops = find_common(table.CRASH, table.TERMINATE) if len(servers) >= 3 else []
+    losses = find_common(table.POWER_LOSS, table.TORN_WRITE)
+    return [[StaleMajority(stop, loss)] for stop, loss in product(stops, losses)]
+
+
 def _list_restarts(kinds: Sequence[LongFault]) -> list[list[Part]]:
     """Return the scripts that restart every server."""
-
-    def find(*rows: table.FaultKind, hits_one: bool) -> list[str]:
-        fitting = (fault for fault in kinds if (len(fault.begin) == 1) == hits_one)
-        return [fault.kind for fault in fitting if all(kind_of(one) in rows for one in fault.begin)]
-
-    orderly = find(table.TERMINATE, hits_one=True)
-    rolling: list[Part] = [*map(RollingRestart, orderly or find(table.CRASH, hits_one=True))]
-    stops_all = find(table.CRASH, table.POWER_LOSS, hits_one=False)
+    orderly = _find_kinds(kinds, table.TERMINATE, hits_one=True)
+    stops_one = orderly or _find_kinds(kinds, table.CRASH, hits_one=True)
+    rolling: list[Part] = [*map(RollingRestart, stops_one)]
+    stops_all = _find_kinds(kinds, table.CRASH, table.POWER_LOSS, hits_one=False)
     full: list[Part] = [*map(FullRestart, orderly + stops_all)]
     pairs = [*product(rolling, full), *product(full, rolling)]
     return [[*pair] for pair in pairs] or [[one, one] for one in (*rolling, *full)]

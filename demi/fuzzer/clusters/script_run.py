@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf
 from typing import TypeVar
@@ -20,6 +20,7 @@ from demi.fuzzer.clusters.plain_scripts import (
     LoneAction,
     Part,
     RollingRestart,
+    StaleMajority,
     Timing,
 )
 from demi.machine.synced import WRITE_BACK_SECONDS
@@ -32,6 +33,8 @@ AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 """The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
 DOWN_SECONDS = 0.0, 3.0
 """How long a server is away in a rolling restart."""
+ELECTION_SECONDS = 8.0
+"""The time that servers get to start and to choose a leader, before they work. It is a guess."""
 INPUT_GAP_SECONDS = 0.2, 2.0
 """The time between two of the target's own inputs."""
 NEAR_STEPS = 2, 32
@@ -77,13 +80,15 @@ class ScriptRun:
                     yield from self._restart_each(kind)
                 case FullRestart(kind):
                     yield from self._restart_all(kind)
+                case StaleMajority(stop, loss):
+                    yield from self._leave_to_stale_majority(stop, loss)
             yield from self._work(SETTLING_SECONDS)
             del self.parts[0]
             yield from self._run.recover()
         self.parts.clear()
 
     def _strike(self, blow: Blow) -> Iterator[Event]:
-        run, node = self._run, self._choose_node(blow.hits_busiest)
+        node = self._choose_node(blow.hits_busiest)
         fault = self._faults[node][blow.fault % len(self._faults[node])]
         yield from self._age_before(fault)
         if blow.timing is Timing.JUST_BEFORE:
@@ -91,7 +96,7 @@ class ScriptRun:
             yield from self._administer(blow.action, server)
             yield from self._take_some_steps(server)
         seconds = max(self._draw(*LONG_SECONDS), self._least_seconds)
-        repairs = yield from run.begin_action([*fault.begin, *fault.repair], self._limit)
+        repairs = yield from self._begin_all([fault])
         yield from self._work(seconds, repairs)
         # It comes late, when the others have a leader again and the node lacks something.
         if blow.timing is Timing.DURING:
@@ -117,7 +122,7 @@ class ScriptRun:
             yield from self._administer(action, node)
             if not (yield from run.await_sync(LAST_EPISODE_AT * self._limit)):
                 counts = [count for count in counts if count < quick_syncs]
-            repairs = yield from run.begin_action([*crash.begin, *crash.repair], self._limit)
+            repairs = yield from self._begin_all([crash])
             yield from self._repair(repairs or [kinds.FAST_DISK.at(node)])
             yield from self._work(SETTLING_SECONDS)
             yield from run.recover()
@@ -125,8 +130,7 @@ class ScriptRun:
     def _restart_each(self, kind: str) -> Iterator[Event]:
         for fault in self._list_faults(kind):
             if self._has_room():
-                events = [*fault.begin, *fault.repair]
-                repairs = yield from self._run.begin_action(events, self._limit)
+                repairs = yield from self._begin_all([fault])
                 yield from self._work(self._draw(*DOWN_SECONDS), repairs)
                 yield from self._repair(repairs)
                 yield from self._run.recover()
@@ -147,7 +151,33 @@ class ScriptRun:
         yield from self._work(self._draw(*LONG_SECONDS), repairs)
         yield from self._repair([repair for repair in repairs if repair.nodes[0] in late])
 
+    def _leave_to_stale_majority(self, stop: str, loss: str) -> Iterator[Event]:
+        losses = [one for one in self._list_faults(loss) if self._is_member(one.begin[0].nodes[0])]
+        if not losses:
+            return
+        stops = {one.begin[0].nodes[0]: one for one in self._list_faults(stop)}
+        del stops[losses[0].begin[0].nodes[0]]
+        others = [fault for node, fault in stops.items() if self._is_member(node)]
+        minority = len(others) // 2
+        yield from self._age_before(losses[0])
+        returning = yield from self._begin_all(others[:minority])
+        yield from self._work(self._draw(*LONG_SECONDS), returning)
+        returning += yield from self._begin_all(losses[:1])
+        late = yield from self._begin_all(others[minority:])
+        for repair in late:
+            yield from self._run.await_shutdown(repair)
+        yield from self._repair(returning)
+        yield from self._work(ELECTION_SECONDS + self._draw(*LONG_SECONDS), late)
+        yield from self._repair(late)
+
     # ---- single steps
+
+    def _begin_all(self, faults: Sequence[LongFault]) -> Generator[Event, None, list[External]]:
+        """Yield the events that begin some faults, and return those that will repair them."""
+        repairs: list[External] = []
+        for fault in faults:
+            repairs += yield from self._run.begin_action([*fault.begin, *fault.repair], self._limit)
+        return repairs
 
     def _administer(self, action: str, node: str) -> Iterator[Event]:
         yield from self._run.begin_action(self._run.episodes.aim_action(action, node), self._limit)
@@ -203,10 +233,13 @@ class ScriptRun:
 
     def _choose_node(self, is_busiest: bool) -> str:
         """Return the busiest server, or any other one but a spare that takes no part."""
-        busiest, active = self._busiest(), rank_by_traffic(self.traffic.count())
-        servers = [name for name in self._servers if name in active or name not in self._spares]
-        others = [name for name in servers if name != busiest]
+        busiest = self._busiest()
+        others = [name for name in self._servers if name != busiest and self._is_member(name)]
         return self._draws.choice(others) if others and not is_busiest else busiest
+
+    def _is_member(self, server: str) -> bool:
+        """Return False for a spare that takes no part."""
+        return server not in self._spares or server in rank_by_traffic(self.traffic.count())
 
     def _list_faults(self, kind: str) -> list[LongFault]:
         """Return each server's fault of a kind, in a random order."""

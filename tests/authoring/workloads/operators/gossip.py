@@ -4,6 +4,7 @@ gossip.py DEFECT PEER...
 """
 
 import _thread
+import contextlib
 import os
 import signal
 import socket
@@ -29,6 +30,26 @@ def remove(host, value):
 
 def read(host):
     return ask(host, "read")
+
+
+def ask_majority(addresses, *request):
+    replies = []
+    for host in addresses.values():
+        with contextlib.suppress(OSError, SyntaxError):
+            replies.append(ask(host, *request, timeout=0.3))
+    assert 2 * len(replies) > len(addresses), "no majority"
+    return replies
+
+
+def add_to_majority(addresses, value):
+    ask_majority(addresses, "write", value)
+
+
+def read_from_majority(addresses):
+    """Repairs what a server lacks, which conceals a loss on a single one."""
+    values = sorted({value for reply in ask_majority(addresses, "read") for value in reply})
+    ask_majority(addresses, "write", *values)
+    return values
 
 
 def compact(host):
@@ -57,7 +78,8 @@ def hang():
 def save(name, entries, mode):
     with open(name, mode) as file:
         print(*entries, file=file, flush=True)
-        os.fsync(file.fileno())
+        if sys.argv[1] != "never syncs":
+            os.fsync(file.fileno())
 
 
 class Store:

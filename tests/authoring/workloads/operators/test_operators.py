@@ -12,7 +12,7 @@ import demi
 from demi.core.exercise import ACTION, FAULT
 from demi.export.native.namespaces import find_obstacle
 from demi.fuzzer.clusters import episodes
-from demi.fuzzer.clusters.plain_scripts import FullRestart, RollingRestart
+from demi.fuzzer.clusters.plain_scripts import Blow, FullRestart, RollingRestart, StaleMajority
 from demi.render.timeline import story_of
 from demi.scheduler.execute import Recording, Subject, execute
 
@@ -187,6 +187,28 @@ def test_after_a_full_restart_a_majority_works_before_the_last_returns(kind, mon
         line[:2] for line in lines_of(trace.entries[second + 20 : last]) if line.endswith(") ok")
     }
     assert len(served) == 2 and trace.violation is None
+
+
+@pytest.mark.parametrize(
+    ("defect", "script", "is_found"),
+    [
+        ("never syncs", [StaleMajority("crash", "power_loss")], True),
+        ("never syncs", [Blow(0, True), Blow(1, False), Blow(1, True), Blow(0, False)], False),
+        ("", [StaleMajority("crash", "power_loss")], False),
+    ],
+)
+def test_only_a_stale_majority_shows_that_a_quorum_never_syncs(
+    defect, script, is_found, monkeypatch
+):
+    servers = dict.fromkeys(("n1", "n2", "n3"), ("python3", "-S", "gossip.py", defect))
+    operations = {"add": "gossip.py:add_to_majority", "read": "gossip.py:read_from_majority"}
+    options = {"faults": ["crash", "power_loss"], "endpoints": ["n1"], "fresh_reads": True}
+    target = demi.replicated("quorum", servers, **operations, **options, period=2)
+    trace = run_script(monkeypatch, target, *script)
+    assert "power_loss" in faults_of(trace)
+    assert (trace.violation and trace.violation.fingerprint) == (
+        "consistent/stale read" if is_found else None
+    )
 
 
 @pytest.mark.parametrize(
