@@ -93,10 +93,17 @@ def mapped_file(pid: int, mapping: Mapping) -> str:
     """Return a path under which demi can open the file behind a mapping of a process.
 
     Only root may follow the links in `map_files`, which also lead to deleted files. Everybody else looks the
-    file up in the process's own mounts.
+    file up in the process's own mounts, and a deleted program through `exe`. A program in a node's folder is
+    deleted once a checkpoint outlives that folder.
     """
     link = f"/proc/{pid}/map_files/{mapping.first:x}-{mapping.last:x}"
-    return link if os.path.exists(link) else f"/proc/{pid}/root{mapping.path}"
+    if os.path.exists(link):
+        return link
+    program = f"/proc/{pid}/exe"
+    with suppress(OSError):
+        if mapping.path.endswith(" (deleted)") and os.readlink(program) == mapping.path:
+            return program
+    return f"/proc/{pid}/root{mapping.path}"
 
 
 class Masks(NamedTuple):
