@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import combinations, islice, pairwise
+from itertools import combinations, islice, pairwise, takewhile
 from random import Random
 
 from demi.core.events import External, number
@@ -102,16 +102,18 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     if not (is_long and has_clock):
         return problem.best
     setting = setting_of(problem)
-    yield from _rebuild_best(problem, setting)
+    asked: set[str] = set()
+    yield from _rebuild_best(problem, setting, asked)
     if is_scripted(problem):
         has_grown = problem.has_grown
         problem.forbid_growth()
         if has_grown:
-            yield from _rebuild_best(problem, replace(setting, steps=len(problem.first.plan)))
+            short = replace(setting, steps=len(problem.first.plan))
+            yield from _rebuild_best(problem, short, asked)
     return problem.best
 
 
-def _rebuild_best(problem: Problem, setting: Setting) -> Questioning[None]:
+def _rebuild_best(problem: Problem, setting: Setting, asked: set[str]) -> Questioning[None]:
     acts = [act for act in problem.best.moments if act.external is not None]
     # Deviations from the default order do not carry over to another run, so this one may pass.
     observed = Directed([*exactly(acts), Recover(_seconds_to_fail(problem))], setting)
@@ -119,7 +121,7 @@ def _rebuild_best(problem: Problem, setting: Setting) -> Questioning[None]:
         problem.experiment(observed)
         course = observed.course
     if course.episodes:
-        rebuilder = _Rebuilder(problem, setting, course)
+        rebuilder = _Rebuilder(problem, setting, course, asked)
         yield from rebuilder.rebuild()
         yield from rebuilder.prefer_original_faults()
         yield from rebuilder.shorten_faults()
@@ -142,8 +144,9 @@ def _shorten(episode: Episode, share: float) -> Episode:
 class _Rebuilder:
     """Proposes the candidates of `rebuild_episodes`. Each is made from the best run so far."""
 
-    def __init__(self, problem: Problem, setting: Setting, course: Course) -> None:
-        self._problem, self._setting = problem, setting
+    def __init__(self, problem: Problem, setting: Setting, course: Course, asked: set[str]) -> None:
+        """`asked` has the scripts that have been run, as text. None of them is run again."""
+        self._problem, self._setting, self._asked = problem, setting, asked
         self._episodes, self._calm = course.episodes, course.calm_seconds
         self._original = self._acts
         self._healthy = course.episodes[0].acts[0].moment
@@ -243,19 +246,22 @@ class _Rebuilder:
             first = self._postfix[0].moment[0]
             postfix = Episode((), first, first, Counter())
             ending = [Recover(GAP_SECONDS), Cast(postfix), *exactly(self._postfix), *ending]
-        plans = ((None, [*exactly(self._prefix), *script, *ending]) for script in scripts)
+        whole = ([*exactly(self._prefix), *script, *ending] for script in scripts)
+        plans = {text: orders for orders in whole if (text := repr(orders)) not in self._asked}
         known = self._problem.known
         # A smaller run is saved before this method hears of it.
         known.is_replacing = is_replaced
         best = self._problem.best
         found = yield Plans(
-            plans,
+            plans.items(),
             fits=lambda plan, run: self._problem.best is not best,
             follow=lambda orders: Directed(orders, self._setting),
         )
         known.is_replacing = False
         if found is None:
+            self._asked.update(plans)
             return False
+        self._asked.update(takewhile(found.key.__ne__, plans))
         self._episodes, self._calm = found.run.course.episodes, found.run.course.calm_seconds
         return True
 
