@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import groupby
 
 from demi.render.sequence import describe_step
 from demi.render.sites import bare_place
@@ -12,15 +13,20 @@ from demi.trace.model import Trace
 from demi.trace.sequence import StepCode, sequence_of
 
 
-def find_code_lead(trace: Trace) -> DecidingStep | None:
-    """A server waits at a line, or else runs one, in all failing runs and never when it is healthy."""
+def find_code_lead(trace: Trace, step: int = 0) -> DecidingStep | None:
+    """A server waits at a line, or else runs one, in all failing runs and never when it is healthy.
+
+    If a `step` is given, the line must be one of its own.
+    """
     sequence = sequence_of(trace)
-    if sequence is None or not (sequence.waits or sequence.leads):
+    leads = (*sequence.waits, *sequence.leads) if sequence else ()
+    lead = next((lead for lead in leads if step in (0, lead.step)), None)
+    if sequence is None or lead is None:
         return None
-    lead = (*sequence.waits, *sequence.leads)[0]
+    is_wait = lead in sequence.waits
     node, frames = lead.location.node, lead.location.frames
-    basis: Basis = "blocked" if sequence.waits else "unusual"
-    what = f"{node} waits here in the end" if sequence.waits else describe_step(trace, lead.step)
+    basis: Basis = "blocked" if is_wait else "unusual"
+    what = f"{node} waits here in the end" if is_wait else describe_step(trace, lead.step)
     event = trace.entries[lead.step - 1].id
     return DecidingStep(lead.step, event, basis, what, node, frames, is_exact=True)
 
@@ -33,15 +39,20 @@ def explain_lead(trace: Trace, deciding: DecidingStep) -> str:
 
 
 def list_other_leads(trace: Trace, deciding: DecidingStep | None) -> Iterator[tuple[str, str]]:
-    """Yield a label and a list for the waits, and for the unusual lines, apart from the deciding one."""
-    sequence, shown = sequence_of(trace), deciding.frames if deciding else ()
-    for label, leads in (
-        (("waits", sequence.waits), ("unusual", sequence.leads)) if sequence else ()
-    ):
-        if others := [_describe(lead) for lead in leads if lead.location.frames != shown]:
-            yield label, ", ".join(others)
+    """Yield a label and a list for the waits, the unusual lines and the handlers of the steps that matter,
+    apart from the deciding one.
+    """
+    if (sequence := sequence_of(trace)) is None:
+        return
+    shown = (deciding.step, deciding.frames) if deciding else None
+    lists = {"waits": sequence.waits, "unusual": sequence.leads, "related": sequence.handlers}
+    for label, leads in lists.items():
+        others = (lead for lead in leads if (lead.step, lead.location.frames) != shown)
+        by_step = groupby(others, lambda lead: lead.step)
+        if parts := [f"{step} {', '.join(map(_name_function, same))}" for step, same in by_step]:
+            yield label, "; ".join(parts)
 
 
-def _describe(lead: StepCode) -> str:
+def _name_function(lead: StepCode) -> str:
     name = bare_function(frame := lead.location.frames[0])
-    return f"{lead.step} {name if name[:1].isidentifier() else bare_place(frame)}"
+    return name if name[:1].isidentifier() else bare_place(frame)

@@ -180,7 +180,7 @@ def _exception(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     if entry.fail is None:
         return None
     raised = location_of(entry, RAISED)
-    if raised is None and (lead := find_code_lead(trace)) is not None and lead.step == step:
+    if raised is None and (lead := find_code_lead(trace, step)) is not None:
         return lead
     where = entry.fail.get("where", "?")
     if raised is None and (where.startswith("?") or not where or _interruption(trace, sites)):

@@ -50,7 +50,8 @@ from demi.trace.sequence import sequence_of
 
 INPUTS_MAX = 12
 REPEATS_LISTED = 3
-BASIS_RANK = 3
+SHOWN_ELSEWHERE_RANK, BASIS_RANK = 2, 3
+"""The ranks of what another pane shows too, and of the reason why a step is the deciding one."""
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
 DECIDING_STACK = "the deciding step"
@@ -97,7 +98,7 @@ class Explanation:
         if (sequence := sequence_of(trace)) is not None:
             self._code = {row.step: [*row.code] for row in sequence.rows if row.code}
             self._code_limits = sequence.code_limits
-            for lead in (*sequence.waits, *sequence.leads):
+            for lead in (*sequence.waits, *sequence.leads, *sequence.handlers):
                 self._code.setdefault(lead.step, []).append(lead.location)
 
     @cached_property
@@ -149,7 +150,7 @@ class Explanation:
         if self.topology is not None and self.topology.way is not None:
             facts.append(Fact("way", describe_way(self.topology.way), rank=2))
         if inputs := self._describe_inputs():
-            facts.append(Fact("inputs", inputs, "input"))
+            facts.append(Fact("inputs", inputs, "input", SHOWN_ELSEWHERE_RANK if self._code else 0))
         if self._reaction is not None:
             facts.append(Fact("reacts", describe_reaction(self._reaction), "dim", rank=2))
             facts += [
@@ -222,14 +223,19 @@ def _deciding_facts(trace: Trace, deciding: DecidingStep) -> Iterator[Fact]:
     unknown = "" if line else UNKNOWN_LINE
     yield Fact(deciding.label, f"{deciding.when}: {deciding.what}{unknown}", "head")
     if line is not None and deciding.basis in CODE_LEADS:
-        code = f": {line.code}" if line.text else f" ({OTHER_VERSION})" * line.is_other_version
-        yield Fact("at", fit_frame(line, PLACE_CELLS) + code, "deliver", is_row=True)
+        place = fit_frame(line, PLACE_CELLS)
+        if line.text:
+            yield Fact("at", f"{place}: {line.code}", "deliver", SHOWN_ELSEWHERE_RANK, is_row=True)
+        else:
+            remark = f" ({OTHER_VERSION})" if line.is_other_version else ""
+            yield Fact("at", place + remark, "deliver", is_row=True)
         yield Fact("stack", " < ".join(map(bare_place, deciding.frames)), is_row=True)
         for entry in trace.entries[deciding.step - 1 : deciding.step]:
             sender = location_of(entry, SENT)
             if sender is not None and deciding.basis == "unusual" and is_of_program(sender):
                 # The receiver may only be reacting to a wrong message.
-                yield Fact("sent by", " < ".join(map(bare_place, sender.frames)), is_row=True)
+                stack = " < ".join(map(bare_place, sender.frames))
+                yield Fact("sent by", stack, rank=SHOWN_ELSEWHERE_RANK, is_row=True)
         yield Fact("why", explain_lead(trace, deciding), "dim")
         return
     if line is not None:

@@ -63,9 +63,12 @@ def rank_decisive_rows(trace: Trace, sequence: CausalSequence) -> list[int]:
     """Return the steps of a sequence with code, the most decisive first. Return none without code."""
     leads = [lead.step for lead in (*sequence.waits, *sequence.leads)]
     faults = {row.step for row in sequence.rows if trace.entries[row.step - 1].is_external}
+    kinds = ((step, kind_of_entry(trace.entries[step - 1])) for step in faults)
+    repairs = {step for step, kind in kinds if kind is not None and kind.role is Role.REPAIR}
 
     def rank(row: SequenceRow) -> tuple[bool, bool, bool, bool, int]:
-        begins_fault = row.step in faults and row.step - 1 not in faults
+        # The row of a fault says when it ends.
+        begins_fault = row.step in faults and row.step - 1 not in faults and row.step not in repairs
         is_tested = row.evidence == "deciding"
         return (
             row.step == leads[0],

@@ -6,11 +6,9 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from demi.core.locations import SENT
+from demi.core.locations import SENT, UNKNOWN_LABELS
 from demi.trace.locations import LOCATIONS, bare_function, locations_in
 from demi.trace.model import SENDER, Entry
-
-UNKNOWN_LABELS = "chunk", "datagram"
 
 
 def message_name(entry: Entry) -> str:

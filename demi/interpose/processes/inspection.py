@@ -20,6 +20,7 @@ from demi.core.locations import (
     SENT,
     SERVER_TASK,
     TIMED_OUT,
+    UNKNOWN_LABELS,
     UNREACHED,
     WAITING,
     WORKLOAD_CLIENT,
@@ -32,6 +33,7 @@ from demi.faults.recognize import kind_of
 from demi.interpose.network.model import TURN
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.coverage.watcher import CodeWatcher
+from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.coroutines import read_tasks
 from demi.interpose.processes.languages.go_stack import GoRuntime
@@ -149,9 +151,16 @@ class ProcessInspection(ProcessLifecycle):
             stack = self._code_watcher.note_send(thread)
             sender = Suspension(SENT, host.index, SERVER_TASK, stack)
             self._senders.update(dict.fromkeys(new, sender))
-        elif new:
+        elif new and not (self._is_client_of_watched(host) and self._has_known_protocol(new[0])):
             sender = self._locate(SENT, thread)
             self._senders.update(dict.fromkeys(new, sender))
+
+    def _is_client_of_watched(self, host: ProcessNode) -> bool:
+        """Return whether a node is demi's own client of watched servers. Its stacks only name messages."""
+        return self._code_watcher is not None and host.runs_workload
+
+    def _has_known_protocol(self, message: Event) -> bool:
+        return self.label(message) not in UNKNOWN_LABELS
 
     def _note_refusal(self, thread: Thread, peer: int) -> None:
         """Record the stack of a thread that could not connect to another node."""
@@ -279,6 +288,7 @@ class ProcessInspection(ProcessLifecycle):
         return [
             wait
             for host in self.kernel.hosts
+            if not self._is_client_of_watched(host)
             for process in host.processes
             if not isinstance(runtime_of(process), GoRuntime)
             for wait in self._waits_in(process)

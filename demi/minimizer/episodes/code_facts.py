@@ -2,12 +2,13 @@
 
 A line is *unusual* if no server runs it in a healthy cluster, and some server does in every failing run.
 Passing runs refute no line, since they often contain the defect's step and lack only what exposes it.
+In a restart, a line is unusual only if a start on an empty disk does not run it either.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 
 from demi.core.locations import UNUSUAL, CodePoint, Suspension
 
@@ -24,6 +25,7 @@ class CodeFacts:
 
     Attributes:
         routine: The lines that the healthy cluster runs.
+        first_start: The lines that a server runs when it starts on an empty disk.
         found: The other lines and the stacks of each step, by its position.
         unusual: The lines that no failing run has refuted.
         waits: Where the servers wait at the end of every failing run, and not in the healthy one.
@@ -37,12 +39,26 @@ class CodeFacts:
     ) -> None:
         self.routine, self.found, self.waits = routine, found, waits
         self._passing = Counter[tuple[CodePoint, ...]]()
+        self.first_start: Set[CodePoint] = frozenset()
+        self._index_lines()
+
+    def _index_lines(self) -> None:
         self._first_positions: dict[CodePoint, int] = {}
-        for position, stacks in found.items():
+        for position, stacks in self.found.items():
             for one in stacks:
                 if one.kind == UNUSUAL:
                     self._first_positions.setdefault(one.stack[0], position)
         self.unusual = frozenset(self._first_positions)
+
+    def note_first_start(self, lines: Set[CodePoint], restarts: Iterable[int]) -> None:
+        """Take the lines of a first start out of the steps at the positions `restarts`."""
+        self.first_start, found = lines, {**self.found}
+        for position in found.keys() & restarts:
+            found[position] = [
+                one for one in found[position] if one.kind != UNUSUAL or one.stack[0] not in lines
+            ]
+        self.found = found
+        self._index_lines()
 
     def list_refutable(self, shared_steps: int) -> frozenset[CodePoint]:
         """Return the unusual lines that a run may lack if it begins with so many of the same steps."""

@@ -50,6 +50,7 @@ class Lead(NamedTuple):
     found: Suspension
     phase: float
     """One of the weights from `UNHARMED` to `REPAIRED`."""
+    is_restart: bool
 
 
 def is_plumbing(entry: Entry) -> bool:
@@ -82,14 +83,14 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
         earlier[entry.name.node, since] += not is_plumbing(entry)
         writes = (one for one in code.found[position] if one.kind == WRITES)
         writing = {line.function for one in writes for line in one.stack if line in code.unusual}
-        weighted = []
+        weighted, is_restart = [], entry.name.kind == Kind.RESTART
         for found, lines in _count_by_function(news[position], counts):
             function = found.stack[0].function
             factor = (1 if function in routine else NEW_FUNCTION) * log2(1 + lines)
             factor *= WRITING if function in writing else 1
             weighted.append((weight * factor, found))
         for rank, (own, found) in enumerate(sorted(weighted, key=lambda pair: -pair[0])):
-            leads.append(Lead(own * SAME_STEP**rank, position, found, phase))
+            leads.append(Lead(own * SAME_STEP**rank, position, found, phase, is_restart))
     return sorted(leads, key=lambda lead: -lead.weight)
 
 

@@ -3,21 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import dropwhile
+
+from msgspec.structs import replace
 
 from demi.core.locations import LOGS, SENDS, UNUSUAL, WRITES, CodePoint, Suspension
 from demi.minimizer.episodes.code_facts import CodeFacts
+from demi.minimizer.episodes.handlers import (
+    find_acknowledgements,
+    find_first_carriers,
+    find_senders,
+)
 from demi.minimizer.episodes.leads import FAULTED, LOGGER, UNHARMED, Lead
 from demi.trace.locations import Location, SourceFiles
+from demi.trace.message_names import count_helpers
 from demi.trace.model import Trace
 from demi.trace.sequence import StepCode
 
-MAX_LEADS, MAX_WAITS, LEAD_ROWS = 7, 3, 3
+MAX_LEADS, MAX_WAITS, MAX_HANDLERS, LEAD_ROWS = 8, 3, 4, 3
 MAX_FRAMES, MAX_UNUSUAL_LINES, MAX_EFFECTS = 10, 24, 2
 
 
 def choose_lead_rows(leads: Sequence[Lead]) -> list[int]:
-    """Return the steps of the best leads, with one of a faulted node during its fault and one after it."""
+    """Return the steps of the best leads, with one of a faulted node during its fault and one after it.
+
+    A restart is left out, since it has a row anyway.
+    """
+    leads = [lead for lead in leads if not lead.is_restart]
     during = [lead for lead in leads if lead.phase == FAULTED]
     after = [lead for lead in leads if lead.phase not in (FAULTED, UNHARMED)]
     ordered = *leads[:1], *after[:1], *during[:1], *leads
@@ -52,16 +65,12 @@ class RowCode:
         logs = [one for line in lines or (0,) if (one := find_log_stack(code, position, line))]
         ranked = [lead.found for lead in self._leads if lead.position == position]
         unusual = [*dict.fromkeys([*ranked, *_begin_blocks(code.list_unusual(position))])]
-        effects = [
-            one
-            for kind in (WRITES, SENDS)
-            for one in [one for one in code.found.get(position, ()) if one.kind == kind][
-                :MAX_EFFECTS
-            ]
-        ]
         is_for_log = lines and position not in choose_lead_rows(self._leads)
-        stacks = *(logs if is_for_log else ()), *unusual[:MAX_UNUSUAL_LINES], *logs, *effects
-        return tuple(map(self._locate, dict.fromkeys(stacks)))
+        stacks = *(logs if is_for_log else ()), *unusual[:MAX_UNUSUAL_LINES], *logs
+        effects = [*map(self._locate, self._list_effects(position))]
+        if not stacks:  # The row is named after its first stack.
+            effects[:0] = filter(None, map(self._without_helpers, effects[:1]))
+        return tuple(dict.fromkeys((*map(self._locate, stacks), *effects)))
 
     def list_leads(self) -> tuple[StepCode, ...]:
         """Return the best lead of each of the likeliest functions."""
@@ -70,6 +79,52 @@ class RowCode:
             best.setdefault(lead.found.stack[0].function.partition(".func")[0], lead)
         shown = [*best.values()][:MAX_LEADS]
         return tuple(StepCode(lead.position + 1, self._locate(lead.found)) for lead in shown)
+
+    def list_handlers(self, tested: Sequence[int]) -> tuple[StepCode, ...]:
+        """Return the functions behind the steps that matter, apart from those that are leads.
+
+        `tested` are the positions of the deciding steps.
+        """
+        trace, leads = self._trace, self.list_leads()
+        handled = [*find_first_carriers(trace)[:1], *sorted(tested, reverse=True)]
+        meeting_damage = [len(trace) - 1, *(lead.step - 1 for lead in leads[:1])]
+        found = (
+            *find_senders(trace, find_acknowledgements(trace)),
+            *((at, self._locate(one)) for at in handled for one in self._list_effects(at)[:1]),
+            *find_senders(trace, meeting_damage),
+        )
+        best: dict[str, StepCode] = {}
+        for position, location in found:
+            if (trimmed := self._without_helpers(location)) is not None:
+                best.setdefault(trimmed.frames[0].function, StepCode(position + 1, trimmed))
+        for lead in leads:
+            best.pop(lead.location.frames[0].function, None)
+        return (*best.values(),)[:MAX_HANDLERS]
+
+    def _list_effects(self, position: int) -> list[Suspension]:
+        """Return the first stacks at which a step writes, and then those at which it sends."""
+        found = self._code.found.get(position, ())
+        by_kind = ([one for one in found if one.kind == kind] for kind in (WRITES, SENDS))
+        return [one for same in by_kind for one in same[:MAX_EFFECTS]]
+
+    @cached_property
+    def _effect_stacks(self) -> set[tuple[str, ...]]:
+        found = (one for step in self._code.found.values() for one in step)
+        stacks = {one.stack for one in found if one.kind in (WRITES, SENDS)}
+        return {tuple(frame.function for frame in stack) for stack in stacks}
+
+    def _without_helpers(self, location: Location) -> Location | None:
+        """Return a stack from the function that decides on its write or message.
+
+        Return None if the whole stack only passes that on, like one of a thread that flushes a buffer.
+        """
+        names = tuple(frame.function for frame in location.frames)
+        helpers = count_helpers(names, {names, *(one[: len(names)] for one in self._effect_stacks)})
+        frames = (
+            *dropwhile(lambda frame: "<lambda>" in frame.function, location.frames[helpers:]),
+        )
+        is_telling = len(frames) > 1 or frames == location.frames
+        return replace(location, frames=frames) if is_telling else None
 
     def list_waits(self) -> tuple[StepCode, ...]:
         """Return where the servers wait in a hang, each with the step in which it seems to begin."""

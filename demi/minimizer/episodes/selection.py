@@ -79,9 +79,9 @@ def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
         for at in sorted(evidence)
     )
     failing_runs = findings.facts.failing_runs if findings.facts else 1
-    return CausalSequence(
-        rows, failing_runs, findings.untested, leads, waits, (*findings.code_limits,)
-    )
+    handlers = code.list_handlers(findings.deciding) if code else ()
+    limits = (*findings.code_limits,)
+    return CausalSequence(rows, failing_runs, findings.untested, leads, waits, limits, handlers)
 
 
 class _Selector:

@@ -14,8 +14,8 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
-from demi.core.events import FIRST_EXTERNAL, REST
-from demi.core.locations import WORKLOAD_CLIENT, LineQuery
+from demi.core.events import FIRST_EXTERNAL, REST, Kind
+from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
 from demi.faults.recognize import is_repair
@@ -29,6 +29,11 @@ from demi.minimizer.episodes.experiments import (
 )
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import Group, groups_of
+from demi.minimizer.episodes.handlers import (
+    find_acknowledgements,
+    find_first_carriers,
+    find_sending_steps,
+)
 from demi.minimizer.episodes.leads import Lead, rank_leads
 from demi.minimizer.episodes.observation import WatchedRecording
 from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
@@ -87,6 +92,11 @@ class Findings:
     verified: Trace | None = None
     """The best run with its source locations, once it has repeated from a cold start."""
 
+    @property
+    def deciding(self) -> list[int]:
+        """The steps that have been shown to be a node's last needed one."""
+        return [at for at, mark in self.evidence.items() if mark == "deciding"]
+
 
 class _Gap(NamedTuple):
     """The time between two inputs or faults, or that after the last."""
@@ -141,9 +151,9 @@ class StepTester:
             self._rank_leads()
 
     def _rank_leads(self) -> None:
-        if self._findings.code is not None:
-            tested = [at for at, mark in self._findings.evidence.items() if mark == "deciding"]
-            self._findings.leads = rank_leads(self._trace, self._findings.code, tested)
+        findings = self._findings
+        if findings.code is not None:
+            findings.leads = rank_leads(self._trace, findings.code, findings.deciding)
 
     def _can_afford(self, position: int, runs: int) -> bool:
         """Return whether the steps that are left suffice for so many failing runs from a position on."""
@@ -168,14 +178,38 @@ class StepTester:
         healthy = Directed(script, self._setting, query=LineQuery())
         self._problem.experiment(healthy)
         self._facts.note_healthy(healthy.log[shared:])
+        first_start = self._watch_first_start()
         self._watch_best_run(LineQuery(skipped=frozenset(healthy.lines), with_stacks=True), shared)
         if findings.code is not None:
             findings.code.note_healthy(healthy.waits)
+            findings.code.note_first_start(first_start, self._find_restarts())
+
+    def _find_restarts(self) -> list[int]:
+        return [at for at, step in enumerate(self._log) if step.event[0] == Kind.RESTART]
+
+    def _watch_first_start(self) -> set[CodePoint]:
+        """Return the lines with which the restarted servers start if they find no data and no peer."""
+        names = self._problem.subject.world.names
+        restarted = dict.fromkeys(names[self._log[at].event[1]] for at in self._find_restarts())
+        if not restarted:
+            return set()
+        script, _ = self._before_faults()
+        script += (Do(kinds.ERASE_DISK.at(node)) for node in restarted)
+        script += (Do(kinds.CRASH.at(node)) for node in self._setting.replicas)
+        script += Branch(is_last=True), *(Do(kinds.RESTART.at(node)) for node in restarted)
+        start = Directed(script, self._setting, query=LineQuery())
+        self._problem.experiment(start)
+        return start.lines
 
     def _watch_best_run(self, query: LineQuery, start: int) -> None:
+        """Collect the lines from the position `start` on, and also earlier stacks of the cited values."""
         findings, is_short = self._findings, len(self._log) - start <= SHORT_RUN_STEPS
         writing = {at for at, step in enumerate(self._log) if step.log or is_short}
-        watched = WatchedRecording(self._problem, query, start, {*writing, len(self._log) - 1})
+        carriers = find_first_carriers(self._trace)
+        responding = find_sending_steps(self._trace, find_acknowledgements(self._trace))
+        first = min(start, *carriers, *responding.values(), len(self._log))
+        writing.update(carriers, [len(self._log) - 1])
+        watched = WatchedRecording(self._problem, query, first, writing)
         findings.verified = watched.repeat(self._trace)
         if findings.verified is None:
             findings.code_limits = [CHANGED_BY_WATCHING]
@@ -183,7 +217,11 @@ class StepTester:
         findings.code_limits = watched.limits
         # Without a fault, there is no healthy run that would tell which waits are ordinary.
         waits = watched.waits if self._episodes else ()
-        findings.code = CodeFacts(query.skipped, watched.found, waits)
+        found = {
+            at: [one for one in stacks if at >= start or one.kind != UNUSUAL]
+            for at, stacks in watched.found.items()
+        }
+        findings.code = CodeFacts(query.skipped, found, waits)
 
     def _test_faults(self, is_thorough: bool) -> None:
         experimenter, variants = self._experimenter, self._vary_moments()
@@ -244,7 +282,8 @@ class StepTester:
         self._findings.untested = remark if self._untested else ""
 
     def _test_likeliest(self, searches: Sequence[tuple[list[int], _Gap]]) -> None:
-        likely = [*dict.fromkeys(lead.position for lead in self._findings.leads)][:LIKELY_STEPS]
+        positions = (lead.position for lead in self._findings.leads if not lead.is_restart)
+        likely = [*dict.fromkeys(positions)][:LIKELY_STEPS]
         for steps, gap in searches:
             if self._can_afford(steps[0], LEAST_TEST_RUNS + len(steps).bit_length()):
                 self._experimenter.pursue([self._find_last_needed(steps, gap)])

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from bisect import bisect_left
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property, lru_cache
 
-from demi.core.locations import CodePoint
-from demi.interpose.processes.coverage.traps import IsWanted, LineTraps
+from demi.core.locations import CodePoint, LineQuery
+from demi.interpose.processes.coverage.traps import LineTraps
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.elf import ElfFile
 from demi.interpose.processes.languages.native_stack import Module
@@ -14,6 +16,8 @@ from demi.interpose.processes.tracer.processor import instructions
 _SIZE = len(instructions.BREAKPOINT)
 _PATCHED_BYTES = 16
 """So near to a system call, the syscall buffer may rewrite the code."""
+_BYTES_PER_WRITE = 8192
+"""The kernel copies each page that is written, so those without breakpoints are left alone."""
 
 
 class MachineCode:
@@ -28,36 +32,60 @@ class MachineCode:
             and instructions.SYSCALL not in self.read(address - _PATCHED_BYTES, 2 * _PATCHED_BYTES)
         }
 
+    @cached_property
+    def addresses(self) -> Mapping[CodePoint, Sequence[int]]:
+        """The addresses of each line."""
+        found: dict[CodePoint, list[int]] = {}
+        for address, line in self.lines.items():
+            found.setdefault(line, []).append(address)
+        return found
+
     def read(self, address: int, size: int) -> bytes:
         """Return the code as it is without breakpoints."""
         offset = address - self._start
         return self._text[offset : offset + size] if offset >= 0 else b""
 
 
+@lru_cache(4)  # The servers of a cluster mostly run one program.
+def _select_sites(code: MachineCode, load_bias: int, query: LineQuery) -> Mapping[int, CodePoint]:
+    """Return the wanted lines of a loaded file by their addresses."""
+    if query.only is None:
+        return {at + load_bias: line for at, line in code.lines.items() if query.wants(line)}
+    return {at + load_bias: line for line in query.only for at in code.addresses.get(line, ())}
+
+
 class CompiledTraps(LineTraps):
     """The breakpoints in the modules of a compiled program."""
 
-    def __init__(self, modules: Mapping[Module, MachineCode], is_wanted: IsWanted) -> None:
+    def __init__(self, modules: Mapping[Module, MachineCode], query: LineQuery) -> None:
         super().__init__()
-        self._code = modules
+        self._code: dict[Module, MachineCode] = {}
+        self._query = query
         for module, code in modules.items():
-            bias = module.load_bias
-            self.sites |= {at + bias: line for at, line in code.lines.items() if is_wanted(line)}
+            self._add_module(module, code)
+
+    def _add_module(self, module: Module, code: MachineCode) -> Iterable[int]:
+        """Add the wanted lines of a module to the sites, and return their addresses."""
+        sites = _select_sites(code, module.load_bias, self._query)
+        self._code[module] = code
+        self.sites |= sites
+        return sites
 
     def plant(self, process: Process, addresses: Iterable[int]) -> None:
         ordered = sorted(addresses)
         for module, code in self._code.items():
-            inside = [address for address in ordered if address in module.addresses]
-            if not inside:
-                continue
-            first, size = inside[0], inside[-1] + _SIZE - inside[0]
-            original = code.read(first - module.load_bias, size)
-            image = bytearray(process.read(first, size))
-            for address in inside:
-                at = address - first
-                if image[at] == original[at]:  # Otherwise demi has patched it for another purpose.
-                    image[at : at + _SIZE] = instructions.BREAKPOINT
-            process.write(first, bytes(image))
+            begin = bisect_left(ordered, module.addresses.start)
+            while begin < len(ordered) and (first := ordered[begin]) in module.addresses:
+                end = bisect_left(ordered, min(first + _BYTES_PER_WRITE, module.addresses.stop))
+                size = ordered[end - 1] + _SIZE - first
+                original = code.read(first - module.load_bias, size)
+                image = bytearray(process.read(first, size))
+                for address in ordered[begin:end]:
+                    at = address - first
+                    if image[at] == original[at]:  # Otherwise demi has another patch there.
+                        image[at : at + _SIZE] = instructions.BREAKPOINT
+                process.write(first, bytes(image))
+                begin = end
 
     def find_site(self, thread: Thread) -> int | None:
         address = thread.tracee.breakpoint_address

@@ -7,9 +7,9 @@ import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from demi.core.locations import CodePoint, Landmark
+from demi.core.locations import CodePoint, Landmark, LineQuery
 from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode
-from demi.interpose.processes.coverage.traps import IsWanted, Stack
+from demi.interpose.processes.coverage.traps import Stack
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.elf import ElfFile
 from demi.interpose.processes.languages.go_stack import follow_frames, line_table, return_addresses
@@ -82,11 +82,11 @@ _programs: dict[tuple[int, int], _GoCode] = {}
 class GoTraps(CompiledTraps):
     """The breakpoints of a Go process."""
 
-    def __init__(self, module: Module, is_wanted: IsWanted) -> None:
+    def __init__(self, module: Module, query: LineQuery) -> None:
         if module.elf.checksum not in _programs:
             _programs[module.elf.checksum] = _GoCode(module.elf)
         self._program, self._bias = _programs[module.elf.checksum], module.load_bias
-        super().__init__({module: self._program}, is_wanted)
+        super().__init__({module: self._program}, query)
 
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:
         callers = self._program.name_callers(return_addresses(thread), self._bias)

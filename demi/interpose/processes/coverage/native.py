@@ -6,12 +6,17 @@ import os
 import re
 from collections.abc import Sequence
 
-from demi.core.locations import CodePoint, Landmark
+from demi.core.locations import CodePoint, Landmark, LineQuery
 from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode
-from demi.interpose.processes.coverage.traps import IsWanted, Stack
+from demi.interpose.processes.coverage.traps import Stack
 from demi.interpose.processes.holds.program_lines import ProgramLines, demangle, is_users_program
-from demi.interpose.processes.kernel.process import Thread
-from demi.interpose.processes.languages.native_stack import Module, NativeFrame, unwind
+from demi.interpose.processes.kernel.process import Process, Thread
+from demi.interpose.processes.languages.native_stack import (
+    Module,
+    NativeFrame,
+    list_modules,
+    unwind,
+)
 
 MAX_LINE_TABLE_BYTES = 4 << 20
 """Decoding a larger table would take longer than the experiments."""
@@ -65,18 +70,10 @@ _files: dict[tuple[int, int], _NativeCode] = {}
 class NativeTraps(CompiledTraps):
     """The breakpoints in a program, and in the shared libraries that were built with it."""
 
-    def __init__(self, modules: Sequence[Module], is_wanted: IsWanted) -> None:
-        self._modules = modules
+    def __init__(self, modules: Sequence[Module], query: LineQuery) -> None:
+        super().__init__({}, query)
         self._own: dict[Module, _NativeCode] = {}
-        for module in modules:
-            elf = module.elf
-            if module is modules[0] or (
-                is_users_program(module.path) and elf.has_debug_information()
-            ):
-                if elf.checksum not in _files:
-                    _files[elf.checksum] = _NativeCode(module)
-                self._own[module] = _files[elf.checksum]
-        super().__init__(self._own, is_wanted)
+        self._add_modules(modules)
         program, name = self._own[modules[0]], os.path.basename(modules[0].path)
         if not program.lines:
             self.limit = f"{name} has no symbols; a build with -g would show its code"
@@ -84,6 +81,24 @@ class NativeTraps(CompiledTraps):
             self.limit = f"{name} has too many lines to watch, so only its functions are shown"
         elif program.table is None:
             self.limit = f"{name} has no debug information; a build with -g would show its lines"
+
+    def _add_modules(self, modules: Sequence[Module]) -> list[int]:
+        self._modules = modules
+        added: list[int] = []
+        for module in modules:
+            elf = module.elf
+            if module not in self._own and (
+                module is modules[0]
+                or (is_users_program(module.path) and elf.has_debug_information())
+            ):
+                if elf.checksum not in _files:
+                    _files[elf.checksum] = _NativeCode(module)
+                self._own[module] = _files[elf.checksum]
+                added += self._add_module(module, self._own[module])
+        return added
+
+    def add_loaded_code(self, process: Process) -> list[int]:
+        return self._add_modules(list_modules(process))
 
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:
         call = thread.tracee.call_site

@@ -14,8 +14,8 @@ from functools import lru_cache
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.locations import CodePoint
-from demi.interpose.processes.coverage.traps import IsWanted, LineTraps, Stack
+from demi.core.locations import CodePoint, LineQuery
+from demi.interpose.processes.coverage.traps import LineTraps, Stack
 from demi.interpose.processes.kernel.clock import spare_instruction
 from demi.interpose.processes.kernel.process import Process, Thread, mapped
 from demi.interpose.processes.languages.coroutines import read_tasks
@@ -137,10 +137,11 @@ class PythonTraps(LineTraps):
     """
 
     def __init__(
-        self, process: Process, module: Module, is_wanted: IsWanted, name_file: Callable[[str], str]
+        self, process: Process, module: Module, query: LineQuery, name_file: Callable[[str], str]
     ) -> None:
         super().__init__()
-        self._name_file = name_file
+        self._name_file, self._query = name_file, query
+        self._listed: set[_CodeObject] = set()
         self._owners: dict[int, _CodeObject] = {}
         self._replaced: dict[int, bytes] = {}
         self._breakpoint = 0
@@ -163,18 +164,25 @@ class PythonTraps(LineTraps):
             self.limit = "unusual lines of Python need a kernel with a vDSO"
             return
         process.put(table + 8 * opcodes.unused.start, self._breakpoint, 8)
-        for code in reader.list_code():
-            self._add_sites(process, code, is_wanted)
+        self.add_loaded_code(process)
 
-    def _add_sites(self, process: Process, code: _CodeObject, is_wanted: IsWanted) -> None:
+    def add_loaded_code(self, process: Process) -> list[int]:
+        reader = _find_reader(process) if self._breakpoint else None
+        loaded = [code for code in reader.list_code() if code not in self._listed] if reader else []
+        self._listed.update(loaded)
+        return [address for code in loaded for address in self._add_sites(process, code)]
+
+    def _add_sites(self, process: Process, code: _CodeObject) -> Iterator[int]:
         start, units, first = code.instructions.start, len(code.instructions), code.first
         found = _find_instructions(code.line_table, first.line, units)
         data = process.read(start, _UNIT * units) if found else b""
         for number, same in groupby(found, lambda instruction: instruction[1]):
             line = CodePoint(self._name_file(first.path), number, first.function)
             usable = (at for at, _ in same if at and self._can_replace(data[at - _UNIT : at + 1]))
-            if is_wanted(line) and (offset := next(usable, 0)):
+            if self._query.wants(line) and (offset := next(usable, 0)):
                 self.sites[start + offset], self._owners[start + offset] = line, code
+                self._replaced.pop(start + offset, None)  # Freed code may have had this address.
+                yield start + offset
 
     def _can_replace(self, pair: bytes) -> bool:
         """Return whether the second of two instructions can become a breakpoint."""

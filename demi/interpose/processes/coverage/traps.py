@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.kernel.process import Process, Thread
 
 Stack = tuple[CodePoint, ...]
 """The frames in the program's own code, innermost first."""
-IsWanted = Callable[[CodePoint], bool]
 
 
 class LineTraps(ABC):
@@ -30,6 +29,10 @@ class LineTraps(ABC):
     @abstractmethod
     def plant(self, process: Process, addresses: Iterable[int]) -> None:
         """Set breakpoints at some of the sites."""
+
+    def add_loaded_code(self, process: Process) -> Iterable[int]:
+        """Add the sites of the code that a process has loaded since they were listed, and return them."""
+        return ()
 
     @abstractmethod
     def find_site(self, thread: Thread) -> int | None:

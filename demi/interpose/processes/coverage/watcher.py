@@ -6,9 +6,10 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache, partial
 
-from demi.core.events import FIRST_EXTERNAL, Event
+from demi.core.events import FIRST_EXTERNAL, Event, Kind
 from demi.core.locations import LOGS, SENDS, UNUSUAL, WAITING, WRITES, LineQuery, Suspension
 from demi.interpose.processes.coverage.go import GoTraps
 from demi.interpose.processes.coverage.native import NativeTraps
@@ -23,16 +24,38 @@ from demi.linux.calls import numbers_of
 
 MAX_STACKS_PER_STEP = 40
 _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync")
+_OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
+_CODE_FILE = re.compile(r"\.(pyc?|so)\b[.\d]*$")
 _SHELL = re.compile(r"(ba|da|z)?sh|busybox|sleep|tini")
 _INTERPRETER = re.compile(r"(java|pypy|beam\.smp|ruby|perl|php|lua|dotnet)[\d.]*")
 """The functions of these programs say nothing about the server that they run."""
 
 
+def _opens_data(node: ProcessNode, thread: Thread) -> bool:
+    """Return whether a thread opens a file that an earlier process of its node may have written.
+
+    By then a program has loaded the code that reads its state.
+    """
+    tracee = thread.tracee
+    if tracee.number not in (*_OPEN_AT, *_OPEN) or not tracee.may_begin_call():
+        return False
+    first = int(tracee.number in _OPEN_AT)
+    flags = tracee.argument(first + 1)
+    try:
+        path = thread.process.text(tracee.argument(first))
+    except OSError:
+        return False
+    if flags & os.O_DIRECTORY or _CODE_FILE.search(path) or path.startswith(("/dev/", "/proc/")):
+        return False
+    is_own = not os.path.isabs(path) or path.startswith(node.own)
+    return is_own or flags & os.O_ACCMODE != os.O_RDONLY
+
+
 class CodeWatcher:
     """Watches some nodes for the rest of a run; see `CodeWatch`.
 
-    A process is watched from the first step after its start. A line is reported once for each process,
-    and again after each input or fault.
+    A process that a restart creates is watched as soon as it opens its data, and any other from the first
+    step after its start. A line is reported once for each process, and again after each input or fault.
 
     Args:
         name_file: Takes a process and the path of a Python file, and returns the same name on all nodes.
@@ -54,28 +77,32 @@ class CodeWatcher:
         self._callers: dict[str, Stack] = {}
         self._stacks_left = 0
         self._is_after_external = False
+        self._restarting: ProcessNode | None = None
         for node in nodes:
             node.on_breakpoint = self._leave_breakpoint
             self._attach(node)
 
     def _attach(self, node: ProcessNode) -> None:
         for process in node.processes:
-            if process.line_traps or process.hold_traps or process.borrowed or not process.threads:
-                continue
-            if self._unreadable.get(process) == process.name():  # An `exec` changes the name.
-                continue
-            try:
-                traps = self._make_traps(process)
-            except Exception:  # A damaged or unusual table of lines must not cost the finding.
-                traps = None
-            if traps is None:
-                self._unreadable[process] = process.name()
-            else:
-                process.line_traps = traps
-                traps.plant(process, traps.sites)
+            self._attach_to(process)
+
+    def _attach_to(self, process: Process) -> None:
+        if process.line_traps or process.hold_traps or process.borrowed or not process.threads:
+            return
+        if self._unreadable.get(process) == process.name():  # An `exec` changes the name.
+            return
+        try:
+            traps = self._make_traps(process)
+        except Exception:  # A damaged or unusual table of lines must not cost the finding.
+            traps = None
+        if traps is None:
+            self._unreadable[process] = process.name()
+        else:
+            process.line_traps = traps
+            traps.plant(process, traps.sites)
 
     def _make_traps(self, process: Process) -> LineTraps | None:
-        modules, is_wanted = list_modules(process), self._query.wants
+        modules, query = list_modules(process), self._query
         program = os.path.basename(modules[0].path) if modules else ""
         if not program or _SHELL.fullmatch(program) or _INTERPRETER.fullmatch(program):
             return None
@@ -84,16 +111,22 @@ class CodeWatcher:
         ):
             return None  # Node is not known by its name, which many members of clusters have, too.
         if line_table(modules[0].elf):
-            return GoTraps(modules[0], is_wanted)
+            return GoTraps(modules[0], query)
         interpreter = next((one for one in modules if "/libpython3" in one.path), modules[0])
         if "_PyRuntime" in interpreter.elf.exported:
             name_file = cache(partial(self._name_file, process))
-            return PythonTraps(process, interpreter, is_wanted, name_file)
-        return None if is_of_go(process) else NativeTraps(modules, is_wanted)
+            return PythonTraps(process, interpreter, query, name_file)
+        return None if is_of_go(process) else NativeTraps(modules, query)
 
     def begin_step(self, event: Event, with_writes: bool = False) -> None:
         is_external = event[0] >= FIRST_EXTERNAL
-        if is_external and not self._is_after_external and self._query.with_stacks:
+        begins_burst = is_external and not self._is_after_external
+        restarted, self._restarting = self._restarting, None
+        for process in restarted.processes if restarted else ():
+            if process.threads and process.line_traps:
+                with suppress(Exception):  # As in `_attach_to`.
+                    process.line_traps.plant(process, process.line_traps.add_loaded_code(process))
+        if (begins_burst or restarted) and self._query.with_stacks:
             for (process, traps), addresses in self._spent.items():
                 if process.threads and process.line_traps is traps:
                     traps.plant(process, addresses)
@@ -101,7 +134,8 @@ class CodeWatcher:
         self._is_after_external = is_external
         if (node := self._nodes.get(event[1])) is not None:
             self._attach(node)
-            node.on_call = self._note_call if with_writes else None
+            self._restarting = node if event[0] == Kind.RESTART else None
+            node.on_call = self._note_call if with_writes or self._restarting else None
         self._stacks_left = MAX_STACKS_PER_STEP
 
     def take_stacks(self) -> Sequence[Suspension]:
@@ -128,7 +162,11 @@ class CodeWatcher:
 
     def _note_call(self, thread: Thread) -> None:
         process, tracee = thread.process, thread.tracee
+        if self._restarting and not process.line_traps and _opens_data(self._restarting, thread):
+            self._attach_to(process)
         if tracee.number not in _WRITES or not process.line_traps or not tracee.may_begin_call():
+            return
+        if not self._query.with_stacks:
             return
         opened = process.files.get(tracee.argument(0))
         if opened is None and self._stacks_left:

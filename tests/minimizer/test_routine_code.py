@@ -1,0 +1,77 @@
+"""The causal sequence names code that runs while a server restarts, or that a healthy one runs too."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from needs import require_program
+
+import demi
+from demi.interpose.processes.kernel.process import mapped, mapped_file
+from demi.render.cause import find_cause
+from demi.render.explanation import Explanation
+from demi.trace.locations import bare_function
+from demi.trace.sequence import sequence_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+BUILDS = {
+    "python": ("", f"{sys.executable} -S store.py"),
+    "c": ("cc -w -g store.c -o store", "./store"),
+    "go": ("go build store.go", "./store"),
+}
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(Path(__file__).with_name("sets"), tmp_path / "project"))
+    monkeypatch.setattr("demi.minimizer.episodes.steps.DEFAULT_STEPS", 300)
+
+
+def search(language, mode):
+    command, program = BUILDS[language]
+    if command:
+        require_program(command.split()[0])
+    subprocess.run(command, shell=True, check=True)
+    Path("command").write_text(f"{program} {mode}")
+    return demi.fuzz(os.path.abspath("target.py"), seed=1, runs=3).violations
+
+
+@pytest.mark.parametrize("language", BUILDS)
+def test_a_line_that_only_a_restart_runs_is_the_lead(language):
+    (found,) = search(language, "skips")
+    trace = found.best.trace
+    lead = find_cause(trace).deciding
+    assert lead.basis == "unusual" and lead.event.startswith("ext:restart")
+    # A first start runs the rest of the start-up too.
+    functions = [bare_function(one.location.frames[0]) for one in sequence_of(trace).leads]
+    assert functions == ["load"] and "values" in lead.line.text
+
+
+def test_the_routine_function_that_acknowledges_a_lost_value_is_named():
+    (found,) = search("python", "defers")
+    trace = found.best.trace
+    handler = sequence_of(trace).handlers[0]
+    value = trace.violation.detail.text.split()[0]
+    assert handler.location.frames[0].function == "add"
+    assert value in str(trace.entries[handler.step - 1].msg)
+    (related,) = (fact.text for fact in Explanation(trace).summary if fact.label == "related")
+    assert related.startswith(f"{handler.step} add")
+
+
+def test_the_correct_store_passes():
+    assert not search("python", "keeps")
+
+
+def test_a_deleted_program_can_be_read_without_root():
+    program = Path(shutil.copy(shutil.which("cat"), "cat")).absolute()
+    content = program.read_bytes()
+    with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        os.write(process.stdin.fileno(), b"started\n")
+        process.stdout.readline()
+        program.unlink()
+        # `map_files` has no link for this range, as it has none for a user without root.
+        mapping = mapped(process.pid, str(program))[0]._replace(last=0)
+        assert Path(mapped_file(process.pid, mapping)).read_bytes() == content
