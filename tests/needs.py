@@ -61,6 +61,8 @@ NEEDS: dict[str, Callable[[], str]] = {
     "gdb": _command("gdb"),
     "openssl": _command("openssl"),
     "ss": _command("ss"),
+    "ping": _command("ping"),
+    "busybox": _command("busybox"),
     "node": _program("node"),
     "browser": _program("chromium", "chromium-browser", "chrome"),
     "install": lambda: "",  # A package index; only the installation itself can tell.

@@ -38,7 +38,6 @@ from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
 from demi.core.invariant import Invariant
 from demi.core.locations import IMAGES, WORKLOAD_CLIENT
-from demi.core.secrets import IMAGE_SECRETS
 from demi.core.target import (
     CLIENT_SHIFT,
     EPISODES,
@@ -501,7 +500,6 @@ class _Processes:
         HOLDS,
         CLIENT_SHIFT,
         IMAGES,
-        IMAGE_SECRETS,
     )
     replicas: Sequence[str] = ()
     steady_clients: SteadyClients | None = None

@@ -2,7 +2,7 @@
 
 A secret is recognized by its position, such as the value of an Authorization header, or by its
 value, once that is known from `--login`, `--header`, the environment or such a position. Trace files
-are never masked, because a replay needs the real values.
+keep what a replay needs. It reads the secrets of containers from their images, so a `Redactor` removes those.
 """
 
 from __future__ import annotations
@@ -11,16 +11,15 @@ import base64
 import json
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar
 from urllib.parse import quote, quote_plus
 
 MASK = "***"
 SECRET_SETTINGS = ("login", "header")
-IMAGE_SECRETS = "image_secrets"
-"""The setting in which a trace lists the secret variables of its containers, as JSON, to mask them."""
+SECRETS_FOLDER = "/run/secrets/"
+"""Where a container finds the `secrets` of its Compose file."""
 MIN_DISTINCT_LENGTH = 8
 """A shorter secret may be an ordinary word, so it is masked only where it stands alone or in quotes."""
 MIN_TOKEN_LENGTH = 16
@@ -50,9 +49,10 @@ MIN_VARIABLE_LENGTH = 6
 """A shorter value of a secret variable is a switch or a placeholder."""
 _SECRET_PARAMETER = r"[\w-]*(?:token|secret|password|passwd|api[_-]?key|signature)"
 _VALUE_IN_URL = r"""[^&#\s"'\\<>{}]*[^&#\s"'\\<>{}.,;:)]"""
+_PASSWORD_IN_URL = re.compile(r"(://[^\s:/@]*:)[^\s/@]+(?=@)")
 _BY_POSITION = (
     re.compile(rf"([?&]{_SECRET_PARAMETER}=){_VALUE_IN_URL}", re.I),
-    re.compile(r"(://[^\s:/@]*:)[^\s/@]+(?=@)"),
+    _PASSWORD_IN_URL,
     # Redis's AUTH as a list of words, with or without a user, however often it was quoted.
     re.compile(
         r"""((?:\[|\b[23]\\*["'], *)\\*["']AUTH\\*["'], *(?:\\*["'][^"'\\]*\\*["'], *)?\\*["'])[^"'\\]+""",
@@ -89,8 +89,6 @@ def mask_setting(name: str, value: Value) -> Value | str:
     """Return a setting's value with its secrets masked: the passwords for `login`, and the header values
     for `header`. Other settings are returned unchanged.
     """
-    if _is_enabled and name == IMAGE_SECRETS:
-        return MASK
     if not _is_enabled or name not in SECRET_SETTINGS or not isinstance(value, str):
         return value
     separator, joint = (" ", ":") if name == "login" else ("\n", ": ")
@@ -145,16 +143,23 @@ def secrets_in_rows(rows: Iterable[Sequence[str]]) -> Iterator[str]:
                 yield value
 
 
-def secret_variables(environment: Mapping[str, str] = os.environ) -> tuple[str, ...]:
-    """Return the values of the environment variables that are named like secrets."""
-    values = (environment[name] for name in environment if _SECRET_VARIABLE.search(name))
-    return tuple(
-        value
-        for value in values
-        if len(value) >= MIN_VARIABLE_LENGTH
-        and value.lower() not in _NO_SECRETS
-        and not (os.path.isabs(value) and os.path.exists(value))  # the file that holds a key
-    )
+def secret_variables(
+    environment: Mapping[str, str] = os.environ, is_file: Callable[[str], object] = os.path.exists
+) -> tuple[str, ...]:
+    """Return the values of the variables that are named like secrets, and the passwords in any URL.
+
+    An absolute path for which `is_file` holds names the file of a secret, and is not one itself.
+    """
+    named = (environment[name] for name in environment if _SECRET_VARIABLE.search(name))
+    values = [value for value in named if not (os.path.isabs(value) and is_file(value))]
+    for value in (value for value in environment.values() if "@" in value):
+        values += [found[0].removeprefix(found[1]) for found in _PASSWORD_IN_URL.finditer(value)]
+    return tuple(filter(is_distinctive, values))
+
+
+def is_distinctive(secret: str) -> bool:
+    """Return whether a secret can be told from the ordinary words of a text."""
+    return len(secret) >= MIN_VARIABLE_LENGTH and secret.lower() not in _NO_SECRETS
 
 
 def mask_text(text: str, environment: Mapping[str, str] = os.environ) -> str:
@@ -196,6 +201,54 @@ def _encoded_forms(secret: str) -> set[str]:
     return forms
 
 
+def _any_of(texts: Iterable[str]) -> str:
+    """Return a regular expression that matches any of the texts, longest first."""
+    return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
+
+
+def _rules_for(secrets: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield the regular expressions for some secrets in all their forms, each with its replacement."""
+    if secrets:
+        yield _any_of({form for secret in secrets for form in _encoded_forms(secret)}), MASK
+    for secret in sorted(secrets):  # binary messages are stored in hexadecimal
+        encoded = secret.encode(errors="replace")
+        yield encoded.hex(), b"*".hex() * len(encoded)
+
+
+class Redactor:
+    """Removes some secrets from what a world reports, before that is recorded.
+
+    A replay must report the same on every machine, so unlike a `Masker` it knows nothing else, and cannot
+    be switched off.
+    """
+
+    def __init__(self, secrets: Collection[str] = ()) -> None:
+        self._rules = [(re.compile(pattern), mask) for pattern, mask in _rules_for(secrets)]
+
+    def __bool__(self) -> bool:
+        return bool(self._rules)
+
+    def text(self, text: str) -> str:
+        """Return a text without the secrets."""
+        for pattern, mask in self._rules:
+            text = pattern.sub(mask, text)
+        return text
+
+    def data(self, data: Value) -> Value:
+        """Return JSON data without the secrets, also in its keys."""
+        redacted: Value = self._redact(data) if self._rules else data
+        return redacted
+
+    def _redact(self, data: Any) -> Any:
+        if isinstance(data, str):
+            return self.text(data)
+        if type(data) in (list, tuple):
+            return type(data)(map(self._redact, data))
+        if isinstance(data, dict):
+            return {self._redact(key): self._redact(value) for key, value in data.items()}
+        return data
+
+
 class Masker:
     """Masks secrets in text and in JSON data. It knows those of the environment from the start.
 
@@ -230,12 +283,6 @@ class Masker:
 
     def learn_config(self, config: Mapping[str, object]) -> None:
         """Remember the secrets of a target's configuration."""
-        if IMAGE_SECRETS in config:
-            with suppress(ValueError, TypeError):  # It has been masked already.
-                values = [*map(str, json.loads(str(config[IMAGE_SECRETS])))]
-                self._short_passwords.update(values)
-                self._learn(values)
-                self._rules = []
         for name in SECRET_SETTINGS:
             value = config.get(name)
             for key, secret in _split_credentials(name, value) if isinstance(value, str) else ():
@@ -336,22 +383,11 @@ class Masker:
         """Return the (regular expression, replacement) pairs that mask the known secrets, followed by
         those that mask sensitive headers and JSON fields in raw text.
         """
-
-        def any_of(texts: Iterable[str]) -> str:
-            """Return a regular expression that matches any of the texts, longest first."""
-            return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
-
-        rules: list[tuple[str | re.Pattern[str], str]] = []
-        if self._secrets:
-            forms = {form for secret in self._secrets for form in _encoded_forms(secret)}
-            rules.append((any_of(forms), MASK))
-        for secret in sorted(self._secrets):  # binary messages are stored in hexadecimal
-            encoded = secret.encode(errors="replace")
-            rules.append((encoded.hex(), b"*".hex() * len(encoded)))
+        rules: list[tuple[str | re.Pattern[str], str]] = [*_rules_for(self._secrets)]
         if self._short_passwords:
             forms = {form for secret in self._short_passwords for form in _encoded_forms(secret)}
-            rules.append((rf"""(?<=["'=])(?:{any_of(forms)})(?=\\*["']|&|$)""", MASK))
-        headers, fields = any_of(self._headers), any_of(self._fields)
+            rules.append((rf"""(?<=["'=])(?:{_any_of(forms)})(?=\\*["']|&|$)""", MASK))
+        headers, fields = _any_of(self._headers), _any_of(self._fields)
         scheme = rf"(?:{_AUTH_SCHEME.pattern})?"
         rules += [
             # A header line of a raw request, or an argument of curl.

@@ -12,7 +12,7 @@ from demi.core.branching import SupportsBranching, share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
 from demi.core.target import EPISODES
-from demi.core.world import supports
+from demi.core.world import redactor_of, supports
 from demi.minimizer.certificate import (
     EXPLANATION,
     NOT_JUDGED,
@@ -33,6 +33,7 @@ from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import changes_since
 from demi.trace.codec import digest
+from demi.trace.masking import redact_trace
 from demi.trace.model import CHOSEN, REPLACED, Trace
 from demi.trace.sequence import with_sequence
 
@@ -265,9 +266,8 @@ class RecordedRun:
         }
         trace = _record_result(self._problem, self._problem.best, self._original, locate=False)
         if self._keep is not None:
-            self._keep(
-                add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
-            )
+            kept = add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
+            self._keep(redact_trace(redactor_of(self._problem.subject.world), kept))
         return trace
 
     def best(self, recorded: Trace | None) -> Trace:
@@ -380,6 +380,7 @@ def _verify(
         text = build_explanation(problem.best, homes, problem.races, minimal.entries)
         footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
         minimal = replace(minimal, footer=footer)
+    minimal = redact_trace(redactor_of(problem.subject.world), minimal)
     for attempt in attempts:
         with nullcontext() if attempt else starting_cold(problem.subject.world):
             result: Replayed = replay(problem.subject, minimal, exact=True)

@@ -32,12 +32,14 @@ from demi.core.world import (
     SupportsSharedClock,
     World,
     node_time_of,
+    redactor_of,
     supports,
 )
 from demi.faults.recognize import has_label_of_fault
 from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
+from demi.trace.masking import redact_entry
 from demi.trace.model import ALSO, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
 
 Taken = Event | External
@@ -189,7 +191,9 @@ class Recorder:
         With `locate`, also record the source locations of threads and tasks. That implies `with_times`.
         """
         self._world = world
-        self._sink = sink
+        self._sink, self._redactor = sink, redactor_of(world)
+        if self._redactor:
+            self._sink = lambda entry: sink(redact_entry(self._redactor, entry))
         self._deferred_world = (
             world if block > 1 and supports(world, SupportsDeferredRecording) else None
         )
@@ -221,7 +225,7 @@ class Recorder:
             if seen is not None
         }
         _, _, out, armed, _ = self._namer.boot
-        self.boot = {"out": list(out), "armed": list(armed), "state": states}
+        self.boot = {"out": list(out), "armed": list(armed), "state": self._redactor.data(states)}
 
     @property
     def namer(self) -> Namer:
@@ -359,7 +363,7 @@ def footer_locations(world: World, violation: Violation) -> list[object]:
         for label, request, _ in violation.detail.rows
         if label == RACE and (match := _CITED_LINE.search(request))
     ]
-    return SourceFiles().encode([*cited, *guilty_first], names)
+    return redactor_of(world).data(SourceFiles().encode([*cited, *guilty_first], names))
 
 
 def _draws_to_json(drawn: Drawn) -> dict[str, object]:

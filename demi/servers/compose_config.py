@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError, nearest
+from demi.core.secrets import SECRETS_FOLDER
 from demi.core.text_files import read_text
 from demi.core.yaml_files import TaggedValue, read_yaml
 from demi.interpose.processes.programs.program import split_command
@@ -53,6 +54,14 @@ class Mount(NamedTuple):
     is_read_only: bool
 
 
+class Definition(NamedTuple):
+    """An entry of a section such as `secrets`, with the folder and the variables of its own file."""
+
+    folder: Path
+    variables: Mapping[str, str]
+    fields: Any
+
+
 @dataclass(slots=True)
 class ComposeService:
     """One service of a Compose file.
@@ -66,6 +75,10 @@ class ComposeService:
     places: dict[str, str] = field(default_factory=dict)
     unresolved: dict[str, TargetError] = field(default_factory=dict)
     """The error for each field that could not be read, which matters only if a container runs."""
+    variables: Mapping[str, str] = field(default_factory=dict)
+    """Those of its own file, if that is included by another."""
+    replica_of: str = ""
+    """The service of the file, if this is one of its several containers."""
 
     def wrong(self, what: str, remedy: str, name: str) -> TargetError:
         """Return a TargetError located at the service's field `name`."""
@@ -92,8 +105,10 @@ class Config:
     variables: Mapping[str, str]
     left_out: set[str]
     notes: list[str]
-    definitions: dict[tuple[str, str], tuple[Path, Any]] = field(default_factory=dict)
-    """Each entry of the sections `configs` and `secrets`, by section and name, with its file's folder."""
+    definitions: dict[tuple[str, str], Definition] = field(default_factory=dict)
+    """Each entry of the sections `configs`, `secrets` and `networks`, by section and name."""
+    files: set[Path] = field(default_factory=set)
+    """The Compose files that were read, and the places of their `.env`."""
 
 
 def read_config(
@@ -137,6 +152,7 @@ def read_config(
         found.notes.append(f"{override.name} is merged into it, as Compose does")
         for name, service in reader.services(override).items():
             found.services[name] = merged(found.services.get(name, ComposeService()), service)
+    found.files |= {file, *reader.documents}
     _choose(found, (content.get(ours) or {}).get("servers") or {})
     return found
 
@@ -153,9 +169,12 @@ def _include(
             if place == path:
                 raise TargetError("the file includes itself", where=os.path.relpath(path))
             inner = read_config(place, around=variables, without=without)
+            for service in inner.services.values():
+                service.variables = service.variables or inner.variables
             found.services.update(inner.services)
             found.left_out |= inner.left_out
             found.notes += inner.notes
+            found.files |= inner.files
             found.definitions.update(inner.definitions)
 
 
@@ -183,14 +202,14 @@ class _Reader:
 
     def __init__(self, variables: Mapping[str, str]) -> None:
         self._variables = variables
-        self._documents: dict[Path, tuple[Table, object]] = {}
+        self.documents: dict[Path, tuple[Table, object]] = {}
         self.left_out: set[str] = set()
         self.without: set[str] = set()
-        self.definitions: dict[tuple[str, str], tuple[Path, Any]] = {}
+        self.definitions: dict[tuple[str, str], Definition] = {}
 
     def document(self, path: Path) -> tuple[Table, Any]:
         """Return the parsed content of a Compose file and its YAML node tree, reading it only once."""
-        found = self._documents.get(path)
+        found = self.documents.get(path)
         if found is None:
             where = os.path.relpath(path)
             content, tree = read_yaml(
@@ -211,12 +230,15 @@ class _Reader:
                 )
             self._know(content, _TOP, path, tree)
             self.left_out |= {name for name in _TOP[4:] if name in content}
-            for section in ("configs", "secrets"):
+            for section in ("configs", "secrets", "networks"):
                 if isinstance(entries := content.get(section), dict):
                     self.definitions.update(
-                        {(section, key): (path.parent, one) for key, one in entries.items()}
+                        {
+                            (section, key): Definition(path.parent, self._variables, one)
+                            for key, one in entries.items()
+                        }
                     )
-            found = self._documents[path] = content, tree
+            found = self.documents[path] = content, tree
         return found
 
     def _know(self, given: Table, known: list[str], path: Path, tree: Any, *fields: str) -> None:
@@ -274,6 +296,11 @@ class _Reader:
         if isinstance(value, TaggedValue):
             return TaggedValue(value.tag, self._read(own, name, value.value, folder))
         try:
+            if name == "deploy" and isinstance(value, dict):  # Its other variables need no value.
+                return {
+                    key: _in_texts(part, self._variables) if key == "replicas" else part
+                    for key, part in value.items()
+                }
             value = _in_texts(value, self._variables)
         except VariableError as error:
             remedy = "set it in .env beside the file, or give a default: ${NAME:-VALUE}"
@@ -316,7 +343,7 @@ def _long_form(name: str, value: Any, folder: Path) -> Any:
         return dict(_mount(entry, folder) for entry in value or ())
     if name in ("configs", "secrets"):
         named = [{"source": one} if isinstance(one, str) else one for one in value or ()]
-        home = "/run/secrets" if name == "secrets" else "/"
+        home = SECRETS_FOLDER if name == "secrets" else "/"
         return {
             os.path.join(home, one.get("target", one["source"])): one["source"] for one in named
         }
@@ -347,7 +374,8 @@ def merged(base: ComposeService, over: ComposeService) -> ComposeService:
             fields[name] = [*old, *value]
         else:
             fields[name] = value
-    return ComposeService(fields, {**base.places, **over.places}, base.unresolved | over.unresolved)
+    unresolved = base.unresolved | over.unresolved
+    return ComposeService(fields, base.places | over.places, unresolved, base.variables)
 
 
 def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dict[str, str]:
@@ -356,6 +384,7 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
     A name without a value takes the value from `.env`, or is removed if that has none.
     """
     found: dict[str, str] = {}
+    variables = service.variables or variables
     for path, needed, where in service.fields.get("env_file") or ():
         if path.is_file():
             text = read_text(path, TargetError)

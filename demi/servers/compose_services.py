@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import IPv4Network
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from demi.core.errors import TargetError
 from demi.interpose.processes.programs.containers import check_source
 from demi.interpose.processes.programs.program import SHARED_VOLUME, STARTED, escape_braces
-from demi.servers.compose_config import LEFT_OUT, ComposeService, Config, environment_of
-from demi.servers.dotenv import filled
+from demi.servers.compose_config import LEFT_OUT, ComposeService, Config, Definition, environment_of
+from demi.servers.dotenv import VariableError, filled
 
 FOR_ALL = frozenset({"container_name", "depends_on", "healthcheck", "hostname", "links"})
 """The keys that also count for a service that runs an installed program. So do the aliases in `networks`."""
-_FOR_IMAGES = FOR_ALL | {"configs", "restart", "secrets", "user", "volumes"}
+_FOR_IMAGES = FOR_ALL | {"configs", "restart", "scale", "secrets", "user", "volumes"}
 _REFUSED = {
     "devices": "devices of the host",
     "device_cgroup_rules": "devices of the host",
@@ -24,34 +28,36 @@ _REFUSED = {
     "provider": "a plug-in of Docker",
 }
 _SHARED = {"network_mode": "network", "pid": "processes"}
+_REPLICAS_MAX = 100
+_UNDEFINED = Definition(Path(), {}, None)
 _LEAVE_OUT = "remove that key, or leave the service out with x-demi: { without: [%s] }"
 
 
 def service_fields(config: Config, name: str) -> dict[str, Any]:
     """Return the names of a service, what it waits for, and its health check."""
-    fields = config.services[name].fields
+    service = config.services[name]
+    fields = service.fields
     networks = (fields.get("networks") or {}).values()
     aliases = [
+        service.replica_of,
         fields.get("container_name"),
         *(alias for one in networks for alias in one.get("aliases") or ()),
     ]
     for other in config.services.values():
-        aliases += [alias for linked, alias in _links_of(other) if linked == name]
+        aliases += [alias for linked, alias in _links_of(other) if name in nodes_of(config, linked)]
         aliases += [
             alias
             for alias, address in _extra_hosts_of(other)
-            if _fixed_addresses(config).get(address) == name
+            if address in _fixed_addresses(service)
         ]
-    needed = {linked: {} for linked, _ in _links_of(config.services[name])} | (
-        fields.get("depends_on") or {}
-    )
+    needed = {linked: {} for linked, _ in _links_of(service)} | (fields.get("depends_on") or {})
     return {
         "hostname": str(fields.get("hostname") or ""),
         "aliases": [*dict.fromkeys(map(str, filter(None, aliases)))],
         "depends_on": {
-            other: how.get("condition", STARTED)
+            node: how.get("condition", STARTED)
             for other, how in needed.items()
-            if other in config.services
+            for node in nodes_of(config, other)
         },
         "healthcheck": fields.get("healthcheck") or {},
     }
@@ -71,46 +77,94 @@ def _extra_hosts_of(service: ComposeService) -> list[tuple[str, str]]:
     return [str(line).replace("=", ":").partition(":")[::2] for line in lines]
 
 
-def _fixed_addresses(config: Config) -> dict[str, str]:
-    """Return the service that has each `ipv4_address`."""
-    return {
-        str(network["ipv4_address"]): name
-        for name, service in config.services.items()
-        for network in (service.fields.get("networks") or {}).values()
-        if "ipv4_address" in network
-    }
+def nodes_of(config: Config, name: str) -> list[str]:
+    """Return the nodes of a service: itself, its replicas, or none if it does not run."""
+    return [node for node, one in config.services.items() if name in (node, one.replica_of)]
+
+
+def expand_replicas(config: Config) -> None:
+    """Replace each service that has several containers, or none, by `NAME-1`, `NAME-2` and so on."""
+    found = {}
+    for name, service in config.services.items():
+        if (count := _count_replicas(name, service)) == 1:
+            found[name] = service
+        elif not count:
+            config.notes.append(f"{name}: not started, because it has 0 replicas")
+        for node in (f"{name}-{number + 1}" for number in range(count) if count > 1):
+            if node in config.services:
+                raise service.wrong(f"{node} is also a replica of {name}", "rename one", "")
+            found[node] = replace(service, replica_of=name)
+    config.services.clear()
+    config.services.update(found)
+
+
+def _count_replicas(name: str, service: ComposeService) -> int:
+    fields = service.fields
+    for key in (key for key in ("deploy", "scale") if key in service.unresolved):
+        raise service.unresolved[key]
+    key = "deploy" if "replicas" in (fields.get("deploy") or {}) else "scale"
+    count = str(fields["deploy"]["replicas"] if key == "deploy" else fields.get("scale", 1))
+    if not count.isdecimal() or int(count) > _REPLICAS_MAX:
+        remedy = f"give a number up to {_REPLICAS_MAX}"
+        raise service.wrong(f"{name} cannot have {count} replicas"[:200], remedy, key)
+    return int(count)
+
+
+def _fixed_addresses(service: ComposeService) -> list[str]:
+    networks = (service.fields.get("networks") or {}).values()
+    return [str(network["ipv4_address"]) for network in networks if "ipv4_address" in network]
+
+
+def _subnet_of(config: Config, network: str) -> IPv4Network | None:
+    """Return the IPv4 subnet that the file states for a network."""
+    _, variables, given = config.definitions.get(("networks", network), _UNDEFINED)
+    with suppress(AttributeError, LookupError, TypeError, ValueError):
+        subnets = (filled(pool["subnet"], variables) for pool in given["ipam"]["config"])
+        return next((IPv4Network(one, strict=False) for one in subnets if ":" not in one), None)
+    return None
+
+
+def addresses_of(config: Config) -> dict[str, list[str]]:
+    """Return the fixed addresses of each service, or else a free one of its network's subnet, if any."""
+    found = {name: _fixed_addresses(service) for name, service in config.services.items()}
+    taken = {address for addresses in found.values() for address in addresses}
+    for name in (name for name in found if not found[name]):
+        networks = config.services[name].fields.get("networks") or ["default"]
+        subnets = filter(None, (_subnet_of(config, network) for network in networks))
+        # The first address of a subnet is that of its gateway.
+        hosts = (str(host) for subnet in subnets for host in islice(subnet.hosts(), 1, None))
+        found[name] = [*islice((host for host in hosts if host not in taken), 1)]
+        taken.update(found[name])
+    return found
+
+
+def _full_name(config: Config, name: str, folder: Path) -> str:
+    """Return a name after that of the project, as Compose calls its images and containers."""
+    project = (
+        config.variables.get("COMPOSE_PROJECT_NAME")
+        or filled(str(config.content.get("name") or ""), config.variables)
+        or folder.resolve().name
+    )
+    return f"{re.sub(r'[^a-z0-9_-]', '', project.lower())}-{name}"
 
 
 def image_of(config: Config, name: str, folder: Path) -> str:
     """Return the image of a service, the name that Compose gives to one that it builds, or ""."""
-    fields = config.services[name].fields
-    project = (
-        config.variables.get("COMPOSE_PROJECT_NAME")
-        or config.content.get("name")
-        or folder.resolve().name
-    )
-    built = (
-        f"{re.sub(r'[^a-z0-9_-]', '', str(project).lower())}-{name}" if fields.get("build") else ""
-    )
-    return str(fields.get("image") or built)
+    service = config.services[name]
+    if service.fields.get("image") or not service.fields.get("build"):
+        return str(service.fields.get("image") or "")
+    return _full_name(config, service.replica_of or name, folder)
 
 
 def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
     """Return the fields of a service that runs from its image. Raises TargetError if it cannot."""
     service = config.services[name]
-    _refuse_unsupported(name, service)
-    fields, fixed = service.fields, _fixed_addresses(config)
-
-    def with_nodes(text: str) -> str:
-        """Replace fixed addresses by the placeholders of their nodes, since demi assigns its own."""
-        return re.sub(
-            r"\b\d+(\.\d+){3}\b",
-            lambda one: f"{{{fixed[one[0]]}}}" if one[0] in fixed else one[0],
-            text,
-        )
-
+    _refuse_unsupported(service.replica_of or name, service)
+    fields, aliases = service.fields, service_fields(config, name)["aliases"]
+    if not fields.get("container_name"):
+        aliases.append(_full_name(config, name if service.replica_of else f"{name}-1", folder))
     made: dict[str, Any] = {
-        key: [with_nodes(escape_braces(word)) for word in fields[key]]
+        key: [*map(escape_braces, fields[key])]
         for key in ("command", "entrypoint")
         if fields.get(key) is not None
     }
@@ -126,12 +180,12 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
             if isinstance(content := _definition_of(config, service, section, source), Path):
                 volumes[path] = str(content)
             else:
-                files[path] = with_nodes(content)
+                files[path] = content
     return made | {
         "image": image_of(config, name, folder),
-        "environment": {
-            key: with_nodes(text) for key, text in environment_of(service, config.variables).items()
-        },
+        "environment": environment_of(service, config.variables),
+        "aliases": aliases,
+        "addresses": addresses_of(config)[name],
         "user": "" if fields.get("user") is None else str(fields["user"]),
         "working_dir": fields.get("working_dir") or "",
         "restart": fields.get("restart") or "no",
@@ -164,11 +218,6 @@ def _refuse_unsupported(name: str, service: ComposeService) -> None:
         raise service.wrong(
             "volumes_from is not supported", "name the volumes in both services", "volumes_from"
         )
-    if (count := str(deploy.get("replicas", fields.get("scale", 1)))) != "1":
-        what = f"{name} has {count} replicas, but a service is one node"
-        raise service.wrong(
-            what, "write a service for each, with `extends`", "deploy" if deploy else "scale"
-        )
 
 
 def _count_mounts(config: Config, *, only_writable: bool = False) -> Counter[Path | str]:
@@ -196,13 +245,17 @@ def _volumes_of(config: Config, name: str) -> dict[str, str]:
 
 def _definition_of(config: Config, service: ComposeService, section: str, name: str) -> Path | str:
     """Return the file or the text of a config or a secret."""
-    folder, given = config.definitions.get((section, name), (Path(), None))
+    folder, variables, given = config.definitions.get((section, name), _UNDEFINED)
     given = given if isinstance(given, dict) else {}
-    if "content" in given:
-        return filled(str(given["content"]), config.variables)
-    if given.get("environment") in config.variables:
-        return config.variables[given["environment"]]
-    if "file" in given and (file := folder / filled(str(given["file"]), config.variables)).exists():
+    try:
+        if "content" in given:
+            return filled(str(given["content"]), variables, missing=None)
+        if given.get("environment") in variables:
+            return variables[given["environment"]]
+        file = folder / filled(str(given.get("file", "")), variables, missing=None)
+    except VariableError as error:
+        raise service.wrong(f"{name}: {error}", "set it in .env beside the file", section) from None
+    if "file" in given and file.exists():
         return file.absolute()
     remedy = (
         f"under `{section}`, give it a `file` that exists, or an `environment` variable of .env"
@@ -210,14 +263,28 @@ def _definition_of(config: Config, service: ComposeService, section: str, name: 
     raise service.wrong(f"the content of {name} is unknown", remedy, section)
 
 
+def paths_of(config: Config) -> set[Path]:
+    """Return the files and folders of the host that the services need."""
+    found = {*config.files, *(one for one in _count_mounts(config) if isinstance(one, Path))}
+    for service in config.services.values():
+        found |= {path for path, _, _ in service.fields.get("env_file") or ()}
+        for section in ("configs", "secrets"):
+            sources = (service.fields.get(section) or {}).values()
+            given = (_definition_of(config, service, section, source) for source in sources)
+            found |= {one for one in given if isinstance(one, Path)}
+    return found
+
+
 def describe_ignored(config: Config) -> list[str]:
     """Name each key that has no effect on services that run from images, and what differs from Docker."""
     given = {key for one in config.services.values() for key in one.places if key in LEFT_OUT}
-    keys = sorted(given - _FOR_IMAGES - {"networks"})
-    notes = [f"{', '.join(keys)}: ignored"] * bool(keys)
-    notes += ["networks: all services share one"] * ("networks" in given)
-    if _fixed_addresses(config):
-        notes.append("ipv4_address: replaced in commands and variables, but not in files")
+    for service in config.services.values():
+        given |= {f"deploy.{key}" for key in service.fields.get("deploy") or ()}
+    notes = []
+    if keys := sorted(given - _FOR_IMAGES - {"deploy", "deploy.replicas", "networks"}):
+        notes.append(f"{', '.join(keys)}: ignored")
+    if "networks" in given:
+        notes.append("networks: all services share one")
     writers = _count_mounts(config, only_writable=True)
     for source, count in _count_mounts(config).items():
         if isinstance(source, Path) and count > 1 and writers[source] and not source.is_file():

@@ -56,7 +56,8 @@ def init(
         Path | None,
         typer.Option(
             "--from",
-            help="Generate the target from the services and calls of a recording (see `demi import`).",
+            help="Generate the target from the services and calls of a recording (see `demi import`)."
+            " With compose, the Compose file if it has an unusual name.",
             metavar="RECORDING",
         ),
     ] = None,
@@ -74,14 +75,14 @@ def init(
     from demi.console.messages import command, summary
 
     session: CommandSession = context.obj
+    if kind == "compose":
+        return int(_write_for_compose(session, Path(file or "demi.compose.yaml"), source))
     if source is not None:
         return int(
             _write_from_recording(session, source, file or (kind if kind.endswith(".py") else ""))
         )
     if kind.endswith(".py") and not file:
         kind, file = "actor", kind
-    if kind == "compose":
-        return int(_write_for_compose(session, Path(file or "demi.compose.yaml")))
     if kind not in KINDS:
         raise UsageError(
             f"there is no template {kind!r}",
@@ -115,7 +116,7 @@ def init(
     return int(ExitCode.OK)
 
 
-def _write_for_compose(session: CommandSession, path: Path) -> ExitCode:
+def _write_for_compose(session: CommandSession, path: Path, source: Path | None) -> ExitCode:
     """Write a file that includes the Compose file beside it, with a workload to fill in."""
     from demi.console.messages import command, summary
     from demi.interpose.processes.images.archives import saving_command
@@ -128,13 +129,13 @@ def _write_for_compose(session: CommandSession, path: Path) -> ExitCode:
             where="FILE",
             remedy="for example demi.compose.yaml",
         )
-    main = next((name for name in MAIN if path.with_name(name).is_file()), None)
-    if main is None:
+    source = source or next(filter(Path.is_file, map(path.with_name, MAIN)), None)
+    if source is None or source.resolve().parent != path.resolve().parent:
         raise UsageError(
             f"there is no Compose file beside {path}",
-            remedy=f"its name must be one of {', '.join(MAIN)}",
+            remedy=f"call it {MAIN[0]}, or name one in that folder with --from",
         )
-    config = read_config(path.with_name(main))
+    config, main = read_config(source), source.name
     images = [image_of(config, name, path.parent) for name in config.services]
     save = saving_command([*filter(None, images)], str(path.with_name("images.tar")))
     name = re.sub(r"[^\w-]", "_", path.resolve().parent.name)

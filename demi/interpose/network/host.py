@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from hashlib import blake2b
 from typing import Any
 
@@ -13,6 +13,11 @@ from demi.machine.tcp import OUT
 
 NVAL = 32
 """The poll bit of a descriptor that is not open."""
+
+
+def usual_address(index: int) -> str:
+    """Return the address of the node with this index, unless its target gives it another."""
+    return f"10.0.{index // 250}.{index % 250 + 1}"
 
 
 class NodeHost:
@@ -28,7 +33,8 @@ class NodeHost:
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
         """Create the node with this index and name, which reads the clock with the index `clock`."""
         self.index, self.name, self.clock = index, name, clock
-        self.address = f"10.0.{index // 250}.{index % 250 + 1}"
+        self.address = usual_address(index)
+        self.further_addresses: Sequence[str] = ()
         self.epoch = 0
         """How often it has been restarted in this run."""
         self.changes = 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from errno import ECONNREFUSED
+from errno import ECONNREFUSED, EINVAL
 from functools import partial
 from typing import Any
 
@@ -22,6 +22,7 @@ from demi.core.world import Step
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.tls import is_client_hello
 from demi.interpose.network.datagrams import DATAGRAM, DatagramSocket
+from demi.interpose.network.echo import ECHO_PORT, ECHO_REQUEST, HEADER_BYTES, with_ip_header
 from demi.interpose.network.ports import Ports
 from demi.interpose.network.streams import StreamSocket, WirePacket
 from demi.interpose.network.tls import (
@@ -172,6 +173,34 @@ class NodeDatagrams(DatagramSocket):
         self.ports.changed(self)
 
 
+class EchoSocket(NodeDatagrams):
+    """A socket of ICMP, which sends only echo requests and receives only their replies."""
+
+    __slots__ = ("is_raw",)
+
+    def __init__(self, host: Any, wires: NodePorts, is_raw: bool) -> None:
+        super().__init__(host.machine, host, wires)
+        self.is_raw = is_raw
+
+    def connect(self, address: Address) -> int:
+        return super().connect((address[0], ECHO_PORT))
+
+    def send(self, data: bytes, address: Address | None = None) -> int:
+        if len(data) < HEADER_BYTES or not data.startswith(ECHO_REQUEST):
+            return -EINVAL
+        if not self.local[1]:
+            self.bind((self.local[0], 0))
+        if not self.is_raw:  # Linux identifies the request by the socket's port.
+            data = data[:4] + self.local[1].to_bytes(2, "big") + data[6:]
+        return super().send(data, address and (address[0], ECHO_PORT))
+
+    def on_datagram(self, data: bytes, sender: Address) -> None:
+        if sender[1] == ECHO_PORT:
+            own = sender[0] if is_local(sender[0]) else self.host.address
+            data = with_ip_header(data, sender[0], own) if self.is_raw else data
+            super().on_datagram(data, (sender[0], 0))
+
+
 class InputLines:
     """A program's standard input, acting as a datagram socket on port 0.
 
@@ -249,7 +278,7 @@ class NodePorts(Ports):
     def machine(self, host: Any) -> MachinePorts:
         """Create the addresses and ports of a starting node."""
         return MachinePorts(
-            (host.address,),
+            (host.address, *host.further_addresses),
             self.leaves,
             changed=self.kernel.notify_waiters,
             now=partial(self.kernel.now, host),
@@ -304,6 +333,8 @@ class NodePorts(Ports):
 
     def name_datagram(self, data: bytes, port: int) -> tuple[str, Any]:
         """Return a datagram's label and its decoder for display, using the port's framing if it has one."""
+        if port == ECHO_PORT:
+            return "echo_request", None
         make = self._framing(-port)
         frames = make().feed(data) if make is not None else []
         if len(frames) != 1:

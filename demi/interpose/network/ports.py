@@ -31,6 +31,7 @@ from demi.interpose.framing.recognize import (
     streams,
 )
 from demi.interpose.network.datagrams import DATAGRAM, UNREACHABLE
+from demi.interpose.network.echo import ECHO_PORT, answer_echo
 from demi.interpose.network.streams import OUTCOME, StreamSocket, WirePacket
 from demi.machine.lanes import CUT, Lane, LaneNet
 from demi.machine.rules import Rules
@@ -428,6 +429,9 @@ class Ports:
         )
         if sock is not None:
             sock.on_datagram(packet.data, sender)
+            return True
+        if address[1] == ECHO_PORT:
+            answer_echo(self, host, packet)
             return True
         if asks is not None and not self.rules.drops_without_reset:  # its machine says so (ICMP)
             asks.unreachable(host.index)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import gc
-import json
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import count
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -15,11 +15,12 @@ from demi.core.errors import TargetError
 from demi.core.events import NEXT_TURN, Event, Kind
 from demi.core.locations import IMAGES
 from demi.core.membership import Standing
-from demi.core.secrets import IMAGE_SECRETS, remember_secrets, secret_variables
+from demi.core.secrets import Redactor, remember_secrets
 from demi.core.world import CALLS, Capabilities, PlaceVisit, RunDiagnostics, Step, World, node_names
 from demi.faults.arguments import turns_of
 from demi.interpose.framing.base import MakeDecoder, value_of
 from demi.interpose.network.faults import without_paused_nodes
+from demi.interpose.network.host import usual_address
 from demi.interpose.network.model import DELIVERY_SECONDS, TURN, parse_policy, timer_slot
 from demi.interpose.network.ports import PendingConnection
 from demi.interpose.network.streams import WirePacket
@@ -41,6 +42,7 @@ from demi.interpose.processes.output.unsupported import Refusals
 from demi.interpose.processes.programs.containers import (
     describe_images,
     files_of_image,
+    secrets_of,
     with_images,
 )
 from demi.interpose.processes.programs.launch import (
@@ -49,7 +51,7 @@ from demi.interpose.processes.programs.launch import (
     missing,
     require_support,
 )
-from demi.interpose.processes.programs.program import Server
+from demi.interpose.processes.programs.program import Server, assign_addresses
 from demi.interpose.processes.programs.start_date import (
     START_DATE,
     choose_date,
@@ -166,10 +168,12 @@ class ProcessWorld(ProcessInspection):
         if not self.capabilities.exact:
             self.notices.add(RANDOM_ADDRESSES_NOTE)
         self._servers = [*with_images(servers, beside).values()]
-        for server in self._servers:
-            if server.image:
-                remember_secrets(secret_variables(server.environment))
-                files_of_image(server)  # A damaged image is refused before any run.
+        containers = [server for server in self._servers if server.image]
+        secrets = {secret for server in containers for secret in secrets_of(server, beside)}
+        remember_secrets(sorted(secrets))
+        self._redactor = Redactor(secrets)
+        for server in containers:
+            files_of_image(server)  # A damaged image is refused before any run.
         self.outputs = [NodeOutput(server) for server in self._servers]
         self._beside = beside
         self._given_date = parse_date(start_date) if start_date else None
@@ -178,6 +182,8 @@ class ProcessWorld(ProcessInspection):
         self._inputs = dict(inputs or {})
         self.set_up_inputs = set()
         self.kernel = self._make_kernel()
+        if any(server.addresses for server in containers):
+            self.kernel.set_addresses(assign_addresses(servers, map(usual_address, count())))
         self._decoder, self._one_machine = decoder, one_machine
         self._log = []
         self._printed = set()
@@ -291,15 +297,11 @@ class ProcessWorld(ProcessInspection):
         """Return the settings that this world has chosen by itself, so that traces record them."""
         date = self._start_date()
         is_chosen = self._given_date is None and date != EPOCH_SECONDS
-        secrets = {
-            text for one in self._servers if one.image for text in secret_variables(one.environment)
-        }
         derived = {
             START_DATE: format_date(date)
             if is_chosen and self.capabilities.how == "processes"
             else "",
             IMAGES: describe_images(self.servers),
-            IMAGE_SECRETS: json.dumps(sorted(secrets)) if secrets else "",
         }
         return {name: value for name, value in derived.items() if value}
 

@@ -44,7 +44,10 @@ from demi.servers.compose_services import (
     FOR_ALL,
     container_fields,
     describe_ignored,
+    expand_replicas,
     image_of,
+    nodes_of,
+    paths_of,
     service_fields,
 )
 from demi.servers.databases import DATABASES
@@ -81,6 +84,16 @@ def read_stack(path: Path) -> tuple[Target, str] | None:
     return _Compose(path).stack()
 
 
+def paths_named_by(path: Path) -> set[Path]:
+    """Return the files and folders that a Compose file needs. A relative name begins with its folder."""
+    config = read_config(path, OURS)
+    if not (archives := (config.content.get(OURS) or {}).get("images")):
+        return config.files
+    names = archives if isinstance(archives, list) else [archives]
+    relative = (str(name) for name in names if not os.path.isabs(str(name)))
+    return paths_of(config) | {path.parent / name for name in relative}
+
+
 class _Compose:
     """Builds targets from one Compose file."""
 
@@ -101,6 +114,8 @@ class _Compose:
                     f"there is no service {name}", where=where, remedy=nearest(name, self._services)
                 )
         archives = ours["images"] = self._take_list("images")
+        if archives:
+            more = self._expand_replicas(more)
         contained = [
             name for name in self._services if archives and image_of(config, name, self._folder)
         ]
@@ -129,6 +144,19 @@ class _Compose:
         given |= {"image" for service in self._services.values() if service.fields.get("image")}
         left_out = [f"{', '.join(sorted(given))}: no container runs"] if given else []
         return made, "; ".join([*left_out, *config.notes])
+
+    def _expand_replicas(self, more: Table) -> Table:
+        """Make a node of each replica, for which all counts that `x-demi` says about its service."""
+        services, workload = {*self._services}, self._ours.get("workload")
+        expand_replicas(self._config)
+
+        def nodes(name: str) -> list[str]:
+            return nodes_of(self._config, name) if name in services else [name]
+
+        if isinstance(workload, dict) and isinstance(given := workload.get("endpoints"), list):
+            endpoints = [node for name in given for node in nodes(str(name))]
+            self._ours["workload"] = {**workload, "endpoints": endpoints}
+        return {node: entry for name, entry in more.items() for node in nodes(name)}
 
     def _add_test_commands(self, contained: Sequence[str]) -> dict[str, list[str]]:
         """Return the test commands in the images of a file without other work, and add their clients."""

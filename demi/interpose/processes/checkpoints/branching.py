@@ -31,6 +31,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import FIRST_EXTERNAL, Event, External
 from demi.core.invariant import View, Violation
 from demi.core.locations import CodeWatch, LineQuery, Suspension
+from demi.core.secrets import Redactor
 from demi.core.world import PlaceVisit, RunDiagnostics, Step, World
 from demi.faults.recognize import changes_disk
 from demi.interpose.network.streams import WirePacket
@@ -734,7 +735,7 @@ class BranchingWorld:
     def label(self, event: Event) -> str:
         """Return an event's short name: its message label, timer name or input label."""
         if event[0] == DELIVER:
-            return self.packet(event).label
+            return self._world.redactor().text(self.packet(event).label)
         return (
             self.external(event).label if event[0] >= FIRST_EXTERNAL else self._world.label(event)
         )
@@ -806,6 +807,10 @@ class BranchingWorld:
     def derived_settings(self) -> Mapping[str, str]:
         """Return the settings that the real world has chosen by itself."""
         return self._world.derived_settings()
+
+    def redactor(self) -> Redactor:
+        """Return what removes the secrets of the real world."""
+        return self._world.redactor()
 
     def qualify(self, violation: Violation) -> Violation:
         """Return the violation, annotated with the target's assumptions that this run has broken."""

@@ -234,11 +234,11 @@ def find_image(name: str, archives: Sequence[Path], wanted: Sequence[str] = ()) 
         )
     places = [os.path.relpath(path) for path in archives] or ["images.tar"]
     known = [*dict.fromkeys(one for image in images for one in image.names if one[0] != "@")]
-    raise TargetError(
-        f"the image {name} is not in {', '.join(places)}"
-        + f", which has {', '.join(known)}" * bool(known),
-        remedy=f"save it: {saving_command([*(wanted or known), name], places[0])}",
-    )
+    what = f"the image {name} is not in {', '.join(places)}"
+    if known:
+        what += f", which has {', '.join(known)}"
+    command = saving_command([*(wanted or known), name], places[0])
+    raise TargetError(what, remedy=f"save it: {command}")
 
 
 def saving_command(names: Sequence[str], archive: str) -> str:
@@ -248,4 +248,5 @@ def saving_command(names: Sequence[str], archive: str) -> str:
     if tool == "skopeo" or os.path.isdir(archive):  # Only a folder takes several images from it.
         copies = (["skopeo", "copy", f"docker://{name}", f"oci:{archive}:{name}"] for name in names)
         return " && ".join(map(shlex.join, copies))
-    return shlex.join([tool, "save", *["-m"] * (tool == "podman"), "-o", archive, *names])
+    options = ["-m", "-o"] if tool == "podman" else ["-o"]
+    return shlex.join([tool, "save", *options, archive, *names])

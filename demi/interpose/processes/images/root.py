@@ -32,6 +32,7 @@ class ImageRoot(Shadow):
     Attributes:
         mounts: Physical folders by their virtual paths. Those outside the run cannot be changed.
         given: The virtual paths of the files that the target has put there.
+        volumes: The virtual paths that seem to lie on another device.
     """
 
     def __init__(self, image: str, copies: str, run: str) -> None:
@@ -40,6 +41,7 @@ class ImageRoot(Shadow):
         self.copies = copies
         self.mounts: dict[str, str] = {}
         self.given: set[str] = set()
+        self.volumes: list[str] = []
 
     def resolve(
         self, path: str, *, follow: bool = True, in_proc: Callable[[str], str] | None = None

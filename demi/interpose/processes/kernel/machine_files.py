@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import resource
-from collections.abc import Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -176,10 +176,10 @@ def _processor_files(count: int) -> dict[str, str]:
     }
 
 
-def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, str]) -> None:
+def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[str, str]]) -> None:
     """Make a node open files in `folder` in place of the host's. Each is written on its first use."""
     is_old = node.network.rules.host_shows_through
-    hosts = [f"{address} {name}\n" for name, address in addresses.items()]
+    hosts = [f"{address} {name}\n" for name, address in addresses]
     texts = {
         **SAME_EVERYWHERE,
         **({} if is_old else CONSTANT_COUNTERS),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import stat
 import struct
@@ -15,6 +16,7 @@ from urllib.parse import quote
 from demi.confinement.policy import is_inside
 from demi.confinement.shadow import COPY_BYTES_MAX
 from demi.core.errors import TargetError, nearest
+from demi.core.secrets import SECRETS_FOLDER, is_distinctive, secret_variables
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.assertions import FOLDER_VARIABLE, OUTPUT_PATH, OUTPUT_VARIABLE
 from demi.interpose.processes.images.archives import Image, find_image
@@ -44,7 +46,8 @@ IN_IMAGE = "in-image"
 NEVER_MOUNTED = ".demi", ".git", "traces"
 """What a copy of the target's own folder lacks, since it changes between a run and its replay."""
 _AGENTS, _OUTPUT = "/dev/demi-agents", "/dev/demi-output"
-_AT_EXECFN = 31
+_AT_EXECFN, _SECRET_MAX = 31, 4096
+_PATH = re.compile(r"(/[\w.-]+){2,}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +129,21 @@ def describe_images(servers: Mapping[str, Server]) -> str:
     return " ".join(f"{name}={image.identity[:16]}" for name, image in sorted(found.items()))
 
 
+def secrets_of(server: Server, beside: Path) -> list[str]:
+    """Return the secrets in a completed server's variables, and in the files of Compose's `secrets`."""
+    texts = [text for path, text in server.files.items() if path.startswith(SECRETS_FOLDER)]
+    for path, source in server.volumes.items():
+        file = beside / source
+        if path.startswith(SECRETS_FOLDER) and file.is_file() and file.stat().st_size < _SECRET_MAX:
+            texts.append(file.read_bytes())
+    in_files = (os.fsdecode(text).strip() for text in texts)
+    # Whether the host has a file must not matter, since a trace is to replay on another.
+    return [
+        *secret_variables(server.environment, _PATH.fullmatch),
+        *filter(is_distinctive, in_files),
+    ]
+
+
 def files_of_image(server: Server) -> ImageRoot:
     """Return the unchanged files of a completed server's image, for reading."""
     assert isinstance(server, Container) and server.found is not None
@@ -183,11 +201,11 @@ class Containers:
         return self._entry(host, root, server, words)
 
     def entry_of(self, host: ProcessNode, words: Sequence[str]) -> Entry:
-        """Return the entry for `in-image NODE COMMAND`, in which the node may be given by its address."""
+        """Return the entry for `in-image NODE COMMAND`, in which NODE may be an address or an alias."""
         known = [name for name, server in self._servers.items() if server.image]
         for name in known if len(words) > 2 else ():
-            if words[1] in (name, self._addresses[name]):
-                server = self._servers[name]
+            server = self._servers[name]
+            if words[1] in (name, self._addresses[name], *server.aliases):
                 return self._entry(host, self._root_of(f"{name}+", server), server, words[2:])
         raise TargetError(
             f"{IN_IMAGE} needs a node with an image, and then a command",
@@ -266,6 +284,7 @@ class Containers:
                 self._copy(root, server, (self._beside / source).resolve(), path)
             else:
                 root.make_folder(path)
+            root.volumes.append(root.resolve(path))
         root.make_folder(server.working_dir)
         if server.folder:
             for entry in sorted((self._beside / server.folder).resolve().iterdir()):
@@ -301,7 +320,8 @@ class Containers:
 
     def _omitted(self, server: Server, folder: str, names: Sequence[str]) -> list[str]:
         """Return the entries of a folder that are demi's own, or that cannot be copied."""
-        own = {str((self._beside / name).resolve()) for name in (*server.images, *NEVER_MOUNTED)}
+        paths = [self._beside.resolve() / name for name in (*server.images, *NEVER_MOUNTED)]
+        own = {*map(os.path.normpath, paths), *map(os.path.realpath, paths)}
         own.add(os.path.dirname(self._run))
         return [
             name for name in names if f"{folder}/{name}" in own or not _is_plain(f"{folder}/{name}")

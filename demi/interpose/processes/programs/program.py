@@ -11,9 +11,10 @@ import re
 import shlex
 import shutil
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
+from ipaddress import IPv4Address
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
@@ -111,7 +112,9 @@ class Server:
     """The folder, relative to the target, from which its image was built. Its source lines are shown."""
     hostname: str = ""
     aliases: Sequence[str] = ()
-    """Further names under which other nodes find it."""
+    """Further names under which other nodes find it. A name that several nodes have resolves to all."""
+    addresses: Sequence[str] = ()
+    """With an image: its IPv4 addresses, in place of the one that demi would assign."""
     depends_on: Mapping[str, str] = field(default_factory=lambda: _EMPTY)
     """The nodes for which its first start waits, each with a condition of Compose, as `service_healthy`."""
     healthcheck: Mapping[str, Any] = field(default_factory=lambda: _EMPTY)
@@ -147,14 +150,21 @@ class Server:
                 ) from None
 
     def _check_service(self) -> None:
-        for name in ("images", "aliases"):
+        for name in ("images", "aliases", "addresses"):
             if isinstance(value := getattr(self, name), str):
                 object.__setattr__(self, name, (value,))
-        if not self.image and (self.entrypoint is not None or self.working_dir or self.volumes):
+        needs_image = self.working_dir or self.volumes or self.addresses
+        if not self.image and (self.entrypoint is not None or needs_image):
             raise TargetError(
-                "entrypoint, working_dir and volumes need an image",
+                "entrypoint, working_dir, volumes and addresses need an image",
                 remedy="name one, or use `folder`",
             )
+        for address in self.addresses:
+            if not _is_address_of_host(address):
+                raise TargetError(
+                    f"a node cannot have the address {address!r}"[:200],
+                    remedy="give one such as 172.20.0.5",
+                )
         if not isinstance(self.volumes, Mapping) or not all(
             path.startswith("/") and path.strip("/.") for path in self.volumes
         ):
@@ -186,6 +196,30 @@ class Server:
     def words(self) -> list[str]:
         """The command as a list of arguments."""
         return split_command(self.command)
+
+
+def _is_address_of_host(text: object) -> bool:
+    try:
+        address = IPv4Address(str(text))
+    except ValueError:
+        return False
+    return not (address.is_loopback or address.is_multicast or address.is_unspecified)
+
+
+def assign_addresses(
+    servers: Mapping[str, Server], usual: Iterable[str]
+) -> dict[str, Sequence[str]]:
+    """Return the addresses of each node: its own, or a `usual` one that is free. Raises TargetError."""
+    owners: dict[str, str] = {}
+    for name, server in servers.items():
+        for address in server.addresses:
+            if owners.setdefault(address, name) != name:
+                raise TargetError(
+                    f"{owners[address]} and {name} both have the address {address}",
+                    remedy="change one",
+                )
+    free = (address for address in usual if address not in owners)
+    return {name: server.addresses or [next(free)] for name, server in servers.items()}
 
 
 _DEBIAN_PACKAGES = {

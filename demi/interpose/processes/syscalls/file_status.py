@@ -14,6 +14,7 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
+from demi.confinement.policy import is_inside
 from demi.interpose.processes import fast_paths
 from demi.interpose.processes.kernel.file_identity import (
     DEVICE_MAJOR,
@@ -82,6 +83,11 @@ STATX = Layout(
     owner=20,
     modification_time=112,
 )
+_VOLUME_DEVICES = {
+    STAT: struct.pack("<Q", os.makedev(DEVICE_MAJOR, DEVICE_MINOR + 1)),
+    STATX: struct.pack("<II", DEVICE_MAJOR, DEVICE_MINOR + 1),
+}
+"""Servers check that their data lies on a volume, and not in the container's own layer."""
 
 _unchanged_inodes: dict[tuple[bytes, int, int], int] = {}
 """The numbers of files that are older than the run, by real device, inode and change time."""
@@ -236,6 +242,8 @@ def _status_in_image(
         if links and node.synced.has_link_to(_WORD.unpack_from(status, layout.inode)[0]):
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, inode, mode, links)
+    if any(is_inside(name, volume) for volume in process.root.volumes):
+        status[layout.device : layout.device + 8] = _VOLUME_DEVICES[layout]
     struct.pack_into("<II", status, layout.owner, *process.owner())
     date = _TIME.unpack_from(status, layout.modification_time)
     if not name and stat.S_ISREG(mode):  # demi has written it, with the umask of its user.

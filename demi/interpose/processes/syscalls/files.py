@@ -91,7 +91,8 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
         node.opened.add(given)
     asked = _resolve_path(node, process, given)
     if asked == "/dev/tty":
-        node.lacks["a terminal"] = None
+        if process.root is None:  # A container has none either, and every bash asks.
+            node.lacks["a terminal"] = None
     elif asked == "/dev/ptmx":  # A read from it would block in the kernel, out of sight.
         return refuse(thread, "a pseudo-terminal", errno.ENOENT)
     stream = _STREAMS.get(asked)

@@ -13,6 +13,8 @@ import struct
 from functools import lru_cache
 from typing import Any
 
+from demi.interpose.network.echo import ECHO_PORT, IPPROTO_ICMP
+from demi.interpose.network.nodes import EchoSocket
 from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.syscalls import unix
 from demi.interpose.processes.syscalls.basic import Handler, node_of, number
@@ -52,6 +54,7 @@ from demi.linux.constants import (
     SO_SNDTIMEO_OLD,
     SO_TYPE,
     SOCK_DGRAM,
+    SOCK_RAW,
     SOCK_SEQPACKET,
     SOCK_STREAM,
     SOCK_TYPE_MASK,
@@ -110,7 +113,7 @@ def pack_address(family: int, name: Any) -> bytes:
     if family == AF_NETLINK:
         return struct.pack("<HxxII", AF_NETLINK, port, 0)
     before, behind = _around_port(family, host)
-    return before + port.to_bytes(2, "big") + behind
+    return before + (port % ECHO_PORT).to_bytes(2, "big") + behind
 
 
 @lru_cache(_KNOWN)
@@ -210,6 +213,12 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     if family == AF_NETLINK and not protocol:  # Only NETLINK_ROUTE is simulated.
         netlink = Socket(Netlink(node_of(thread)), kind, family, SOCK_DGRAM)
         return give(thread, netlink, kind)
+    is_echo = (family, protocol) == (AF_INET, IPPROTO_ICMP) and plain in (SOCK_DGRAM, SOCK_RAW)
+    if (
+        is_echo and thread.process.root is not None
+    ):  # A container may ping, whatever the host allows.
+        echo = EchoSocket(node_of(thread), network(thread), is_raw=plain == SOCK_RAW)
+        return give(thread, Socket(echo, kind, family, SOCK_DGRAM), kind)
     if code := refuse_socket(thread, family, plain, protocol):
         return code
     node = node_of(thread)

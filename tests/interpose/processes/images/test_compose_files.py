@@ -4,15 +4,18 @@ import json
 import subprocess
 import sys
 from contextlib import closing
+from textwrap import dedent
 
 import pytest
+from needs import require
 
 import demi
-from demi.cluster.command import files_of
 from demi.core.events import Kind
-from demi.engine.loader import load_code
+from demi.core.text_files import read_loosely
 from demi.scheduler.execute import Subject
 from demi.webapp.multiprocess.compose import read_compose
+
+from .conftest import files_of
 
 pytestmark = [pytest.mark.needs("ptrace", "cc"), pytest.mark.slow]
 
@@ -45,8 +48,8 @@ def run(path, *faults, **config):
     """Return the second at which each line was last printed, in a run with faults at its end."""
     with closing(Subject(read_compose(path)[0].target, config).world) as world:
         lines = dict.fromkeys(world.reset(0).log, 0)
-        while timers := [event for event in world.enabled() if event[0] == Kind.TIMER]:
-            step = world.take(timers[0])
+        while events := world.enabled():
+            step = world.take(min(events, key=lambda event: event[0] == Kind.TIMER))
             lines |= dict.fromkeys([*step.log, *["crash"] * bool(step.failure)], int(world.now))
         for fault in faults:
             lines |= dict.fromkeys(world.take(world.offer([fault])[0]).log, int(world.now))
@@ -122,8 +125,8 @@ def test_names_variables_and_files_reach_the_container(write, tmp_path):
         services,
         {"secrets": {"key": {"file": "key"}}, "configs": {"conf": {"content": "inline\n"}}},
     )
-    names = {f"10.0.0.1 {name}" for name in ("db", "first", "second", "third", "fourth")}
-    assert run(path).keys() >= {*names, "from a file", "inline", "me 5 10.0.0.1:80 {db} {1...4}"}
+    names = {f"172.20.0.9 {name}" for name in ("db", "first", "second", "third", "fourth")}
+    assert run(path).keys() >= {*names, "from a file", "inline", "me 5 172.20.0.9:80 {db} {1...4}"}
     assert read_compose(path)[1].startswith("cap_add, ports: ignored")
 
 
@@ -133,11 +136,17 @@ def test_names_variables_and_files_reach_the_container(write, tmp_path):
         ({"volumes": ["./docker.sock:/run/docker.sock"]}, "no socket"),
         ({"devices": ["./disk:/dev/sda"]}, "devices of the host"),
         ({"network_mode": "host"}, "network of the host"),
-        ({"deploy": {"replicas": 2}}, "2 replicas"),
+        ({"deploy": {"replicas": "many"}}, "cannot have many replicas"),
+        ({"scale": 2, "networks": {"a": {"ipv4_address": "172.20.0.2"}}}, "both have the address"),
+        ({"networks": {"a": {"ipv4_address": "172.20"}}}, "cannot have the address"),
         ({"depends_on": ["app"]}, "cycle"),
         ({"volumes": 3}, "volumes cannot be 3"),
         ({"healthcheck": {"test": "true", "interval": "soon"}}, "interval"),
         ({"user": "stranger"}, "no user 'stranger'"),
+        (
+            {"command": ["sh", "-c", r"true </dev/tty; echo '\033[1mno\033[0m!'; exit 1"]},
+            "no!.*: exit 1 ",
+        ),
         ({"command": "absent"}, "no program 'absent'"),
         ({"image": "absent"}, "save it: "),
     ],
@@ -149,24 +158,51 @@ def test_a_service_that_cannot_run_is_refused_or_left_out(write, keys, cause):
     assert "up" in run(write(services, without=["app"]))
 
 
-def test_a_finding_masks_secrets_and_is_gone_with_a_newer_image(write, save, cli):
+def test_no_file_holds_a_secret_and_a_finding_is_gone_with_a_newer_image(
+    write, save, cli, tmp_path
+):
+    secrets = "opensesame", "s3cr3t", "in-a-url", "from/a file"
+
     def release(script):
+        leak = b'echo "$DB_PASSWORD $API_TOKEN ${URL#*:*:} $(cat /run/secrets/key) $TLS_KEY"'
+        send = (
+            b"%s >/dev/tcp/db/7; printf '\\377\\1\\2\\3\\4\\5\\6\\377%%s' $API_TOKEN >/dev/udp/db/7"
+            % leak
+        )
+        serve = b"#!/bin/bash\nwhile read x; do %s; %s; sleep 1; %s; done" % (
+            leak,
+            send,
+            script,
+        )
         save(
-            {"serve": b"#!/bin/sh\nwhile read x; do echo $DB_PASSWORD; %s; done" % script},
+            {**files_of("bash"), "serve": serve},
             Cmd=["/serve"],
-            Env=["DB_PASSWORD=opensesame"],
+            Env=["DB_PASSWORD=opensesame", "URL=db://me:in-a-url@db", "TLS_KEY=/certs/own.pem"],
         )
 
     release(b"exit 3")
-    write({"app": {"image": "tools"}}, inputs={"poke": {"to": ["app"], "run": "poke"}})
-    code, found = cli("fuzz", "compose.yaml", "--seed", "1", "-j", "1")
-    shown = [
-        found,
-        cli("view", "1")[1],
-        cli("--json", "view", "1")[1],
-        cli("export", "1", "--to", "mermaid")[1],
-    ]
-    assert code == 1 and "***" in shown[1] and not any("opensesame" in text for text in shown)
+    (tmp_path / "key").write_text("from/a file\n")
+    app = {"image": "tools", "environment": {"API_TOKEN": "s3cr3t"}, "secrets": ["key"]}
+    listen = (
+        "import signal, socket; s = socket.create_server(('', 7)); c = s.accept(); signal.pause()"
+    )
+    write(
+        {"app": app},
+        {"secrets": {"key": {"file": "key"}}},
+        servers={"db": {"command": [sys.executable, "-Sc", listen]}},
+        lines=[7],
+        inputs={"poke": {"to": ["app"], "run": "poke"}},
+    )
+    code, found = cli("fuzz", "compose.yaml", "--seed", "1", "-j", "1", "--no-minimize")
+    assert code == 1 and cli("replay", "1")[0] == cli("minimize", "1")[0] + 1 == 1, found
+    assert cli("export", "1", "--to", "html", "-o", "page.html")[0] == 0
+    shown = cli("--show-secrets", "--json", "view", "1")[1]
+    assert "*** *** ***@db *** /certs/own.pem" in shown
+    written = [path for path in tmp_path.glob(".demi/**/*") if path.is_file()]
+    texts = [found, shown, *(read_loosely(path)[0] for path in (*written, tmp_path / "page.html"))]
+    assert any("app>db:***" in text and "ff2a2a2a2a2a2a" in text for text in texts)
+    for secret in secrets:
+        assert not any(secret in text or secret.encode().hex() in text for text in texts), secret
     release(b"true")
     assert "recorded with the images tools=" in cli("replay", "1")[1]
     assert cli("again", "1")[0] == 0
@@ -193,14 +229,77 @@ def test_the_test_commands_of_an_image_are_the_workload(write, save, cli, status
 
 def test_the_written_workload_asks_to_be_filled_in(save, cli, tmp_path):
     assert cli("init", "compose")[0] == 2
-    (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"db": service()}}))
-    assert cli("init", "compose")[0] == 0
+    (tmp_path / "stack.yml").write_text(json.dumps({"services": {"db": service(scale=2)}}))
+    assert cli("init", "compose", "--from", "stack.yml")[0] == 0
     code, output = cli("fuzz", "demi.compose.yaml", "-j", "1")
     assert code == 2 and "the image tools has no program 'YOUR_CLIENT'" in output
 
 
-def test_other_machines_get_the_images_and_a_mount_of_the_whole_folder(write, tmp_path):
-    (tmp_path / "unnamed.py").touch()
-    path = write({"app": service(volumes=[".:/code"])}, inputs={})
-    loaded = load_code(path.name, tmp_path, path.name, path.name)
-    assert files_of(loaded).keys() == {"compose.yaml", "images.tar", "unnamed.py"}
+def test_replicas_are_nodes_that_share_the_name_of_their_service(write, save):
+    save({"etc/host.conf": b"multi on\n"})
+    web = service(
+        "sleep 1; uname -n; : >/up; read x", deploy={"replicas": "${COUNT:-2}", "x": "$X"}
+    )
+    services = {
+        "db": web | {"healthcheck": {"test": "test -f /up", "interval": "2s"}},
+        "idle": service("echo idle", scale=0),
+        "app": service("cat /etc/hosts; read x", depends_on=HEALTHY | {"idle": {}}),
+    }
+    path = write(services, {"name": "shop"})
+    lines = run(path)
+    assert lines.keys() >= {"db-1", "db-2", "10.0.0.1 db", "10.0.0.2 db", "10.0.0.2 shop-db-2"}
+    assert lines["10.0.0.3 shop-app-1"] == 2 and "idle" not in lines
+    assert "deploy.x: ignored; idle: not started" in read_compose(path)[1]
+
+
+@pytest.mark.parametrize("program", ["ping", "busybox"])  # The second uses a raw socket.
+def test_services_have_their_fixed_addresses_and_answer_pings(write, save, tmp_path, program):
+    require(program)
+    save({"bin/ping": program, **files_of(program)})
+    (tmp_path / "peers").write_text("172.20.0.2 192.168.7.7 127.0.0.1 172.20.0.99\n")
+    script = (
+        "sleep 1; for peer in $(cat /peers); do ping -c 2 $peer >/dev/null; echo $peer $?; done"
+    )
+    fixed = {"inner": {"ipv4_address": "172.20.0.2"}, "outer": {"ipv4_address": "192.168.7.7"}}
+    services = {
+        "app": service(
+            f"cat /etc/hosts; {script}; read x", networks=["inner"], volumes=["./peers:/peers"]
+        ),
+        "db": service(networks=fixed),
+    }
+    inner = {"ipam": {"config": [{"subnet": "fd00::/64"}, {"subnet": "172.20.0.0/16"}]}}
+    lines = run(write(services, {"networks": {"inner": inner, "outer": None}}))
+    assert lines.keys() >= {"172.20.0.3 app", "172.20.0.2 db", "172.20.0.99 1"}
+    assert lines.keys() >= {"172.20.0.2 0", "192.168.7.7 0", "127.0.0.1 0"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
+def test_files_from_windows_may_use_anchors_extends_include_and_profiles(save, tmp_path, encoding):
+    files = {
+        "compose.yaml": """
+            include: [part/more.yaml]
+            x-common: &common {extends: {file: part/base.yaml, service: base}}
+            services:
+              first: {<<: *common, profiles: [chosen]}
+              second: {<<: *common, profiles: [other]}
+            x-demi: {images: images.tar}
+        """,
+        ".env": "COMPOSE_PROFILES=chosen\nIMAGE=tools\n",
+        "part/base.yaml": """
+            services:
+              base:
+                image: ${IMAGE}
+                env_file: app.env
+                volumes: [./data:/data]
+                command: |
+                  sh -c 'echo $$HOSTNAME $$WORD. $$(cat /data)
+                  read x'
+        """,
+        "part/more.yaml": "services: {third: {extends: {file: base.yaml, service: base}}}",
+        "part/app.env": "WORD=süß\n",
+    }
+    (tmp_path / "part").mkdir()
+    (tmp_path / "part/data").write_text("given")
+    for name, text in files.items():
+        (tmp_path / name).write_text(dedent(text), encoding, newline="\r\n")
+    assert run(tmp_path / "compose.yaml").keys() == {"first süß. given", "third süß. given"}

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import socket
 from pathlib import Path
 
 import pytest
@@ -107,6 +108,41 @@ def test_no_call_finds_a_file_of_the_host(save, start, tmp_path, monkeypatch, pr
     assert scratch.stat() == before
 
 
+@pytest.mark.parametrize(
+    "words",
+    [
+        *(f"{name} PATH PATH" for name in ("uselib", "pivot_root", "mount", "umount2", "swapoff")),
+        *(f"{name} PATH" for name in ("acct", "swapon")),
+        *(f"{name} {AT_FDCWD} PATH" for name in ("open_tree", "fspick", "mount_setattr")),
+        f"move_mount {AT_FDCWD} PATH {AT_FDCWD} PATH",
+        f"fanotify_mark -1 0 0 {AT_FDCWD} PATH",
+        "fsconfig -1 3 key PATH",
+    ],
+)
+def test_a_call_that_administers_the_machine_ends_the_run(start, tmp_path, words):
+    name, arguments = words.replace("PATH", str(tmp_path / "absent")).split(" ", 1)
+    if name not in NUMBERS:
+        pytest.skip("this processor lacks the call")
+    with pytest.raises(demi.TargetError, match=name):
+        start().do(f"call {NUMBERS[name]} {arguments}")
+
+
+def test_optional_calls_and_unix_sockets_find_no_file_of_the_host(start, tmp_path, monkeypatch):
+    monkeypatch.setattr(landlock, "abi_version", lambda: 0)
+    monkeypatch.chdir(tmp_path)
+    shells, scratch = start(), f"{tmp_path}/s"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as own:
+        own.bind("s")
+        for name in (name for name in NUMBERS if Trait.ABSENT in CALLS[name].traits):
+            assert shells.do(f"call {NUMBERS[name]} {AT_FDCWD} {scratch}") == str(errno.ENOSYS), (
+                name
+            )
+        for name, words in {"bind": "", "connect": "", "sendto": "text 4 0"}.items():
+            line = f"call {NUMBERS[name]} socket {words} unix:{scratch} 110"
+            assert shells.do(line) == str(errno.ENOENT), name
+        assert shells.do(f"call {NUMBERS['bind']} socket unix:/tmp/s 110") == "0"
+
+
 def test_neither_an_interpreter_nor_a_path_of_the_host_shows(save, start, tmp_path):
     (tmp_path / "shell").symlink_to("/bin/sh")
     save({"script": f"#!{tmp_path}/shell\necho ran".encode()})
@@ -186,6 +222,15 @@ def test_a_source_line_is_that_of_the_project_only_if_the_files_are_equal(save, 
     world = start().world.unwrap()
     found = [world._source_in_image(0, f"/app/{name}.py") for name in ("same", "edited")]
     assert found == [str(tmp_path / "same.py"), "image:/app/edited.py"]
+
+
+def test_volumes_lie_on_another_device_than_the_image(start):
+    shells = start(volumes={"/own": "", "/shared": "volume:one"})
+    shells.do(": >/own/file; : >/owner")
+    devices = shells.do(
+        "stat -c %d / /owner /own /own/file /shared; stat -c %d - </own/file"
+    ).split()
+    assert devices == [devices[0]] * 2 + [devices[2]] * 4 and devices[0] != devices[2]
 
 
 def test_a_shared_volume_is_erased_only_with_all_disks(start):

@@ -9,6 +9,7 @@ import os
 import sys
 import tarfile
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -173,6 +174,28 @@ def test_an_interrupted_unpacking_is_not_used(unpack, monkeypatch, cache):
     (left,) = cache.glob("*/root/a")
     left.write_text("half")
     assert (unpack({"a": b"text"}) / "a").read_text() == "text" and not left.exists()
+
+
+@pytest.mark.slow
+def test_commands_that_share_the_cache_unpack_an_image_once(tmp_path, cache):
+    files = {f"file{number}": b"text" for number in range(300)}
+    (archive := tmp_path / "images.tar").write_bytes(pack(archive_of("app", [pack(files)])))
+    script = f"""if True:
+        import os, pathlib
+        from demi.interpose.processes.images import archives, cache
+        image = archives.find_image("app", [pathlib.Path({str(archive)!r})])
+        add = cache._add
+        cache._add = lambda *given: (print("unpacks"), add(*given))
+        input("ready\\n")
+        print(len([name for name in os.listdir(cache.unpacked(image)) if "file" in name]))
+    """
+    command = [sys.executable, "-c", script]
+    both = [Popen(command, stdin=PIPE, stdout=PIPE, text=True) for _ in range(2)]
+    assert [one.stdout.readline() for one in both] == ["ready\n"] * 2
+    for one in both:
+        print(file=one.stdin, flush=True)
+    assert sorted(one.communicate()[0] for one in both) == ["300\n", "unpacks\n300\n"]
+    assert len([*cache.glob("*/root")]) == 1
 
 
 def test_the_cache_keeps_its_limit_but_no_image_in_use_is_removed(unpack, find, monkeypatch):
