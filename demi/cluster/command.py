@@ -11,7 +11,6 @@ import contextlib
 import logging
 import os
 import platform
-import re
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from demi import __version__
+from demi.cluster.files import files_in_settings, is_target_file, pack_project
 from demi.confinement.scope import own_process
 from demi.console.messages import command, summary
 from demi.console.session import CommandSession
@@ -29,11 +29,9 @@ from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.target import Profile, Target
-from demi.engine.applications import COMPOSE_SUFFIXES
 from demi.engine.loader import LoadedTarget, load_code
 from demi.engine.prepare import prepare_hunt, worker_count
 from demi.engine.project import make_subject
-from demi.interpose.processes.programs.containers import NEVER_MOUNTED
 from demi.interpose.python.process_setup import require
 
 if TYPE_CHECKING:
@@ -203,7 +201,7 @@ def _check(session: CommandSession, address: str, name: str) -> int:
     loaded = session.load(name)
     settings = session.settings(loaded.spec, {"seed": 0, "runs": CHECK_RUNS})
     job = prepare_hunt(session.project, loaded, replace(settings, on=address))
-    with hunt_on(address, job.loaded, job.config, job.plan, CHECK_RUNS) as engine:
+    with hunt_on(address, job.loaded, job.subject, job.plan, CHECK_RUNS) as engine:
         blocks = engine.each(RunSpan(0, CHECK_RUNS, CHECK_SECONDS))
     job.subject.world.close()
     runs = min(len(block.sizes) for block in blocks.values())  # a block of slow runs ends early
@@ -232,6 +230,7 @@ class Remote:
     versions: the versions that a worker must have.
     address: the cluster's address, for error messages.
     has_setting_files: whether the configuration names files that are sent along.
+    images: the identities of its container images, which a worker may read from its own disk.
     """
 
     name: str
@@ -241,6 +240,7 @@ class Remote:
     versions: dict[str, str]
     address: str
     has_setting_files: bool = False
+    images: str = ""
 
     def load(self, folder: Path) -> Callable[[], Subject]:
         """Import the target from `folder`, and return a function that builds its world."""
@@ -260,7 +260,19 @@ class Remote:
         require(target.hash_seed)
         if self.has_setting_files:
             os.chdir(folder)  # This process serves one search.
-        return lambda: make_subject(target, dict(self.config))
+        return lambda: self._check_images(make_subject(target, dict(self.config)))
+
+    def _check_images(self, subject: Subject) -> Subject:
+        from demi.scheduler.sources import images_of
+
+        if self.images and (there := images_of(subject.world)) != self.images:
+            subject.world.close()
+            raise UsageError(
+                f"the worker on {platform.node()} has the images {there}, not {self.images}",
+                where="--on",
+                remedy="copy the same archives to each machine",
+            )
+        return subject
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,114 +314,38 @@ class RemoteExploration:
 
 
 def hunt_on(
-    address: str, loaded: LoadedTarget, config: dict[str, object], plan: FuzzPlan, keep: int
+    address: str, loaded: LoadedTarget, subject: Subject, plan: FuzzPlan, keep: int
 ) -> Cluster[RunSpan, Block]:
     """Return the engine that makes the runs of a search on a cluster."""
     sent = RemoteHunt(
-        describe_target(address, loaded, config), replace(plan, profile=Profile(weights={})), keep
+        describe_target(address, loaded, subject), replace(plan, profile=Profile(weights={})), keep
     )
-    return _cluster(address, sent.begin, loaded, config)
+    return _cluster(address, sent.begin, loaded, subject.config)
 
 
 def explore_on(
-    address: str, loaded: LoadedTarget, config: dict[str, object], partition: Partition
+    address: str, loaded: LoadedTarget, subject: Subject, partition: Partition
 ) -> Cluster[SubtreeTask, Part]:
     """Return the engine that explores subtrees on a cluster."""
-    return _cluster(
-        address,
-        RemoteExploration(describe_target(address, loaded, config), partition).begin,
-        loaded,
-        config,
-    )
+    sent = RemoteExploration(describe_target(address, loaded, subject), partition)
+    return _cluster(address, sent.begin, loaded, subject.config)
 
 
-def describe_target(address: str, loaded: LoadedTarget, config: dict[str, object]) -> Remote:
+def describe_target(address: str, loaded: LoadedTarget, subject: Subject) -> Remote:
     """Describe a loaded target as data for the workers."""
-    target = loaded.target
+    from demi.scheduler.sources import images_of
+
+    target, config, images = loaded.target, subject.config, images_of(subject.world)
     place, colon, attribute = loaded.source.rpartition(":")
     code = loaded.source
-    if _is_file(place or attribute):
+    if is_target_file(place or attribute):
         name = Path(place or attribute).name
         code = f"{name}:{attribute}" if colon else name
     has_files = bool(files_in_settings(config))
     versions = _versions(target)
-    return Remote(loaded.spec, code, dict(config), target.judged, versions, address, has_files)
-
-
-def _is_file(code: str) -> bool:
-    """Return whether a target is named by a file rather than by a module."""
-    return code.endswith((".py", ".toml", *COMPOSE_SUFFIXES))
-
-
-def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
-    """Return the files of a target that is not installed, by their relative names.
-
-    These are its sources, and the programs and directories beside it that the sources mention.
-    """
-    from demi.scheduler.sources import sources_of
-
-    beside, own = None, set[Path]()
-    if _is_file(loaded.source.rpartition(":")[0] or loaded.source):
-        file = Path(loaded.file).resolve()
-        beside, own = file.parent, {file}
-        if loaded.source.endswith(COMPOSE_SUFFIXES):
-            own |= {item for item in [beside / ".env"] if item.is_file()}
-    while True:
-        sources = {item.resolve() for item in sources_of(loaded.target, *own)}
-        named = own.union(*(_mentioned_files(item, beside) for item in {*sources, *own} if beside))
-        if named == own:
-            break
-        own = named
-    roots = [*([beside] if beside else []), *(Path(item or ".").resolve() for item in sys.path)]
-    found: dict[str, bytes] = {}
-    for file in sorted(sources | own):
-        root = next((root for root in roots if file.is_relative_to(root)), None)
-        if root is not None:
-            found[str(file.relative_to(root))] = file.read_bytes()
-    return found
-
-
-def files_in_settings(config: Mapping[str, object]) -> dict[str, bytes]:
-    """Return the files below the working directory that settings name, as in `--app mine.py`, with the
-    modules that they import and the files that they mention.
-    """
-    from demi.scheduler.sources import imported_by
-
-    here = Path.cwd().resolve()
-    texts = [value for value in config.values() if isinstance(value, str)]
-    words = [word for text in texts for word in re.findall(r"[\w./+-]+", text)]
-    named = {
-        Path(word).resolve() for word in words if not os.path.isabs(word) and os.path.isfile(word)
-    }
-    files = {*named, *imported_by(file for file in named if file.suffix == ".py")}
-    files = files.union(*(_mentioned_files(file, here) for file in files))
-    return {
-        str(file.relative_to(here)): file.read_bytes()
-        for file in sorted(files)
-        if file.is_relative_to(here)
-    }
-
-
-def _mentioned_files(source: Path, beside: Path) -> set[Path]:
-    """Return the files beside the target that a source mentions, including those of quoted directories."""
-    if not _is_file(source.name):
-        return set()
-    text = source.read_text("utf-8", "replace")
-    quoted = (
-        r"[\w./+-]+" if source.name.endswith(COMPOSE_SUFFIXES) else r"(?<=[\"'])[\w./+-]+(?=[\"'])"
+    return Remote(
+        loaded.spec, code, dict(config), target.judged, versions, address, has_files, images
     )
-    folders = [beside / word for word in set(re.findall(quoted, text)) if word.strip("./")]
-    files = [beside / word for word in set(re.findall(r"[\w./+-]+", text))]
-    if re.search(r"\bimage\s*=", text):  # `Server.images` has this default.
-        files.append(beside / "images.tar")
-    if source.name.endswith(COMPOSE_SUFFIXES) and re.search(
-        r"""[\s"'[]\./?:/|source: \./?\s""", text
-    ):
-        mounted = [item for item in source.parent.iterdir() if item.name not in NEVER_MOUNTED]
-        files, folders = files + mounted, folders + mounted
-    files += [item for folder in folders if folder.is_dir() for item in folder.rglob("*")]
-    found = {item.resolve() for item in files if item.is_file()}
-    return {item for item in found if item.is_relative_to(beside)}
 
 
 def require_dask() -> None:
@@ -434,5 +370,4 @@ def _cluster(
     require_dask()
     from demi.cluster.engine import Cluster
 
-    files = files_in_settings(config) | files_of(loaded)
-    return Cluster(address, begin, files, loaded.target.hash_seed)
+    return Cluster(address, begin, pack_project(loaded, config), loaded.target.hash_seed)

@@ -17,7 +17,7 @@ import os
 import platform
 import queue
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
 from functools import partial
 from pathlib import Path
@@ -37,6 +37,7 @@ from distributed.core import rpc
 from distributed.security import Security
 
 from demi import __version__
+from demi.cluster.files import Project
 from demi.confinement.child import allow_endpoint
 from demi.core.errors import DemiError, EngineGone, UsageError
 from demi.interpose.python.process_setup import VARIABLE
@@ -112,13 +113,11 @@ class Cluster(Generic[Task, Answer]):
 
     begin: see `Begin`. It is pickled, so it must be a module-level function or a method of plain
         data.
-    files: the contents of the target's files by relative name.
+    project: the target's files.
     hash_seed: the PYTHONHASHSEED of the processes.
     """
 
-    def __init__(
-        self, address: str, begin: Begin, files: Mapping[str, bytes], hash_seed: str = ""
-    ) -> None:
+    def __init__(self, address: str, begin: Begin, project: Project, hash_seed: str = "") -> None:
         self._address = address
         self._client = connect(address)
         self._name = f"demi-{os.urandom(8).hex()}"  # of this search, among others on the cluster
@@ -131,9 +130,7 @@ class Cluster(Generic[Task, Answer]):
                 f"no worker is connected to the scheduler at {address}", where="--on", remedy=remedy
             )
         self._client.register_plugin(SearchCleanup(self._client.id, self._name), name=self._name)
-        self._client.register_plugin(
-            Processes(begin, dict(files), hash_seed or "0"), name=self._name
-        )
+        self._client.register_plugin(Processes(begin, project, hash_seed or "0"), name=self._name)
 
     def __enter__(self) -> Self:
         return self
@@ -240,21 +237,18 @@ class SearchCleanup(SchedulerPlugin):
 class Processes(WorkerPlugin):
     """A Dask worker's state for one search: the files, and a process for each concurrent task."""
 
-    def __init__(self, begin: Begin, files: dict[str, bytes], hash_seed: str) -> None:
+    def __init__(self, begin: Begin, project: Project, hash_seed: str) -> None:
         self._begin = begin
-        self._files = files
+        self._project = project
         self._hash_seed = hash_seed
         self._idle: list[Workers[Any, Any]] = []
         self._is_finished = False
 
     def setup(self, worker: Worker) -> None:
         """Write the target's files into a folder on this Dask worker."""
-        folder = Path(worker.local_directory, f"demi-{id(self)}")
-        for name, content in self._files.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(content)
-            (folder / name).chmod(0o700)  # it may be a program
-        self._folder = folder
+        self._folder = Path(worker.local_directory, f"demi-{id(self)}")
+        self._home = self._project.write(self._folder)
+        self._project = self._project._replace(files={})  # Images would fill the memory.
 
     def teardown(self, worker: Worker) -> None:
         """Stop this search's idle child processes on the worker, and remove its files."""
@@ -284,7 +278,7 @@ class Processes(WorkerPlugin):
         """Start a child process for running tasks, with the target's hash seed."""
         may_have_children()
         os.environ[VARIABLE] = self._hash_seed  # for the processes that start from now on
-        return Workers(1, partial(forking, partial(self._begin, self._folder)), "spawn")
+        return Workers(1, partial(forking, partial(self._begin, self._home)), "spawn")
 
 
 def versions() -> dict[str, str]:

@@ -17,7 +17,6 @@ from demi.core.calls import CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, valid_node_name
 from demi.core.invariant import Failure, View, Violation
-from demi.core.locations import IMAGES
 from demi.core.secrets import Redactor
 
 LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
@@ -579,12 +578,6 @@ def supports(world: World, protocol: Callable[..., _Part]) -> TypeGuard[_Part]:
 def with_resolved_name(world: Any, external: External) -> External:
     """Return an event as a world understands it, which matters if an input has the name of a fault."""
     return world.resolve_name(external) if supports(world, SupportsInputNames) else external
-
-
-def images_of(world: World) -> str:
-    """Return the names and digests of a world's container images, or "" if it has none."""
-    derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
-    return derived.get(IMAGES, "")
 
 
 def redactor_of(world: World) -> Redactor:

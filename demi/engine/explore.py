@@ -306,7 +306,7 @@ def run_exploration(
     workers, cluster = procedure.workers, None
     if procedure.cluster:
         connect = load_entry_point("demi.engines", "explore")
-        cluster = partial(connect, procedure.cluster, job.loaded, config)
+        cluster = partial(connect, procedure.cluster, job.loaded, job.subject)
         workers = max(workers, MIN_CLUSTER_WORKERS)
     return explore_processes(
         lambda: make_subject(target, dict(config)),

@@ -170,7 +170,7 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
     cluster = None
     if settings.on:
         connect = load_entry_point("demi.engines", "hunt")
-        cluster = partial(connect, settings.on, prepared.loaded, prepared.config, keep=keep)
+        cluster = partial(connect, settings.on, prepared.loaded, prepared.subject, keep=keep)
     return HuntJob(
         prepared.subject,
         plan,

@@ -22,8 +22,9 @@ from types import FunctionType
 from typing import Any
 
 from demi.core.errors import is_user_file
+from demi.core.locations import IMAGES
 from demi.core.target import Target
-from demi.core.world import World
+from demi.core.world import SupportsDerivedSettings, World, supports
 
 FILES_MAX = 300  # a larger target is identified by its first files only
 DEPTH_MAX = 8  # how many objects deep to search a target for the user's functions
@@ -92,6 +93,12 @@ def host_traits(world: World) -> tuple[dict[str, str], dict[str, str]]:
     from demi.interpose.processes.programs.host import USUAL_TRAITS, unusual_traits  # needs Linux
 
     return USUAL_TRAITS, unusual_traits()
+
+
+def images_of(world: World) -> str:
+    """Return the names and digests of a world's container images, or "" if it has none."""
+    derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
+    return derived.get(IMAGES, "")
 
 
 def recorded_versions(target: Target, world: World) -> dict[str, str]:

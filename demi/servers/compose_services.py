@@ -117,9 +117,10 @@ def _fixed_addresses(service: ComposeService) -> list[str]:
 
 def _subnet_of(config: Config, network: str) -> IPv4Network | None:
     """Return the IPv4 subnet that the file states for a network."""
-    _, variables, given = config.definitions.get(("networks", network), _UNDEFINED)
+    found = config.definitions.get(("networks", network), _UNDEFINED)
     with suppress(AttributeError, LookupError, TypeError, ValueError):
-        subnets = (filled(pool["subnet"], variables) for pool in given["ipam"]["config"])
+        pools = found.fields["ipam"]["config"]
+        subnets = (filled(pool["subnet"], found.variables) for pool in pools)
         return next((IPv4Network(one, strict=False) for one in subnets if ":" not in one), None)
     return None
 
@@ -245,8 +246,9 @@ def _volumes_of(config: Config, name: str) -> dict[str, str]:
 
 def _definition_of(config: Config, service: ComposeService, section: str, name: str) -> Path | str:
     """Return the file or the text of a config or a secret."""
-    folder, variables, given = config.definitions.get((section, name), _UNDEFINED)
-    given = given if isinstance(given, dict) else {}
+    found = config.definitions.get((section, name), _UNDEFINED)
+    folder, variables = found.folder, found.variables
+    given = found.fields if isinstance(found.fields, dict) else {}
     try:
         if "content" in given:
             return filled(str(given["content"]), variables, missing=None)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from marks import one_in
 
-from demi.cluster.command import files_of
+from demi.cluster.files import files_of
 from demi.core.target import Profile
 from demi.engine.loader import load_code
 
@@ -274,7 +274,7 @@ def test_a_cluster_gets_what_the_target_names(tmp_path: Path) -> None:
     assert sent == {
         "thread.py": ["helper.py", "server.py", "thread.py"],
         "process.py": ["process.py", "run"],
-        "process.toml": ["data/deep/rows", "process.toml", "run"],
+        "process.toml": ["data", "data/deep", "data/deep/rows", "process.toml", "run"],
     }
 
 
