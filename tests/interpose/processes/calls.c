@@ -12,6 +12,7 @@
 #include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/sem.h>
 #include <sys/shm.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -72,6 +73,30 @@ static void memory(void) {
     printf("removed, with mode %o\n", state.shm_perm.mode);
     shmdt(text), say("gone", shmctl(segment, IPC_STAT, &state));
     say("no such key", shmget(4711, 100, 0600));
+}
+
+static void ignore(int number) {}
+
+static void semaphores(void) {
+    int set = semget(IPC_PRIVATE, 2, IPC_CREAT | 0600);
+    struct sembuf take = {0, -1, SEM_UNDO}, give = {0, 1}, both[] = {{1, 1}, {0, -1, IPC_NOWAIT}};
+    struct timespec briefly = {0, 1000000};
+    struct semid_ds state;
+    unsigned short values[2];
+    say("all or none", semop(set, both, 2)), say("in time", semtimedop(set, &take, 1, &briefly));
+    if (!fork()) semop(set, &take, 1), nap(), nap(), exit(puts("child: ends with it") < 0);
+    while (!semctl(set, 0, GETNCNT)) nap();
+    semop(set, &give, 1), say("it went to the waiter", semop(set, both, 2));
+    say("undone", semop(set, &take, 1)), wait(0);
+    say("too large", semctl(set, 1, SETVAL, 40000)), semctl(set, 1, SETVAL, 7);
+    semctl(set, 0, GETALL, values), semctl(set, 0, IPC_STAT, &state);
+    printf("%d %d, %d of mode %o\n", values[0], values[1], (int)state.sem_nsems, state.sem_perm.mode);
+    printf("last used here: %d\n", semctl(set, 1, GETPID) == getpid());
+    signal(SIGALRM, ignore), ualarm(200000, 0), say("a signal", semop(set, &take, 1));
+    if (!fork()) say("child: removed", semop(set, &take, 1)), exit(0);
+    while (!semctl(set, 0, GETNCNT)) nap();
+    semctl(set, 0, IPC_RMID), wait(0), say("gone", semop(set, &give, 1));
+    say("no such key", semget(4711, 1, 0600));
 }
 
 static void named(void) {
@@ -186,6 +211,7 @@ int main(int count, char **words) {
     setvbuf(stdout, 0, _IOLBF, 0), signal(SIGPIPE, SIG_IGN), usleep(1000);
     if (!strcmp(words[1], "locks")) locks();
     if (!strcmp(words[1], "memory")) memory();
+    if (!strcmp(words[1], "semaphores")) semaphores();
     if (!strcmp(words[1], "named")) named();
     if (!strcmp(words[1], "descriptors")) descriptors();
     if (!strcmp(words[1], "handles")) handles();

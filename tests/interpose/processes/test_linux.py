@@ -63,6 +63,7 @@ def held(command: list[str], folder: Path) -> list[str]:
         "watching",
         "calls locks",
         "calls memory",
+        "calls semaphores",
         "calls named",
         "calls exec",
         "calls descriptors",

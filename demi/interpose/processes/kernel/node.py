@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from demi.confinement.shadow import Shadow
@@ -121,6 +121,24 @@ class Segment:
 
 
 @dataclass(slots=True)
+class SemaphoreSet:
+    """A set of System V semaphores.
+
+    Attributes:
+        last_users: For each semaphore, the id of the process that last changed it.
+        undo: By process id, what to add to which semaphore when that process ends.
+        waiting: The operations for which threads wait, oldest first.
+    """
+
+    key: int
+    mode: int
+    values: list[int]
+    last_users: list[int]
+    undo: dict[int, dict[int, int]] = field(default_factory=dict)
+    waiting: dict[Thread, list[tuple[int, int, int]]] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
 class Stall:
     """An injected delay, as on a busy machine: `nanoseconds` of virtual time pass once a node's event
     loop has begun `turns_left` more iterations.
@@ -217,6 +235,7 @@ class ProcessNode(NodeHost):
         ] = {}  # The threads that wait for a file lock, with their calls.
         self.segments: dict[int, Segment] = {}
         self.segments_made = 0
+        self.semaphores: list[SemaphoreSet | None] = []  # by their ids; None once removed
         self.named_pipes: dict[str | None, Any] = {}  # by the identity of their files
         self.opening: dict[Thread, Any] = {}  # threads that wait in the `open` of one
         self.unix: dict[str, Any] = {}  # Unix sockets by their names

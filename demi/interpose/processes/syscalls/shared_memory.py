@@ -2,7 +2,7 @@
 
 A segment is a file that processes map, so the kernel handles fork, exec and exit, and its users are
 read from the processes' memory maps. Real segments would outlive the run, be shared by all nodes and
-have host-dependent ids. `semget` and `msgget` are not supported.
+have host-dependent ids. `msgget` is not supported.
 
 Sources: shmget(2), shmop(2), shmctl(2).
 """
