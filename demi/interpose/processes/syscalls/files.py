@@ -90,9 +90,9 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     if given not in node.opened and not (node.busy_since and _is_new(thread, folder, given)):
         node.opened.add(given)
     asked = _resolve_path(node, process, given)
-    if asked == "/dev/tty":
-        if process.root is None:  # A container has none either, and every bash asks.
-            node.lacks["a terminal"] = None
+    # A container has no terminal either, and every bash asks for one.
+    if asked == "/dev/tty" and process.root is None:
+        node.lacks["a terminal"] = None
     elif asked == "/dev/ptmx":  # A read from it would block in the kernel, out of sight.
         return refuse(thread, "a pseudo-terminal", errno.ENOENT)
     stream = _STREAMS.get(asked)

@@ -201,7 +201,10 @@ def test_a_checkpoint_and_another_cache_change_nothing(start, monkeypatch, tmp_p
 
     shells = start()
     first = run(shells)
-    assert "group" in first and run(shells) == first and shells.world.restores == 2
+    # How often the world has restored or started by itself so far depends on the machine's speed.
+    restores, starts = shells.world.restores, shells.world.cold_starts
+    assert "group" in first and run(shells) == first
+    assert shells.world.restores > restores and shells.world.cold_starts == starts
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "a much longer name"))
     mask = os.umask(0o077)
     try:
