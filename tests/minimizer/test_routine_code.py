@@ -61,6 +61,13 @@ def test_the_routine_function_that_acknowledges_a_lost_value_is_named():
     assert related.startswith(f"{handler.step} add")
 
 
+def test_a_server_that_dies_with_a_traceback_has_its_line():
+    (found,) = search("python", "raises")
+    cause = find_cause(found.best.trace).deciding
+    assert (cause.basis, cause.line.function) == ("raised", "load")
+    assert 'value + ""' in cause.line.text
+
+
 def test_the_correct_store_passes():
     assert not search("python", "keeps")
 

@@ -216,15 +216,18 @@ class ProcessInspection(ProcessLifecycle):
         ]
 
     def _locate_exit(self, step: Step, sites: NodeSites | None) -> list[Suspension]:
-        """Return why a step has made a script fail: an error, or awaits that can never end."""
+        """Return why a step has ended a script or a watched server: an error, or awaits that never end."""
         node = step.event[1]
-        if step.failure is None or not self._servers[node].ends:
+        is_script = self._servers[node].ends
+        if step.failure is None or not (is_script or self._code_watcher):
             return []
         if sites is not None and step.failure.error == _UNSETTLED_AWAIT:
             return _deepest_first(
                 self._noted(WAITING, node, stack, "a task") for stack in pending_awaits(sites)
             )
-        error = find_printed_error(self.outputs[node].lines or step.log)
+        # A server has survived the errors that it printed in earlier steps.
+        lines = self.outputs[node].lines if is_script else None
+        error = find_printed_error(lines or step.log)
         return [self._noted(RAISED, node, error.stack, error.text)] if error else []
 
     def _has_agent(self, node: int) -> bool:

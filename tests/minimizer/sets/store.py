@@ -1,4 +1,4 @@
-"""A set in a file. It "skips" the first value when it restarts, "defers" its writes, or "keeps" all."""
+"""A set in a file. In a restart it "skips" a value or "raises"; it "defers" its writes, or "keeps" all."""
 
 import socket
 import sys
@@ -8,7 +8,7 @@ mode, values = sys.argv[1], []
 
 def load():
     for value in file.read().split():
-        values.append(value)
+        values.append(value + "" if mode == "raises" else value)
         if mode == "skips" and len(values) == 1:
             values[0] = b""
 
