@@ -25,7 +25,6 @@ class CodeFacts:
 
     Attributes:
         routine: The lines that the healthy cluster runs.
-        first_start: The lines that a server runs when it starts on an empty disk.
         found: The other lines and the stacks of each step, by its position.
         unusual: The lines that no failing run has refuted.
         waits: Where the servers wait at the end of every failing run, and not in the healthy one.
@@ -39,7 +38,6 @@ class CodeFacts:
     ) -> None:
         self.routine, self.found, self.waits = routine, found, waits
         self._passing = Counter[tuple[CodePoint, ...]]()
-        self.first_start: Set[CodePoint] = frozenset()
         self._index_lines()
 
     def _index_lines(self) -> None:
@@ -52,7 +50,7 @@ class CodeFacts:
 
     def note_first_start(self, lines: Set[CodePoint], restarts: Iterable[int]) -> None:
         """Take the lines of a first start out of the steps at the positions `restarts`."""
-        self.first_start, found = lines, {**self.found}
+        found = {**self.found}
         for position in found.keys() & restarts:
             found[position] = [
                 one for one in found[position] if one.kind != UNUSUAL or one.stack[0] not in lines

@@ -15,7 +15,8 @@ from math import inf
 from typing import NamedTuple
 
 from demi.core.events import FIRST_EXTERNAL, REST, Kind
-from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery
+from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, SupportsCodeWatch
+from demi.core.world import supports
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
 from demi.faults.recognize import is_repair
@@ -189,9 +190,10 @@ class StepTester:
 
     def _watch_first_start(self) -> set[CodePoint]:
         """Return the lines with which the restarted servers start if they find no data and no peer."""
-        names = self._problem.subject.world.names
-        restarted = dict.fromkeys(names[self._log[at].event[1]] for at in self._find_restarts())
-        if not restarted:
+        world = self._problem.subject.world
+        restarts = (self._log[at].event for at in self._find_restarts())
+        restarted = dict.fromkeys(world.names[event[1]] for event in restarts)
+        if not (restarted and supports(world, SupportsCodeWatch)):
             return set()
         script, _ = self._before_faults()
         script += (Do(kinds.ERASE_DISK.at(node)) for node in restarted)
