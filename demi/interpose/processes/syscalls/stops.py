@@ -16,6 +16,7 @@ from contextlib import suppress
 from time import sleep
 
 from demi.core.errors import TargetError
+from demi.core.real_time import MORE_TIME
 from demi.interpose.processes.holds.function_traps import (
     is_at_function,
     leave_breakpoint,
@@ -328,7 +329,7 @@ def _handle_spinning(node: ProcessNode, thread: Thread) -> int | None:
         f"a program of {node.name} used {BUSY_SECONDS + seconds} s of CPU time without making a system "
         "call that demi intercepts, and never became idle",
         where=stack_of(thread),
-        remedy="a thread that waits without a system call cannot be intercepted",
+        remedy=f"a thread that waits without a system call cannot be intercepted; {MORE_TIME}",
     )
 
 
