@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from string import ascii_letters
 
 _LEVEL = re.compile(
     r"\b(ERROR|FATAL|PANIC|SEVERE|CRITICAL|EMERG)\b"
@@ -18,13 +19,15 @@ _CHARACTERS = 400
 def find_first_error(lines: Sequence[str]) -> str:
     """Return the first line that is logged as an error, or else the first exception or assertion, or "".
 
-    A line that only announces the cause comes with the next one.
+    A line that only announces the cause comes with the next two.
     """
     for pattern in (_LEVEL, _EXCEPTION):
         for index, line in enumerate(lines):
             if pattern.search(line):
-                is_heading = line.rstrip().lower().endswith((":", "failed", "exception"))
-                return " ".join(map(str.strip, lines[index : index + 1 + 2 * is_heading]))[
-                    :_CHARACTERS
-                ]
+                is_heading = line.rstrip().lower().endswith((":", "===", "failed", "exception"))
+                text = " / ".join(map(str.strip, lines[index : index + 1 + 2 * is_heading]))
+                # A native export looks for these words, so none of them is cut in two.
+                return (
+                    text if len(text) <= _CHARACTERS else text[:_CHARACTERS].rstrip(ascii_letters)
+                )
     return ""

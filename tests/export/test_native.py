@@ -273,7 +273,8 @@ def test_a_mistake_in_the_folder_is_no_reproduction(native, tmp_path, file, old,
         ("exit 1", "3 Jan 12:01 FATAL b: address already in use", False),
     ],
 )
-def test_crashes_are_compared_without_numbers_paths_and_nodes(ended, line, is_same):
-    output = "serving / 14 Nov 22:13 FATAL a: bad record 0x1c in /run/log / bye"
+@pytest.mark.parametrize("gap", ["/", "..."])
+def test_crashes_are_compared_without_numbers_paths_and_nodes(ended, line, is_same, gap):
+    output = f"serving / 14 Nov 22:13 FATAL a: bad record 0x1c in /run/log {gap} bye"
     recorded = describe_crash(f"a raised exit 1 in store: {output}")
     assert is_same_crash(recorded, ended, [line, "bye"], ["a", "b"]) == is_same

@@ -23,7 +23,7 @@ def describe_crash(text: str) -> dict[str, Any]:
     if found is None:
         return {"exit": "", "errors": []}
     output = _REMARKS.sub("", found["output"])
-    lines = [] if output == "no output" else output.split(" / ")
+    lines = [] if output == "no output" else re.split(r" / | \.\.\. ", output)
     errors = [line for line in lines[:-1] if _TELLING.search(line)] + lines[-1:]
     return {"exit": found["exit"] if _EXIT.fullmatch(found["exit"]) else "", "errors": errors}
 

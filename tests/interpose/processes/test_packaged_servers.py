@@ -15,6 +15,7 @@ from demi.interpose.processes.preemption import floods
 from demi.interpose.processes.programs.project_files import write_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine import synced
+from demi.machine.rules import use_machine
 from demi.scheduler.execute import Subject
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -61,8 +62,23 @@ def test_a_long_start_is_refused_only_if_it_does_not_end(monkeypatch, call):
         output_of_start(python(script.format(10**12, call)))
 
 
+@pytest.mark.slow_after(1)
+@pytest.mark.parametrize(
+    "work",
+    ["sum(range(10**6)), os.stat('.')", "os.fork() or os._exit(sum(range(10**6)) % 2); os.wait()"],
+)
+def test_a_start_that_computes_between_few_calls_meets_the_limit_too(monkeypatch, work):
+    monkeypatch.setattr(floods, "_CALLS_PER_CHECK", 10**9)
+    monkeypatch.setattr(floods, "_SECONDS_PER_CHECK", 0.0)
+    monkeypatch.setattr(floods, "FLOOD_SECONDS", 0.2)
+    with pytest.raises(demi.TargetError, match="without stopping") as caught:
+        output_of_start(python(f"import os\nfor _ in range(900): {work}\ninput()"))
+    assert "DEMI_SLOWDOWN" in caught.value.remedy
+
+
 def test_a_start_may_go_on_for_as_long_as_it_opens_installed_files(monkeypatch, tmp_path):
     monkeypatch.setattr(floods, "FLOOD_SECONDS", 0.0)
+    monkeypatch.setattr(floods, "_SECONDS_PER_CHECK", float("inf"))
     for number in range(10):
         (tmp_path / f"{number}").touch()
     load = f"for i in range(10): open(f'{tmp_path}/{{i}}'), [os.stat('.') for _ in range(400)]"
@@ -165,3 +181,16 @@ def test_a_script_with_the_name_of_a_runtime_gets_no_options(tmp_path):
     (tmp_path / "java").write_text('#!/bin/sh\necho "$@"; read x')
     (tmp_path / "java").chmod(0o755)
     assert output_of_start("./java own", beside=tmp_path) == ("own",)
+
+
+@pytest.mark.parametrize(("machine", "is_quoted"), [(6, True), (5, False)])
+def test_a_later_crash_quotes_the_error_above_its_report(machine, is_quoted):
+    script = "echo '[ERROR] no peer'; sleep 1; echo 'FATAL: bad index'; seq 9; exit 1"
+    with closing(ProcessWorld({"n1": demi.Server(["sh", "-c", script])})) as world:
+        world.replicas = ["n1"]
+        use_machine(world, machine)
+        world.reset(0)
+        world.has_had_fault = True
+        while (failure := world.take(world.enabled()[0]).failure) is None:
+            pass
+    assert failure.message == "FATAL: bad index ... " * is_quoted + "5 / 6 / 7 / 8 / 9"

@@ -35,11 +35,18 @@ def exit_output(lines: Sequence[str]) -> str:
     return " / ".join(lines[-_SHOWN_LINES:]) or "no output"
 
 
-def start_output(lines: Sequence[str]) -> str:
-    """Return the output that says why a program did not start: its first error, and its last lines."""
-    lines = [line for line in lines if not _JAVA_FRAME.match(line)]
-    first, last = find_first_error(lines), exit_output(lines)
-    return last if first in last.replace(" / ", " ") else f"{first} ... {last}"
+def error_output(lines: Sequence[str], start: int = 0) -> str:
+    """Return a program's first error from the line `start` on, and its last lines.
+
+    The last lines alone are often the end of a stack or of a crash report.
+    """
+    first = find_first_error(_without_frames(lines[start:]))
+    last = exit_output(_without_frames(lines))
+    return last if all(part in last for part in first.split(" / ")) else f"{first} ... {last}"
+
+
+def _without_frames(lines: Sequence[str]) -> list[str]:
+    return [line for line in lines if not _JAVA_FRAME.match(line)]
 
 
 def without_colours(text: str) -> str:
