@@ -319,7 +319,8 @@ class StepTester:
         searches = [
             (steps, gap) for gap in gaps for at in nodes if (steps := self._find_steps(at, gap))
         ]
-        ranks = {lead.position: rank for rank, lead in enumerate(self._findings.leads)}
+        likeliest = dict.fromkeys(lead.position for lead in self._findings.leads)
+        ranks = {position: rank for rank, position in enumerate(likeliest)}
         return sorted(searches, key=lambda search: min(ranks.get(at, inf) for at in search[0]))
 
     def _is_recovery(self, gap: _Gap) -> bool:
