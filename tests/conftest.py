@@ -26,6 +26,7 @@ import psutil
 import pytest
 import rotation
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from demi.confinement import clients, scope
 from demi.core.world import World
@@ -45,6 +46,9 @@ settings.register_profile(
 )
 settings.register_profile("search", deadline=None)
 settings.load_profile("same")
+# Hypothesis would also draw the constants of all loaded modules, and has no setting against that.
+# The examples would then depend on the tests before them, and each worker would first parse all of demi.
+providers.is_local_module_file = lambda path: False
 
 # Tests load psycopg 3 to prepare their scratch servers. demi would then move every later target of that
 # worker into a confined child, so that a test's outcome would depend on the tests before it.
