@@ -84,15 +84,26 @@ def read_megabytes() -> int:
     return kilobytes // 1024
 
 
+def list_originals(traces: Path) -> list[Path]:
+    return sorted(path for path in traces.glob("*.jsonl") if len(path.suffixes) == 1)
+
+
+def is_failure(path: Path) -> bool:
+    """Return whether a trace ends its search, which a merely possible violation does not."""
+    violation = load(path).violation
+    return violation is not None and violation.severity.fails()
+
+
 def watch(process: subprocess.Popen[bytes], traces: Path, cpu_limit: float) -> Row:
     """Wait for the end of a search, and return what it has cost."""
     cpu_before, began = read_cpu_seconds(), time.monotonic()
     row: Row = {"megabytes": 0}
-    polls = 0
+    polls, saved, has_failed = 0, 0, False
     while process.poll() is None:
         time.sleep(POLL_SECONDS)
         polls += 1
-        if "finding" not in row and any(traces.glob("*.jsonl")):
+        if len(originals := list_originals(traces)) > saved and not has_failed:
+            saved, has_failed = len(originals), any(map(is_failure, originals))
             row["finding"] = round(read_cpu_seconds() - cpu_before)
         if polls % POLLS_PER_SAMPLE == 0:
             row["megabytes"] = max(row["megabytes"], read_megabytes())
@@ -112,7 +123,8 @@ def watch(process: subprocess.Popen[bytes], traces: Path, cpu_limit: float) -> R
 
 def describe_finding(folder: Path, seed: int) -> Row:
     """Return the sizes of what a search has left in its folder."""
-    originals = [path for path in folder.glob("traces/*.jsonl") if len(path.suffixes) == 1]
+    originals = list_originals(folder / "traces")
+    originals = [*filter(is_failure, originals)] or originals
     if not originals:
         return {"run": "Not found"}
     original = load(min(originals))

@@ -36,7 +36,7 @@ class Severity(StrEnum):
     FAILURE = "failure"
     """Ends the search, with exit code 1."""
     POSSIBLE = "possible"
-    """Needs a condition that the target did not choose. It is shown at once; the search continues."""
+    """Needs a condition that the target did not choose. It is saved at once; the search continues."""
     NOTE = "note"
     """Is probably harmless. It is shown at the end of the search."""
     ACCEPTED = "accepted"

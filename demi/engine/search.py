@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity, worst_first
+from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -57,6 +58,10 @@ MIN_SECONDS = 0.001
 MAX_SAVED_ADVISORIES = 10
 MAX_MINIMIZED_ADVISORIES = 3
 """Limits for the advisories at the end of a search. The others are listed without a trace."""
+
+POSTPONED_EVENTS = 2000
+"""A possible violation in so long a run of a cluster is minimized only after the search. That can take
+minutes, in which the runs could have found a certain one. The number is a guess."""
 
 STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
 NOT_CONFIRMED = (
@@ -154,6 +159,7 @@ def hunt(
         plan = replace(job.plan, reported=frozenset(collector.reported))
         rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0, began=None)
         result = yield from _make_runs(rest, memory, result)
+    result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
     if not (result.found or collector.errors or collector.interrupted):
         try:
@@ -189,6 +195,7 @@ class _FindingCollector:
         self._listener = listener
         self._already_minimal = driver_for(job.subject.target).minimizes_findings
         self._counted: list[FoundRun] = []
+        self._postponed: list[tuple[FoundRun, Path, Trace]] = []
         self.findings: list[MinimizedViolation] = []
         self.advisories: list[MinimizedViolation] = []
         self.known: list[FindingMatch] = []
@@ -203,6 +210,9 @@ class _FindingCollector:
         self.errors += [result.error] if result.error else []
         yield from self._emit(SearchStopped(self._job, result))
         new = result.found[len(self._counted) :]
+        if any(self._job.plan.fails(found.violation) for found in new):
+            # The failure comes last, on the screen and as the finding that `demi view` opens.
+            result = yield from self.process_postponed(result, minimize=False)
         advisories = list(result.advisories)
         saved = []
         for found in sorted(new, key=lambda found: worst_first(found.violation)):
@@ -224,9 +234,48 @@ class _FindingCollector:
                     self.skipped += 1
                     yield from self._emit(AdvisoryReported(self._job, Advisory(found), None))
         for found, path, trace in saved:
+            if self._postpone(found, path, trace):
+                advisories.append(Advisory(found))
+                continue
             event = self._classify(found, self._process(path, trace, minimize=True))
             advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
             yield from self._emit(event)
+        return self._update(result, advisories)
+
+    def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
+        """Leave a saved violation to `process_postponed` if it can wait, and return whether it can."""
+        job, violation = self._job, found.violation
+        is_costly = (
+            job.minimize and job.plan.strategy == EPISODES and len(trace) >= POSTPONED_EVENTS
+        )
+        if (
+            not is_costly
+            or violation.severity is not Severity.POSSIBLE
+            or job.plan.fails(violation)
+        ):
+            return False
+        self._postponed.append((found, path, trace))
+        self.skipped += 1
+        text = (
+            f"{path}; it is only possible, so the search goes on, and minimizes it if no run fails"
+        )
+        self._listener(Notice(text, "postponed", data={"saved": str(path)}))
+        return True
+
+    def process_postponed(
+        self, result: HuntResult, *, minimize: bool
+    ) -> Generator[HuntEvent, None, HuntResult]:
+        """Report the postponed violations. One becomes a failure if it does not need its assumption."""
+        advisories = list(result.advisories)
+        while self._postponed:
+            found, path, trace = self._postponed.pop(0)
+            event = self._classify(found, self._process(path, trace, minimize=minimize))
+            if not isinstance(event, AdvisoryReported):
+                advisories = [one for one in advisories if one.first.kind != found.kind]
+            yield from self._emit(event)
+        return self._update(result, advisories)
+
+    def _update(self, result: HuntResult, advisories: Sequence[Advisory]) -> HuntResult:
         return replace(
             result,
             found=tuple(sorted(self._counted, key=lambda found: found.number)),
