@@ -27,6 +27,7 @@ from demi.interpose.processes.tracer.processor import instructions
 
 _UNIT, _OPCODES = 2, 256
 _TYPE, _BYTES_DATA = 8, 32
+_OTHER_BUILD = "this build of Python does not reveal its lines; try an optimized one"
 _MAX_REFERENCES = 1 << 20
 """In place of its reference count, a freed object has zero or an address."""
 
@@ -109,9 +110,9 @@ def _find_instructions(table: bytes, first_line: int, units: int) -> list[tuple[
 
 def _find_jump_table(process: Process, module: Module, unused: range) -> int | None:
     """Return the address of `opcode_targets`, in which all unused opcodes have one handler."""
-    for mapping in mapped(process.pid, module.path):
-        if "x" in mapping.rights or "r" not in mapping.rights:
-            continue
+    readable = (one for one in mapped(process.pid, module.path) if "r" in one.rights)
+    # Linkers for arm64, and old ones for x86-64, put constants into the segment of the code.
+    for mapping in sorted(readable, key=lambda one: "x" in one.rights):
         words = memoryview(process.read(mapping.first, mapping.last - mapping.first)).cast("Q")
         for index in range(_OPCODES, len(words) - _OPCODES, len(unused) // 2):
             handler = words[index]
@@ -147,9 +148,11 @@ class PythonTraps(LineTraps):
         self._breakpoint = 0
         reader = _find_reader(process)
         opcodes = reader and reader.opcodes
-        table = _find_jump_table(process, module, opcodes.unused) if opcodes else None
-        if not (reader and opcodes and table):
+        if not opcodes:
             self.limit = f"unusual lines need CPython 3.{min(OPCODES)} to 3.{max(OPCODES)}"
+            return
+        if (table := _find_jump_table(process, module, opcodes.unused)) is None:
+            self.limit = _OTHER_BUILD
             return
         self._opcodes, self._marker = opcodes, bytes([opcodes.unused.start, 1])
         (self._jump_back,) = struct.unpack("<Q", process.read(table + 8 * opcodes.jump_back, 8))
@@ -215,7 +218,7 @@ class PythonTraps(LineTraps):
 
     def leave(self, thread: Thread, address: int) -> bool:
         if not address:
-            self.limit = "this build of Python does not reveal its lines; try an optimized one"
+            self.limit = _OTHER_BUILD
         for site in [address] if address else self._replaced:
             if self._is_set(thread.process, site):
                 thread.process.write(site, self._replaced[site])
