@@ -163,12 +163,10 @@ def test_the_demo_of_servers_says_why_it_cannot_run(demi: Demi) -> None:
 
 
 def test_what_lacks_packages_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    installed = metadata.version
-
     def version(name: str) -> str:
         if name in ("uvicorn", "os-ken"):
             raise metadata.PackageNotFoundError(name)
-        return installed(name)
+        return "1"
 
     monkeypatch.setattr(metadata, "version", version)
     assert _missing_requirement("services") == ("not installed: uvicorn", "pip install uvicorn")

@@ -40,8 +40,18 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     require("ptrace", "cc")
     compiler = shutil.which("cc") or shutil.which("gcc")
     made = tmp_path_factory.mktemp("accounts")
+    # With columns, an old gdb steps back by a statement and a new one by a line.
     for name, option in (("accounts", "-g"), ("stripped", "-s")):
-        words = [compiler, "-O0", "-w", option, str(HERE / "accounts.c"), "-o", str(made / name)]
+        words = [
+            compiler,
+            "-O0",
+            "-w",
+            option,
+            "-gno-column-info",
+            str(HERE / "accounts.c"),
+            "-o",
+            str(made / name),
+        ]
         subprocess.run(words, check=True)
     return made
 
@@ -181,7 +191,7 @@ def said(text: str) -> list[str]:
         (  # lines back, over a function and out of one
             ("g 1",),
             0,
-            "break accounts.c:15|reverse-continue|delete 1|reverse-next|print given|reverse-next"
+            "break accounts.c:15|reverse-continue|delete 1|print given|reverse-next"
             "|print given|reverse-next|print all[0].balance|reverse-finish|print amount",
             [
                 "the run has ended",
@@ -405,8 +415,11 @@ def say(text):
 @pytest.mark.slow
 @pytest.mark.needs("gdb")
 def test_gdb_shows_floating_point_and_vector_registers(subject: Subject) -> None:
-    commands = ["p/x $ftag", "p sizeof($xmm0.v2_double)", "p sizeof($ymm0)"]
+    values = {"p/x $ftag": "0xffff", "p sizeof($xmm0.v2_double)": 16, "p sizeof($ymm0)": 32}
+    if IS_ARM64:
+        values = {"p/x $fpcr": "0x0", "p sizeof($d0.f)": 8, "p sizeof($v31)": 16}
+    commands = [*values]
     text = native.run_gdb_commands(
         subject, recorded(subject, ("g 1",)), Visit(1, "n"), commands, end=False
     )
-    assert all(f"= {value}\n" in text + "\n" for value in ("0xffff", 16, 32)), text
+    assert all(f"= {value}\n" in text + "\n" for value in values.values()), text
