@@ -23,3 +23,22 @@ def test_only_whole_and_aligned_patterns_are_found(monkeypatch):
     monkeypatch.setattr(heap, "mapped", lambda pid, rights: [mapping])
     process = SimpleNamespace(pid=os.getpid(), read=ctypes.string_at)
     assert [*heap.find_in_heap(process, pattern)] == [first + 16, first + 4088]
+
+
+@pytest.mark.parametrize(("has_pagemap", "pages"), [(True, 1), (False, 64)])
+def test_untouched_pages_are_not_read_if_the_kernel_tells_them(monkeypatch, has_pagemap, pages):
+    from demi.interpose.processes.languages import heap
+
+    memory, sizes = mmap.mmap(-1, 64 * mmap.PAGESIZE), []
+    memory[8:16] = b"pattern!"
+    first = ctypes.addressof(ctypes.c_char.from_buffer(memory))
+    mapping = SimpleNamespace(first=first, last=first + len(memory), inode=0, path="")
+    monkeypatch.setattr(heap, "mapped", lambda pid, rights: [mapping])
+
+    def read(address, size):
+        sizes.append(size)
+        return ctypes.string_at(address, size)
+
+    process = SimpleNamespace(pid=os.getpid() if has_pagemap else 0, read=read)
+    assert [*heap.find_in_heap(process, b"pattern!")] == [first + 8]
+    assert sizes == [pages * mmap.PAGESIZE]
