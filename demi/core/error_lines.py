@@ -12,6 +12,7 @@ _LEVEL = re.compile(
 )
 _EXCEPTION = re.compile(
     r"\w(Error|Exception): |^Exception in |(?i:failed.{0,9}assert|assert.{0,200}failed)|what\(\):"
+    r"| panicked at "
 )
 _CHARACTERS = 400
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from demi.core.errors import DemiError
 from demi.core.identity import identify
 from demi.core.invariant import CRASH
+from demi.core.locations import RAISED
 from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
 from demi.engine.events import Listener, MinimizedViolation, Notice, ignore_event
@@ -22,6 +23,8 @@ from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
 from demi.trace.codec import digest, save, sibling_path
+from demi.trace.locations import locations_in
+from demi.trace.sequence import sequence_of
 
 if TYPE_CHECKING:
     from demi.trace.model import Trace
@@ -190,6 +193,9 @@ def _crash_stack(subject: Subject, trace: Trace) -> tuple[str, ...]:
         return ()
     if not violation.detail.nodes or not len(trace):
         return ()
+    last = locations_in(trace.entries[-1].extra)
+    if sequence_of(trace) and any(location.kind == RAISED for location in last):
+        return ()  # The cause shows it, without the frames of the runtime.
     from demi.interpose.processes.world import processes  # slow to import
 
     if processes(subject.world) is None:

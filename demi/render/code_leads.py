@@ -49,7 +49,8 @@ def list_other_leads(trace: Trace, deciding: DecidingStep | None) -> Iterator[tu
     for label, leads in lists.items():
         others = (lead for lead in leads if (lead.step, lead.location.frames) != shown)
         by_step = groupby(others, lambda lead: lead.step)
-        if parts := [f"{step} {', '.join(map(_name_function, same))}" for step, same in by_step]:
+        names = ((step, dict.fromkeys(map(_name_function, same))) for step, same in by_step)
+        if parts := [f"{step} {', '.join(functions)}" for step, functions in names]:
             yield label, "; ".join(parts)
 
 

@@ -1,6 +1,7 @@
 """The causal sequence names code that runs while a server restarts, or that a healthy one runs too."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -66,6 +67,29 @@ def test_a_server_that_dies_with_a_traceback_has_its_line():
     cause = find_cause(found.best.trace).deciding
     assert (cause.basis, cause.line.function) == ("raised", "load")
     assert 'value + ""' in cause.line.text
+
+
+@pytest.mark.parametrize(
+    ("language", "statement"),
+    [
+        ("c", "__builtin_abort();"),
+        ("c", "*(volatile int *)0 = 1;"),
+        ("c", 'write(2, "FATAL: bad\\n", 11), _exit(1);'),
+        ("go", 'panic("bad")'),
+        ("go", "os.Exit(*map[int]*int{}[0])"),
+    ],
+    ids=["abort", "segfault", "exit", "panic", "nil"],
+)
+def test_a_compiled_server_that_dies_has_its_line(language, statement):
+    source = Path(f"store.{language}")
+    defect = r"memset.*|_, values, _ =.*"
+    source.write_text(
+        re.sub(defect, lambda _: statement, source.read_text().replace('"bytes"', ""))
+    )
+    (found,) = search(language, "skips")
+    cause = find_cause(found.best.trace).deciding
+    assert (cause.basis, cause.line.text) == ("raised", statement)
+    assert [*map(bare_function, cause.frames)] == ["load", "main"]
 
 
 def test_the_correct_store_passes():

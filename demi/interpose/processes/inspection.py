@@ -97,6 +97,7 @@ class ProcessInspection(ProcessLifecycle):
         self._code_watcher = None
         for host in self.kernel.hosts:
             host.on_send = host.on_refusal = host.on_call = host.on_breakpoint = None
+            host.on_signal = None
 
     def watch_code(self, query: LineQuery) -> CodeWatcher:
         """Watch which lines the servers run; see `SupportsCodeWatch`."""
@@ -228,7 +229,10 @@ class ProcessInspection(ProcessLifecycle):
         # A server has survived the errors that it printed in earlier steps.
         lines = self.outputs[node].lines if is_script else None
         error = find_printed_error(lines or step.log)
-        return [self._noted(RAISED, node, error.stack, error.text)] if error else []
+        if error is not None:
+            return [self._noted(RAISED, node, error.stack, error.text)]
+        stack = self._code_watcher.locate_crash(step.log) if self._code_watcher else ()
+        return [Suspension(RAISED, node, step.failure.error, stack)] if stack else []
 
     def _has_agent(self, node: int) -> bool:
         return AGENT_FILE in self._servers[node].files

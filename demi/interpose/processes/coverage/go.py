@@ -92,6 +92,11 @@ class GoTraps(CompiledTraps):
         callers = self._program.name_callers(return_addresses(thread), self._bias)
         return (*callers,) if site is None else (self.sites[site], *callers)
 
+    def read_signalled_stack(self, thread: Thread) -> Stack:
+        # A return address lies behind its instruction, so this one is made to look like one.
+        addresses = thread.tracee.pc + 1, *return_addresses(thread)
+        return (*self._program.name_callers(addresses, self._bias),)
+
     def read_waits(self, process: Process) -> Iterator[Stack]:
         yield from super().read_waits(process)  # A goroutine in a system call keeps its thread.
         for goroutine in self._list_goroutines(process):

@@ -102,7 +102,13 @@ class NativeTraps(CompiledTraps):
 
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:
         call = thread.tracee.call_site
-        frames = unwind(thread, site or thread.process.sites.get(call, call), self._modules)
-        own = (self._own[one.module].name_frame(one) for one in frames if one.module in self._own)
-        stack = (*filter(None, own),)
+        stack = self._unwind(thread, site or thread.process.sites.get(call, call))
         return stack if site is None else (self.sites[site], *stack[1:])
+
+    def read_signalled_stack(self, thread: Thread) -> Stack:
+        return self._unwind(thread, thread.tracee.pc)
+
+    def _unwind(self, thread: Thread, address: int) -> Stack:
+        frames = unwind(thread, address, self._modules)
+        own = (self._own[one.module].name_frame(one) for one in frames if one.module in self._own)
+        return (*filter(None, own),)

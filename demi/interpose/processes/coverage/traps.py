@@ -46,6 +46,10 @@ class LineTraps(ABC):
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:
         """Return the stack of a thread that stands at a site, or else in a system call."""
 
+    def read_signalled_stack(self, thread: Thread) -> Stack:
+        """Return the stack of a thread that a signal has stopped at any instruction."""
+        return self.read_stack(thread)
+
     def read_waits(self, process: Process) -> Iterator[Stack]:
         """Yield where the threads, goroutines or tasks of an idle process wait."""
         return (self.read_stack(thread) for thread in process.threads.values() if not thread.gone)

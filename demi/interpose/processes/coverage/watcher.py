@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, partial
 
+from demi.core.error_lines import find_first_error
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
 from demi.core.locations import LOGS, SENDS, UNUSUAL, WAITING, WRITES, LineQuery, Suspension
 from demi.interpose.processes.coverage.go import GoTraps
@@ -25,6 +27,7 @@ from demi.linux.calls import numbers_of
 MAX_STACKS_PER_STEP = 40
 _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync")
 _OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
+_CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
 _CODE_FILE = re.compile(r"\.(pyc?|so)\b[.\d]*$")
 _SHELL = re.compile(r"(ba|da|z)?sh|busybox|sleep|tini")
 _INTERPRETER = re.compile(r"(java|pypy|beam\.smp|ruby|perl|php|lua|dotnet)[\d.]*")
@@ -76,10 +79,11 @@ class CodeWatcher:
         self._found: dict[Suspension, None] = {}
         self._callers: dict[str, Stack] = {}
         self._stacks_left = 0
+        self._signalled: Stack = ()
         self._is_after_external = False
         self._restarting: ProcessNode | None = None
         for node in nodes:
-            node.on_breakpoint = self._leave_breakpoint
+            node.on_breakpoint, node.on_signal = self._leave_breakpoint, self._note_signal
             self._attach(node)
 
     def _attach(self, node: ProcessNode) -> None:
@@ -136,7 +140,7 @@ class CodeWatcher:
             self._attach(node)
             self._restarting = node if event[0] == Kind.RESTART else None
             node.on_call = self._note_call if with_writes or self._restarting else None
-        self._stacks_left = MAX_STACKS_PER_STEP
+        self._stacks_left, self._signalled = MAX_STACKS_PER_STEP, ()
 
     def take_stacks(self) -> Sequence[Suspension]:
         found, self._found, self._callers = self._found, {}, {}
@@ -174,6 +178,20 @@ class CodeWatcher:
             self._note(WRITES, thread)
         elif opened is not None and isinstance(opened.pollable, ProcessOutput):
             self._note(LOGS, thread, str(self._count_lines()))
+
+    def _note_signal(self, thread: Thread, number: int) -> None:
+        traps = thread.process.line_traps
+        # A handler that prints a crash report raises the signal again, so the first one counts.
+        if number in _CRASH_SIGNALS and traps and self._query.with_stacks and not self._signalled:
+            self._signalled = traps.read_signalled_stack(thread)
+
+    def locate_crash(self, log: Sequence[str]) -> Stack:
+        """Return where a server that has ended in this step got its signal, or else logged its last error."""
+        errors = [index for index, line in enumerate(log) if find_first_error([line])]
+        if self._signalled or not errors:
+            return self._signalled
+        writes = [one for one in self._found if one.kind == LOGS and int(one.task) <= errors[-1]]
+        return writes[-1].stack if writes else ()
 
     def note_send(self, thread: Thread) -> Stack:
         """Note and return the stack of a watched thread that has just sent a message."""

@@ -172,6 +172,8 @@ class ProcessNode(NodeHost):
     """Called with a thread and its connection, if any, after each send, while it is still in that call."""
     on_call: Callable[[Thread], None] | None = None
     """Called before and after every system call, even one that demi does not intercept."""
+    on_signal: Callable[[Thread, int], None] | None = None
+    """Is called before a thread gets a signal."""
     on_breakpoint: Callable[[Thread], bool] | None = None
     """Called with a thread at a breakpoint. Returns whether it has made the thread ready to resume."""
     on_refusal: Callable[[Thread, int], None] | None = None

@@ -150,9 +150,16 @@ def after_stop(node: ProcessNode, thread: Thread, status: int) -> int | None:
         went_on = node.debugger.signalled(thread, number)
         if went_on is not None:
             return went_on
-    masks = thread.masks()
+    return _deliver_signal(node, thread, number)
+
+
+def _deliver_signal(node: ProcessNode, thread: Thread, number: int) -> int | None:
+    """Let a signal have its effect; return the next wait status unless it ends the process."""
+    if node.on_signal is not None:
+        node.on_signal(thread, number)
+    masks, tracee = thread.masks(), thread.tracee
     if is_fatal(masks, number):
-        end(node, process, number)
+        end(node, thread.process, number)
         return None
     if not masks.caught & bit(number):
         return tracee.go_on()  # Dropping it also keeps a stop signal from stopping the process.
