@@ -84,7 +84,7 @@ def recorded(subject: Subject, lines: Sequence[str], node: str = "n") -> Trace:
 def said(text: str) -> list[str]:
     """What gdb said, without paths, addresses, source lines and what other releases of it word otherwise."""
     text = re.sub("Reached end of recorded history.*", "No more reverse-execution history.", text)
-    rows = text.replace(f"{HERE}/", "").splitlines()
+    rows = re.sub(r"0x[0-9a-f]{16} in ", "", text).replace(f"{HERE}/", "").splitlines()
     told = (
         "Breakpoint 1,",
         "step ",
