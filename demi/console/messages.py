@@ -167,6 +167,7 @@ def violation_message(
         stack: The stack of a crashed process, with the innermost function first.
         fails: Whether it fails the command. If not, the JSON type is `advisory`.
     """
+    from demi.trace.masking import mask_trace
     from demi.trace.model import original_text
 
     violation = _masked(trace, violation)
@@ -207,6 +208,7 @@ def violation_message(
     }
     before_text = original_text(trace.header, trace.violation)
     if before_text:
+        before_text = mask_trace(trace).header.original
         data["original"] = before_text
         lines.append(Line("original", before_text, hang=2))
     if stack:
@@ -380,7 +382,10 @@ def shorten(text: str) -> str:
 
 
 def _violation_with_story(minimized: Trace) -> Violation | None:
-    """Return the violation of a minimized run whose cause names its own steps, values and nodes."""
+    """Return the violation of a minimized run if the report explains that run, and otherwise None.
+
+    Such an explanation names steps, values and nodes, which may differ from those of the original run.
+    """
     from demi.render.value_story import summarize_story
     from demi.trace.sequence import sequence_of
 

@@ -35,7 +35,9 @@ def mask_trace(trace: Trace) -> Trace:
     """Return a trace with its passwords, tokens and cookies masked."""
     # The report of a race quotes responses and rows that no event holds.
     report = trace.violation and (trace.violation.detail.text, trace.violation.detail.rows)
-    contents = report, trace.header.config, trace.entries
+    extra = trace.footer and trace.footer.extra
+    header = trace.header
+    contents = report, header.config, header.original, header.boot, trace.entries, extra
     rows = trace.violation.detail.rows if trace.violation else ()
     has_secrets = Masker(trace.header.config).has_secrets or any(secrets_in_rows(rows))
     if not has_secrets and not _mentions_secret(contents):
