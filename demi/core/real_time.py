@@ -14,7 +14,7 @@ _IS_VALID = _GIVEN in map(str, range(1, _MOST + 1))
 SLOWDOWN = int(_GIVEN) if _IS_VALID else 1
 """How many times slower than usual this machine is."""
 MORE_TIME = f"if it only needs longer, set {VARIABLE}={min(10 * SLOWDOWN, _MOST)}"
-"""The remedy in the error for such a limit. The program may be merely slow, and not stuck."""
+"""An error about a limit of real time gives this advice, because the program may be slow and not stuck."""
 
 
 def check_slowdown() -> None:

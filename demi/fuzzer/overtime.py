@@ -20,8 +20,8 @@ MAX_LENGTH_FACTOR = 10
 MAX_SILENT_TICKS = 10_000
 """Timers without a message or output are free, up to this number: three idle servers for five minutes."""
 MAX_RECOVERY_TICKS = 100_000
-"""The same while a cluster recovers. Servers may wake hundreds of times a second, and a loss counts
-only after 40 seconds."""
+"""This limit replaces `MAX_SILENT_TICKS` while a cluster recovers from its faults.
+It is higher because servers may wake hundreds of times a second, and a loss counts only after 40 seconds."""
 GRANT_STEPS = 25
 """The programs are asked after so many further steps, since that is a question to the real processes."""
 
