@@ -223,8 +223,8 @@ def test_ctrl_c_loses_no_report(tmp_path: Path, name: str, options: str) -> None
     lambda column: column.search.startswith(("test", "races")) and column.file.endswith("app.py")
 )
 def test_a_newer_baseline_is_refused_with_its_version(project: Project) -> None:
-    (project.folder / "demi-baseline.toml").write_text("version = 3\n")
+    (project.folder / "demi-baseline.toml").write_text("version = 99\n")
     for line in "races -- pytest -q", "test -- pytest", "fuzz app:app":
         refused = project.demi(line)
         assert refused.code == 2
-        assert "version 3" in refused.of("error")[0]["what"]
+        assert "version 99" in refused.of("error")[0]["what"]
