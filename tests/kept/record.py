@@ -73,7 +73,7 @@ def main(programs: Path, folder: Path) -> None:
         "-c",
         os.devnull,
         "--rootdir",
-        here / "test_kept.py",
+        here,
         "--noconftest",
         "-o",
         f"pythonpath={here.parent.resolve()}",
