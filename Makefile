@@ -96,7 +96,7 @@ kept: .venv/.stamp | $(UV)
 	@$(UV) build --quiet --wheel --out-dir build/kept .
 	@$(UV) venv --quiet --python $(BIN)/python .venvs/wheel
 	@$(UV) pip install --quiet --python .venvs/wheel/bin/python --constraint constraints.txt \
-		"$$(ls build/kept/*.whl)[asyncio,threads]" flask requests pytest pytest-xdist
+		"$$(ls build/kept/*.whl)[asyncio,threads,compose]" flask requests pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
 	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow or server'
