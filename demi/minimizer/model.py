@@ -141,7 +141,7 @@ class KnownRun:
     """Results that passes leave for later passes, so that work is not repeated.
 
     Attributes:
-        plain: The default schedule shows the bug.
+        plain: The default schedule shows the bug in no more events than the original, so it is kept.
         whole: The run for which no part of the system could be removed.
         loosely: Smaller systems were also tried with messages matched by type.
         graph: The states that forward searches have visited.
@@ -153,6 +153,7 @@ class KnownRun:
         is_replaced: The best run has faults that the original did not have.
         is_replacing: The candidates that are being tried have such faults.
         removals: The scripted runs of the last certificate, each of which lacks one input or fault.
+        fails_under_plain: The default schedule shows the bug, in however many events.
     """
 
     plain: bool = False
@@ -167,6 +168,7 @@ class KnownRun:
     is_replaced: bool = False
     is_replacing: bool = False
     removals: list[Any] = field(default_factory=list)
+    fails_under_plain: bool = False
 
 
 Problem_contra = TypeVar("Problem_contra", contravariant=True)

@@ -138,6 +138,7 @@ def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
     if first is None:
         return run
     found = yield from fewest(first.run, propose_halves(groups), plan_of)
+    problem.known.fails_under_plain = True
     # Waiting for quiescence after each input may cost more events than the removed inputs had.
     problem.known.plain = not problem.has_grown
     return found
@@ -544,12 +545,14 @@ def _if_plain(work: Pass, shown: bool) -> Pass:
     """Wrap a pass so that it runs only if the plain (oldest-first) schedule shows the bug or, if `shown`
     is False, only if it does not.
     """
-    return lambda problem, run: work(problem, run) if problem.known.plain is shown else run
+    return lambda problem, run: (
+        work(problem, run) if problem.known.fails_under_plain is shown else run
+    )
 
 
 def _certify_either(problem: Problem) -> Questioning[Whys]:
     """Certify the inputs if the plain schedule shows the bug, and otherwise the chosen events."""
-    return certify_inputs(problem) if problem.known.plain else certify_chosen(problem)
+    return certify_inputs(problem) if problem.known.fails_under_plain else certify_chosen(problem)
 
 
 EITHER = Pipeline(
