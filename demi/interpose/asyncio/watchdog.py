@@ -220,11 +220,18 @@ def _set_alarm_interval() -> None:
     _set_timer(signal.ITIMER_REAL, seconds, seconds)
 
 
+def _is_in_watchdog(frame: FrameType | None) -> bool:
+    """Return whether a function of this module is on the stack that ends in a frame."""
+    while frame is not None and frame.f_globals is not globals():
+        frame = frame.f_back
+    return frame is not None
+
+
 def _alarm(number: int, frame: FrameType | None) -> None:
     """Handle SIGALRM by letting every active watchdog check its step."""
-    seconds = min(
-        (watchdog.interval() for watchdog in _active_watchdogs), default=0.0
-    )  # the last may have ended just now
+    if _is_in_watchdog(frame):
+        return  # Its state may be half changed, and the timer repeats.
+    seconds = min((watchdog.interval() for watchdog in _active_watchdogs), default=0.0)
     # A watchdog whose step is running may raise, so it comes last.
     for watchdog in sorted(_active_watchdogs, key=lambda watchdog: watchdog.running):
         watchdog.alarm(seconds, frame)

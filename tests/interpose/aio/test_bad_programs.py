@@ -17,6 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -125,7 +126,7 @@ async def loops_through_calls(host: Host) -> None:
 
 
 def test_an_endless_loop_is_named_by_its_first_line_wherever_the_alarm_meets_it() -> None:
-    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.03)
+    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.2)
     try:
         failures = [world.reset(seed).failure for seed in range(4)]
     finally:
@@ -134,6 +135,25 @@ def test_an_endless_loop_is_named_by_its_first_line_wherever_the_alarm_meets_it(
     places = {failure.where.rpartition(".")[2] for failure in failures if failure}
     assert all(failures)
     assert places == {f"loops_through_calls:{line}"}
+
+
+@pytest.mark.slow
+def test_an_alarm_that_interrupts_the_watchdog_does_not_rename_the_loop() -> None:
+    start_tracing = watchdog._LoopFinder
+
+    def interrupted(*arguments):
+        finder = start_tracing(*arguments)
+        with patch.object(watchdog, "_LoopFinder", start_tracing):
+            watchdog._alarm(signal.SIGALRM, sys._getframe())
+        return finder
+
+    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.2)
+    # On a busy machine, the tracing is ended by an alarm and not by its number of lines.
+    busy = patch.multiple(watchdog, _LoopFinder=interrupted, MAX_TRACED_LINES=sys.maxsize)
+    with closing(world), busy:
+        failure = world.reset(0).failure
+    line = loops_through_calls.__code__.co_firstlineno + 2
+    assert failure.where.rpartition(".")[2] == f"loops_through_calls:{line}"
 
 
 def test_only_a_known_endless_loop_is_stopped_after_a_twentieth_of_the_limit() -> None:
