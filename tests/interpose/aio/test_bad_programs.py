@@ -126,7 +126,7 @@ async def loops_through_calls(host: Host) -> None:
 
 
 def test_an_endless_loop_is_named_by_its_first_line_wherever_the_alarm_meets_it() -> None:
-    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.2)
+    world = AsyncioWorld({"a": Service(loops_through_calls)}, step_seconds=0.03)
     try:
         failures = [world.reset(seed).failure for seed in range(4)]
     finally:
