@@ -91,11 +91,13 @@ unprivileged: .venv/.stamp
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.
+# The wheel is compiled at its installation, or each of the tests' commands would compile demi again.
 kept: .venv/.stamp | $(UV)
+	$(COMPILED)
 	@rm -rf build/kept .venvs/wheel
 	@$(UV) build --quiet --wheel --out-dir build/kept .
 	@$(UV) venv --quiet --python $(BIN)/python .venvs/wheel
-	@$(UV) pip install --quiet --python .venvs/wheel/bin/python --constraint constraints.txt \
+	@$(UV) pip install --quiet --compile-bytecode --python .venvs/wheel/bin/python $(PINNED) \
 		"$$(ls build/kept/*.whl)[asyncio,threads,compose]" flask requests pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
