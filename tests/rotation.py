@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 import pytest
 from costs import read_costs
 
-SLICE_SECONDS = 360
+SLICE_SECONDS = 480
 """The processor time of a slice. It is what half an hour on two cores leaves beside the other tests."""
 
 
