@@ -134,7 +134,8 @@ check: .venv/.stamp
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict demi
-	$(BIN)/python -m pytest -m '' tests/test_layers.py tests/test_pictures.py
+	$(COMPILED)
+	$(BIN)/python -m pytest --disable-plugin-autoload --noconftest -m '' tests/test_layers.py tests/test_pictures.py
 
 machine-code: .venv/.stamp
 	$(BIN)/python -m demi.interpose.processes.tracer.generate

@@ -9,14 +9,19 @@ from __future__ import annotations
 
 import ast
 import functools
+import hashlib
+import json
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import networkx as nx
 import pytest
 
 ROOT = Path(__file__).parent.parent
+CACHE = ROOT / "build" / "layers.json"
 LAYERS = (
     ("vocabulary", "core linux"),
     ("data and simulated machine", "trace faults machine confinement databases"),
@@ -103,7 +108,7 @@ def is_target(module: str) -> bool:
     return module.split(".")[:2] == ["demi", "targets"]
 
 
-@functools.cache
+@functools.lru_cache(maxsize=1)
 def nodes_of(source: str) -> tuple[ast.Import | ast.ImportFrom | ast.Attribute | ast.Call, ...]:
     """Parse a module once and return the nodes that the checks inspect."""
     kinds = (ast.Import, ast.ImportFrom, ast.Attribute, ast.Call)
@@ -237,6 +242,37 @@ def violations(path: str, source: str) -> list[str]:
     return [f"{path}:{line}: {fault}" for line, fault in sorted(faults) if fault]
 
 
+class Summary(NamedTuple):
+    imported: list[str]
+    faults: list[str]
+
+
+def imported_names(source: str, package: list[str]) -> list[str]:
+    return [imported for _, imported, _, _ in imports(source, package)]
+
+
+@functools.cache
+def summarize_files() -> dict[Path, Summary]:
+    """Check every source file. It is parsed again only if it, these rules or Python have changed."""
+    try:
+        stored = json.loads(CACHE.read_text("utf-8"))
+    except (OSError, ValueError):
+        stored = {}
+    rules = sys.version + Path(__file__).read_text("utf-8")
+    by_file, by_digest = {}, {}
+    for file in sorted([*(ROOT / "demi").rglob("*.py"), *(ROOT / "targets").rglob("*.py")]):
+        path, source = file.relative_to(ROOT).as_posix(), file.read_text("utf-8")
+        digest = hashlib.sha256(f"{rules}\0{path}\0{source}".encode()).hexdigest()
+        if digest not in stored:
+            stored[digest] = imported_names(source, path.split("/")[:-1]), violations(path, source)
+        by_file[file] = by_digest[digest] = Summary(*stored[digest])
+    CACHE.parent.mkdir(exist_ok=True)
+    draft = CACHE.with_suffix(f".{os.getpid()}")
+    draft.write_text(json.dumps(by_digest), "utf-8")
+    draft.replace(CACHE)
+    return by_file
+
+
 def modules(root: Path) -> dict[str, Path]:
     """Every module of `demi` by its dotted name; targets are no part of it."""
     found = {}
@@ -246,16 +282,15 @@ def modules(root: Path) -> dict[str, Path]:
     return {name: file for name, file in found.items() if not is_target(name)}
 
 
-def import_graph(sources: dict[str, tuple[str, bool]]) -> nx.DiGraph[str]:
-    """Which module imports which.  sources: module -> (text, is it a package?).
+def import_graph(sources: dict[str, list[str]]) -> nx.DiGraph[str]:
+    """Which module imports which.  sources: module -> the names that it imports.
 
     Imports for type checkers and inside functions count.  Importing a submodule is no import of its package,
     and the version, which the package sets before it imports anything, is none either.
     """
     graph: nx.DiGraph[str] = nx.DiGraph()
-    for name, (text, is_package) in sources.items():
-        package = name.split(".") if is_package else name.split(".")[:-1]
-        for _, imported, _, _ in imports(text, package):
+    for name, names in sources.items():
+        for imported in names:
             owner = imported.rpartition(".")[0]
             used = imported if imported in sources else owner
             if used in sources and used != name and imported != "demi.__version__":
@@ -263,7 +298,7 @@ def import_graph(sources: dict[str, tuple[str, bool]]) -> nx.DiGraph[str]:
     return graph
 
 
-def cycles(sources: dict[str, tuple[str, bool]]) -> list[list[str]]:
+def cycles(sources: dict[str, list[str]]) -> list[list[str]]:
     found = nx.strongly_connected_components(import_graph(sources))
     return sorted(sorted(cycle) for cycle in found if len(cycle) > 1)
 
@@ -272,35 +307,26 @@ def cycles(sources: dict[str, tuple[str, bool]]) -> list[list[str]]:
 def test_no_module_imports_itself_by_way_of_others() -> None:
     found = modules(ROOT / "demi")
     assert len(found) > 100, "the check looks in the wrong place"
-    sources = {n: (f.read_text("utf-8"), f.name == "__init__.py") for n, f in found.items()}
+    sources = {name: summarize_files()[file].imported for name, file in found.items()}
     assert cycles(sources) == []
 
 
 def test_the_check_for_cycles_can_fail() -> None:
     typed = "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    from demi.a import A"
     lazy = "def f():\n    from demi.p import c"
-    assert cycles({"demi.a": ("from demi.b import B", False), "demi.b": (typed, False)}) == [
-        ["demi.a", "demi.b"]
-    ]
-    assert cycles({"demi.p.c": ("from demi.d import D", False), "demi.d": (lazy, False)}) == [
-        ["demi.d", "demi.p.c"]
-    ]
-    package = {"demi.p": ("from demi.p.c import C", True), "demi.p.c": ("", False)}
+    assert imported_names(typed, ["demi"]) == ["typing.TYPE_CHECKING", "demi.a.A"]
+    assert imported_names(lazy, ["demi"]) == ["demi.p.c"]
+    assert cycles({"demi.a": ["demi.b.B"], "demi.b": ["demi.a.A"]}) == [["demi.a", "demi.b"]]
+    assert cycles({"demi.p.c": ["demi.d.D"], "demi.d": ["demi.p.c"]}) == [["demi.d", "demi.p.c"]]
+    package = {"demi.p": ["demi.p.c.C"], "demi.p.c": []}
     assert cycles(package) == []
-    assert cycles(package | {"demi.p.c": ("from demi.p import C", False)}) == [
-        ["demi.p", "demi.p.c"]
-    ]
+    assert cycles(package | {"demi.p.c": ["demi.p.C"]}) == [["demi.p", "demi.p.c"]]
 
 
 @pytest.mark.slow
 def test_every_module_keeps_to_its_layer() -> None:
-    files = [file for top in ("demi", "targets") for file in sorted((ROOT / top).rglob("*.py"))]
-    assert files, f"no modules under {ROOT}: the check looks in the wrong place"
-    found = [
-        fault
-        for file in files
-        for fault in violations(file.relative_to(ROOT).as_posix(), file.read_text("utf-8"))
-    ]
+    assert summarize_files(), f"no modules under {ROOT}: the check looks in the wrong place"
+    found = [fault for summary in summarize_files().values() for fault in summary.faults]
     assert not found, "\n" + "\n".join(found)
 
 

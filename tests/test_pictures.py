@@ -16,7 +16,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from test_layers import LAYER_OF, LAYERS, ROOT, imports, is_target, modules, package_of
+from test_layers import LAYER_OF, LAYERS, ROOT, is_target, modules, package_of, summarize_files
 
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
@@ -42,10 +42,9 @@ def package_imports() -> dict[str, set[str]]:
     found: dict[str, set[str]] = defaultdict(set)
     for name, file in modules(ROOT / "demi").items():
         package = package_of(name)
-        parent = list(file.relative_to(ROOT).parts[:-1])
         found[package] |= {
             package_of(imported)
-            for _, imported, _, _ in imports(file.read_text("utf-8"), parent)
+            for imported in summarize_files()[file].imported
             if imported.startswith("demi.") and not is_target(imported)
         } - {package, "demi", "core"}
     return dict(found)
