@@ -111,6 +111,10 @@ def process_violation(
         from demi.engine.originals import keep_original
 
         keep_original(match.finding.trace, trace)
+    elif match is not None and trace.header.strategy == EPISODES and finding.report is not None:
+        from demi.store.originals import add_original
+
+        store.ledger.use_store(lambda _: add_original(match.finding, trace))
     identity = identify(finding.violation)
     store.ledger.enter(identity)
     finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))

@@ -34,6 +34,7 @@ from demi.faults import kinds
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.store.database import SEEDS_MAX, Purpose, Store
+from demi.store.originals import delete_files
 from demi.trace.codec import digest, load, save
 from demi.trace.masking import masker_for
 from demi.trace.model import Trace
@@ -638,6 +639,8 @@ def forget(store: Store, number: int) -> Finding:
         change.execute("DELETE FROM findings WHERE ? IN (id, same_as)", (number,))
         for row in traces:
             _delete_unused(change, _trace_file(store, str(row["trace"])))
+    for member in (number, *gone.members):
+        delete_files(store.folder / TRACES, member)
     return gone
 
 
