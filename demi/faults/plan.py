@@ -1,0 +1,116 @@
+"""Define the fault plan: which inputs and faults a run of a cluster had, for whom, and when.
+
+A trace names servers and steps, which any edit of the program changes. A plan also knows the servers' roles
+and the events that preceded each fault, so it can be run on another release, with another leader or with
+other timers. `plan_recorder.py` makes it from a run, and `scheduler/plans/executor.py` runs it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from math import inf
+from typing import NamedTuple
+
+from demi.core.events import External
+from demi.faults.in_force import ends
+from demi.faults.kinds import FaultKind
+from demi.faults.recognize import kind_of
+from demi.faults.roles import Roles
+
+
+class After(NamedTuple):
+    """A moment of a run: its virtual time, and the number of events since the clock last advanced."""
+
+    seconds: float
+    events: int = 0
+
+
+NEVER = After(inf)
+
+
+class AtEvent(NamedTuple):
+    """The trigger of an injection that follows a log line or a message.
+
+    Attributes:
+        kind: The text of the line or the label of the message, without the words that have digits.
+        link: The sender and the receiver of the message. A line has none, and may come from any server.
+        delay: The time from the event to the injection.
+    """
+
+    kind: str
+    link: tuple[str, ...] = ()
+    delay: After = After(0.0)
+
+    def __str__(self) -> str:
+        return f"the {'message' if self.link else 'log line'} {' '.join(self.kind.split())[:60]!r}"
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A fault, a repair, an action or an input.
+
+    Attributes:
+        moment: When it came in its run. Without its trigger, it comes by this time.
+        leader: The server that led then, if that was known.
+    """
+
+    external: External
+    moment: After
+    leader: str = field(default="", compare=False)
+    trigger: AtEvent | None = field(default=None, compare=False)
+
+    @property
+    def name(self) -> str:
+        return self.external.id
+
+    @property
+    def seconds(self) -> float:
+        return self.moment.seconds
+
+
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """The injections between two moments at which no fault was in force, with the roles before them."""
+
+    injections: tuple[Injection, ...]
+    start: float
+    end: float = field(compare=False)
+    roles: Roles = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class FaultPlan:
+    """The episodes of a run, which lasted until the virtual second `end`."""
+
+    episodes: tuple[Episode, ...]
+    end: float
+
+    @property
+    def injections(self) -> list[Injection]:
+        return [injection for episode in self.episodes for injection in episode.injections]
+
+    def with_repairs(self, delay: float, *, restarts_all: bool = False) -> FaultPlan:
+        """Return a plan that repairs, so long after its end, the faults during which its run has ended.
+
+        A node that was stopped for good, outside any group with a restart, returns only with `restarts_all`.
+        """
+        in_force: list[tuple[FaultKind, External]] = []
+        for event in (injection.external for injection in self.injections):
+            if (kind := kind_of(event)) is not None:
+                in_force = [
+                    (other, fault)
+                    for other, fault in in_force
+                    if not ends(kind, event.nodes, other, fault.nodes)
+                ]
+                in_force.append((kind, event))
+        repairs = {
+            (kind.repair, fault.nodes): kind.repair.at(*fault.nodes, group=fault.group)
+            for kind, fault in in_force
+            if kind.repair is not None and (restarts_all or fault.group or not kind.needs_restart)
+        }
+        if not repairs:
+            return self
+        end, last = self.end + delay, self.episodes[-1]
+        added = (Injection(repair, After(end, at)) for at, repair in enumerate(repairs.values()))
+        last = replace(last, injections=(*last.injections, *added), end=end)
+        return FaultPlan((*self.episodes[:-1], last), end)

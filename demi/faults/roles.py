@@ -1,0 +1,246 @@
+"""Say which server of a cluster leads, without knowing its protocol.
+
+The search, the minimizer, the recheck and the reports all ask `RoleTracker`. It uses this evidence, the
+strongest first:
+
+1. One server accepts the clients' writes, and the others refuse them.
+2. The messages that a write sets off pass through one server, whichever server the client has called.
+3. A server logs that it has become the leader, in a kind of line that the above have not contradicted.
+4. Without clients, nearly all messages of a healthy cluster come from one server or go to it.
+
+The first two depend on neither the names of messages nor the wording of logs, which change between releases.
+They also tell the leader of the clients' data from that of a cluster's metadata.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, deque
+from collections.abc import Collection, Iterable, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from demi.core.events import External
+from demi.core.invariant import Fault
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import kind_of_line, without_prefix
+from demi.faults.in_force import faults_after
+from demi.faults.recognize import is_disturbance, stops_node
+
+TRAFFIC_MESSAGES = 60
+"""So many of the latest messages between servers describe their roles."""
+WRITE_MESSAGES = 24
+"""Of a write that has waited for an election, only so many of the last messages are its own."""
+HUB_SHARE = 0.8
+"""A hub takes part in this share of some messages. Each of three equal servers has two thirds."""
+AGREEING_WRITES = 3
+"""So many writes in a row must have one hub before a cluster is taken to have a leader."""
+REFUSALS = 2
+"""A server that fails so many writes after another has accepted one is not merely starting."""
+
+ACCEPTS_WRITES = "accepts the writes, which the others refuse"
+RELAYS_WRITES = "passes every write on to the others"
+IS_HUB = "takes part in nearly all messages"
+
+_CALL = re.compile(r"(\S+?)(\+?) (\w+)\(.*?\) (begins|ok|fails|unknown)")
+_NOT_WRITES = "read", "dequeue", "poll", "setup"
+_CLAIM = re.compile(
+    r"\b(?:bec[ao]me|becoming|entering|elected|am|is new|now|promoted to|switching to|transition to)"
+    r"(?: \w+){0,3} (?:leader|primary|master)\b(?![:=]| (?:is |at )?[^\W\d]*\d)"
+    r"|\bnew(?: \w+)? leader for\b|\bleadership acquired\b|\bLEADING\b",
+    re.I,
+)
+_DENIAL = re.compile(r"\b(?:not?|cannot|failed|follow\w*|lost|if|waiting|trying)\b", re.I)
+
+
+class Message(NamedTuple):
+    """A message between two nodes, with its label or with the kind of that."""
+
+    sender: str
+    receiver: str
+    label: str
+
+
+Traffic = Counter[Message]
+"""The number of messages of each kind on each link."""
+
+
+class Leader(NamedTuple):
+    """The server that leads, and how that is known, in words that follow its name."""
+
+    node: str
+    evidence: str
+
+
+class Roles(NamedTuple):
+    """The parts that the servers played at some moment. `leader` is empty if none was known."""
+
+    leader: str
+    traffic: Traffic
+
+    def rank(self) -> list[str]:
+        """Return the servers that have taken part: the leader first, and then the busiest."""
+        busiest = [node for node, _ in _count_by_node(self.traffic.elements()).most_common()]
+        return [*dict.fromkeys([self.leader, *busiest])] if self.leader else busiest
+
+
+class _Write(NamedTuple):
+    """An acknowledged write, with the server that was called and the hub of its messages, if any."""
+
+    server: str
+    hub: str
+    seconds: float
+
+
+class RoleTracker:
+    """Follows a run, and knows who leads. It must be given every message, output and fault.
+
+    Attributes:
+        leader: The server that was last seen to lead, unless it has gone down since. A paused or isolated
+            one stays here until another shows itself.
+        message_count: How many messages the servers have exchanged.
+        success_count: How many of the clients' operations have succeeded.
+    """
+
+    def __init__(self, servers: Collection[str]) -> None:
+        self._servers = frozenset(servers)
+        self.leader: Leader | None = None
+        self.message_count = self.success_count = 0
+        self._messages = deque[Message](maxlen=TRAFFIC_MESSAGES)
+        self._faults: tuple[Fault, ...] = ()
+        self._has_had_fault = self._has_relay = self._has_one_writer = False
+        self._has_clients = False
+        self._healthy_messages, self._hub = 0, ""
+        self._begun: dict[str, int] = {}
+        """For each client, the number of messages before its write in progress."""
+        self._writes = deque[_Write](maxlen=AGREEING_WRITES)
+        self._writers: set[str] = set()
+        self._refusals = Counter[str]()
+        self._claimants: dict[str, str] = {}
+        """Who has last logged each kind of claim, in the order in which the kinds have appeared."""
+        self._contradicted: set[str] = set()
+
+    @property
+    def leader_name(self) -> str:
+        return self.leader.node if self.leader else ""
+
+    def roles(self) -> Roles:
+        kinds = (
+            Message(one.sender, one.receiver, kind_of_line(one.label)) for one in self._messages
+        )
+        return Roles(self.leader_name, Counter(kinds))
+
+    def note_external(self, external: External, now: float) -> None:
+        if not is_disturbance(external):
+            return
+        self._faults, self._has_had_fault = faults_after(self._faults, external, now), True
+        self._healthy_messages = 0
+        if stops_node(external) and self.leader_name in external.nodes:
+            self.leader = None
+            self._writes.clear()
+
+    def note_message(self, message: Message, now: float) -> None:
+        sender, receiver, _ = message
+        if sender == receiver or sender not in self._servers or receiver not in self._servers:
+            return
+        self._messages.append(message)
+        self.message_count += 1
+        if self._has_clients or self._claimants or not self._is_healthy(now):
+            return
+        self._healthy_messages += 1
+        if self._healthy_messages % TRAFFIC_MESSAGES == 0:
+            previous, self._hub = self._hub, _find_hub(self._messages)
+            # A server that starts or catches up is a hub for a moment.
+            self.leader = Leader(previous, IS_HUB) if previous and previous == self._hub else None
+
+    def note_output(self, node: str, lines: Sequence[str], now: float) -> None:
+        for line in lines:
+            if node == WORKLOAD_CLIENT and (call := _CALL.match(line)):
+                self._note_call(call, now)
+            elif node in self._servers and len(self._servers) > 1 and _CLAIM.search(line):
+                self._note_claim(node, without_prefix(line))
+
+    def _is_healthy(self, now: float) -> bool:
+        return all(fault.until <= now for fault in self._faults)
+
+    def _note_call(self, call: re.Match[str], now: float) -> None:
+        server, mark, name, status = call.groups()
+        if server not in self._servers:
+            return
+        self._has_clients = True
+        if self.leader is not None and self.leader.evidence == IS_HUB:
+            self.leader = None
+        if status == "ok":
+            self.success_count += 1
+        if name in _NOT_WRITES:
+            return
+        if status == "begins":
+            self._begun[server + mark] = self.message_count
+            return
+        count = self.message_count - self._begun.pop(server + mark, self.message_count)
+        if not self._has_had_fault:
+            self._learn_who_writes(server, status == "ok")
+        if status == "ok" and self._has_one_writer:
+            self._confirm(Leader(server, ACCEPTS_WRITES), now)
+        elif status == "ok" and count:
+            own = [*islice(reversed(self._messages), min(count, WRITE_MESSAGES))]
+            self._note_write(_Write(server, _find_hub(own), now))
+
+    def _learn_who_writes(self, server: str, has_succeeded: bool) -> None:
+        if has_succeeded:
+            self._writers.add(server)
+        elif self._writers and server not in self._writers:
+            self._refusals[server] += 1
+        has_followers = any(count >= REFUSALS for count in self._refusals.values())
+        self._has_one_writer = has_followers and len(self._writers) == 1
+        if self._has_one_writer:
+            self.leader = self.leader or Leader(min(self._writers), ACCEPTS_WRITES)
+        elif self.leader is not None and self.leader.evidence == ACCEPTS_WRITES:
+            self.leader = None
+
+    def _note_write(self, write: _Write) -> None:
+        if self._has_relay and not write.hub:  # Two servers that are left alone have no hub.
+            return
+        self._writes.append(write)
+        needed = 2 if self._has_relay else AGREEING_WRITES
+        latest = [*self._writes][-needed:]
+        if not write.hub or [one.hub for one in latest] != [write.hub] * needed:
+            return
+        # Without a leader, the server that a client calls is the hub of that client's writes.
+        if all(one.server == write.hub for one in latest):
+            return
+        # Concurrent writes share their messages, and a cut makes a hub of the server between its ends.
+        is_telling = latest[0].seconds < write.seconds and self._is_healthy(write.seconds)
+        if self._has_relay or is_telling:
+            self._has_relay = True
+            self._confirm(Leader(write.hub, RELAYS_WRITES), write.seconds)
+
+    def _confirm(self, leader: Leader, now: float) -> None:
+        """Adopt a leader that the writes have shown, and distrust the claims of other servers."""
+        if leader.node != self.leader_name:
+            self.leader = leader
+        if self._is_healthy(now):
+            claims = self._claimants.items()
+            self._contradicted.update(kind for kind, node in claims if node != leader.node)
+
+    def _note_claim(self, node: str, text: str) -> None:
+        names_another = not (self._servers - {node}).isdisjoint(re.findall(r"[\w-]+", text))
+        if names_another or _DENIAL.search(text):
+            return
+        kind = kind_of_line(text.replace(node, ""))
+        self._claimants[kind] = node
+        # A cluster elects the leader of its metadata before that of the clients' data.
+        trusted = [one for one in self._claimants if one not in self._contradicted]
+        if trusted[-1:] == [kind] and node != self.leader_name:
+            self.leader = Leader(node, f'logs "{text.strip()}"')
+            self._writes.clear()
+
+
+def _count_by_node(messages: Iterable[Message]) -> Counter[str]:
+    return Counter(node for message in messages for node in (message.sender, message.receiver))
+
+
+def _find_hub(messages: Collection[Message]) -> str:
+    """Return the one server through which nearly all of some messages pass, or ""."""
+    (first, most), (_, second) = _count_by_node(messages).most_common(2)
+    return first if most > second and most >= HUB_SHARE * len(messages) else ""
