@@ -630,6 +630,7 @@ class _Processes:
         world.replicas = self.replicas
         if (steady := self.steady_clients) is not None:
             world.spares, world.actions = steady.spares, steady.actions or ()
+            world.promises_failover = steady.least_fault_seconds > 0
             if re.fullmatch(r"-?\d{1,12}", shift := str(config.get(CLIENT_SHIFT))):
                 world.kernel.by_address[WORKLOAD_CLIENT].start_shift_ns = int(shift)
         world.held_nodes, world.tries_holds = held, holds == TRIED

@@ -70,6 +70,7 @@ STEPS_FACTOR = 4  # If the step limit was too low, so many times the steps are s
 BAD_STATUS, ERROR_STATUS = 400, 500
 
 NOTICED, UNNOTICED = "noticed", "unnoticed"
+STEP_LIMIT_CAME = "the step limit came before"
 REFUSED = "no request succeeded"
 NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
 
@@ -342,6 +343,11 @@ class Exercise:
         if checks := self._open(WHOLE_CHECK):
             why = f"the check of {checks} gave up in every run"
             remedy = "let fewer operations overlap or time out, or make the runs shorter"
+            if any(reason.startswith(STEP_LIMIT_CAME) for reason in self.left_out.values()):
+                why = "no run got to its reads after the last repair"
+                remedy = (
+                    "raise --steps; if a run is full of one message, see why its sender repeats it"
+                )
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
         for setting, error in sorted(self.failed_tactics.items()):
             why = f"the runs with the setting {setting} could not be set up: {error}"

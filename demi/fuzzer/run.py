@@ -30,7 +30,12 @@ from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.clusters.slow_recovery import follow_recovery
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
-from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
+from demi.fuzzer.hangs import (
+    find_unfinished_checks,
+    has_open_obligation,
+    look_for_hang,
+    session_with_hang_limit,
+)
 from demi.fuzzer.instrumentation import drawn, record_failed_variants
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.overtime import overtime_for
@@ -581,7 +586,7 @@ def execute_recipe(
         outcome = look_for_lost_errors(subject, session, outcome, observer)
     if whole_profile.steady_clients:
         _note_remarks(session)
-    stopped = session.stopped_checks() if outcome.violation is None else ()
+    stopped = find_unfinished_checks(session, whole_profile) if outcome.violation is None else ()
     return replace(outcome, stopped_checks=stopped) if stopped else outcome
 
 

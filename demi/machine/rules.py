@@ -3,7 +3,7 @@
 A trace replays only if the machine behaves as it did when the trace was recorded. Every change that a
 program can observe is therefore one field of `Rules` and one `if` where it matters. A trace names its
 machine version, and that version's rules are used to replay, minimize and debug it. A search always
-uses the newest rules.
+uses the newest rules, in which every switch is false, so a reader can skip each `if legacy.NAME`.
 """
 
 from __future__ import annotations
@@ -21,8 +21,18 @@ class Rules:
     older traces still replay. The defaults are those of the newest version.
     """
 
-    machine: int = 6
+    machine: int = 7
     """The version number that traces store."""
+
+    # ---- the behaviour of versions 1 to 6
+
+    exchanges_starve_timers: bool = False
+    """No ordered timer fires while a message is in flight, however long nodes go on answering each other."""
+    loops_never_yield: bool = False
+    """A step goes on while a thread polls the clock or makes calls, or while threads wake each other."""
+    tunes_only_packaged_runtimes: bool = False
+    """Only the JVM or Erlang of a packaged server gets demi's options, and a JVM varies its number of
+    compiler threads."""
 
     # ---- the behaviour of versions 1 to 5
 
@@ -214,7 +224,14 @@ class Rules:
 
 
 NEWEST = Rules()
-_VERSION_5 = Rules(
+_VERSION_6 = Rules(
+    machine=6,
+    exchanges_starve_timers=True,
+    loops_never_yield=True,
+    tunes_only_packaged_runtimes=True,
+)
+_VERSION_5 = replace(
+    _VERSION_6,
     machine=5,
     client_advances_clock=True,
     shares_outside_files=True,
@@ -308,7 +325,7 @@ _VERSION_1 = replace(
 )
 _RULES = {
     rules.machine: rules
-    for rules in (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4, _VERSION_5, NEWEST)
+    for rules in (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4, _VERSION_5, _VERSION_6, NEWEST)
 }
 
 

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Any
 
 from demi.confinement.scope import confine_connections
@@ -34,6 +35,7 @@ from demi.interpose.asyncio.timers import TIMER, Timers, Turns
 from demi.interpose.asyncio.watchdog import Watchdog
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
+from demi.interpose.network.exchanges import LongExchanges
 from demi.interpose.network.faults import without_paused_nodes
 from demi.interpose.network.model import DELIVERY_SECONDS, parse_policy
 from demi.interpose.network.streams import WirePacket
@@ -212,6 +214,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
         time_of = (lambda node: clocks[node].now) if free else None
         self.net = LaneNet(self.events, self.calls.notes, time_of)
+        self._exchanges = LongExchanges()
+        self._follows_exchanges = (
+            self._policy.word == "ordered" and not self.rules.exchanges_starve_timers
+        )
         if aged:
             self.net.now = partial(getattr, clocks[0], "now")
         modeled = Modeled(self._models, self.net, self.calls, self._up, self._touch)
@@ -307,6 +313,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             events = without_paused_nodes(events, self.paused)
         if not self.timers.armed:
             return events
+        if self._exchanges.arrivals:
+            due = min(map(self.due, self.timers.enabled(self.clocks, False)), default=inf)
+            events = self._exchanges.without_later(events, self.clocks[0].now, due)
         middle = bisect_left(events, _FIRST_TIMER)
         since = self.net.waiting_since(self.paused)
         timers = self.timers.enabled(self.clocks, middle > 0, since)
@@ -340,7 +349,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
-        events = self.enabled() if event[0] == TIMER or self.paused else self.events
+        may_wait = event[0] == TIMER or self.paused or self._exchanges.arrivals
+        events = self.enabled() if may_wait else self.events
         index = bisect_left(events, event)
         return index < len(events) and events[index] == event
 
@@ -381,6 +391,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             else:
                 self._outside.take(event)
             self._finish(node)
+        if self._follows_exchanges:
+            self._exchanges.note(step, self.clocks[0].now)
         if self._passed:
             self._view.touched, self._passed = tuple(sorted({node, *self._passed})), set()
         if self._outside.watching:

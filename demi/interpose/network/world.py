@@ -23,6 +23,7 @@ from demi.core.world import Capabilities, RunDiagnostics, Step
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.message_pack import with_message_pack
 from demi.interpose.framing.recognize import decode_for_display
+from demi.interpose.network.exchanges import LongExchanges
 from demi.interpose.network.lifecycle import Lifecycle
 from demi.interpose.network.machine_v1 import SilentPorts
 from demi.interpose.network.model import Armed, TimerPolicy, may_fire
@@ -75,6 +76,11 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     _log: list[str]
     _show: Callable[[bytes], Any] = staticmethod(decode_for_display)
 
+    @property
+    def legacy(self) -> Rules:
+        """The switches for old traces, which are all false in a new run."""
+        return self.rules
+
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now."""
         raise NotImplementedError
@@ -101,6 +107,10 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         self.events, self.paused = [], set()
         self._timers_race_until, self._condition = -inf, ""
         self._overtakings = ()
+        self._exchanges = LongExchanges()
+        self._follows_exchanges = (
+            self._policy.word == "ordered" and not self.legacy.exchanges_starve_timers
+        )
         aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
         free = self._policy.word == "free"
         self.links = LaneNet(

@@ -441,6 +441,9 @@ class ProcessWorld(ProcessInspection):
         events, paused = self.events, self.paused
         if paused:
             events = without_paused_nodes(events, paused)
+        if self._exchanges.arrivals:
+            due = min((self._due[timer[1]] for timer in self._first_timers()), default=inf)
+            events = self._exchanges.without_later(events, self.now, due)
         if not self._clocks:
             return events
         middle, ordered = bisect_left(events, _TIMERS), self._policy.word == "ordered"
@@ -592,7 +595,7 @@ class ProcessWorld(ProcessInspection):
         with self.kernel.core:
             return self._take(event)
 
-    def _take(self, event: Event) -> Step:
+    def _take(self, event: Event) -> Step:  # noqa: PLR0912 - hot
         """Execute an enabled event, while pinned to one core."""
         step = self.current = self.links.step = Step(event)
         kind, node, _, _ = event
@@ -622,6 +625,8 @@ class ProcessWorld(ProcessInspection):
             host.work.begin()
             self._outside.take(event)
         self.client_faults.note_step(step)
+        if self._follows_exchanges:
+            self._exchanges.note(step, self.now)
         if stall is not None:
             self._end_stall(host, stall)
         self._needs_monitor(node)
@@ -698,6 +703,8 @@ class ProcessWorld(ProcessInspection):
         host.work.begin(packet, lane.end)
         host.past.append((event[2], packet.label, packet.data))
         self._arrived.add((node, event[2], packet.label in _NO_ANSWER))
+        if event in self._exchanges.arrivals:
+            self.kernel.clock.reach(int(self._exchanges.arrivals[event] * 1e9))
         self.kernel.clock.now += _DELIVERY
         self.tcp_timers.arrivals[lane] = self.kernel.clock.now
         if self.capabilities.exact:

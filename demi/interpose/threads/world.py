@@ -218,11 +218,14 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         if self._free or not self.kernel.sleepers:
             return events
         kernel = self.kernel
-        middle = bisect_left(events, (TIMER, -1, -1, -1))
-        last = bisect_left(events, (TIMER + 1, -1, -1, -1))
         armed = kernel.armed()
         if paused:
             armed = {key: timer for key, timer in armed.items() if key[0] not in paused}
+        if self._exchanges.arrivals and armed:
+            due = min(deadline for _, _, deadline in armed.values())
+            events = self._exchanges.without_later(events, self._seconds(), due)
+        middle = bisect_left(events, (TIMER, -1, -1, -1))
+        last = bisect_left(events, (TIMER + 1, -1, -1, -1))
         timers = self._may_fire(armed, last > 0)
         if not timers:
             return events
@@ -241,7 +244,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
 
     def allowed(self, event: Event) -> bool:
         """Return whether an event is currently enabled."""
-        events = self.enabled() if event[0] == TIMER or self.paused else self.events
+        may_wait = event[0] == TIMER or self.paused or self._exchanges.arrivals
+        events = self.enabled() if may_wait else self.events
         index = bisect_left(events, event)
         return index < len(events) and events[index] == event
 
@@ -300,6 +304,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             self._wake(event)
         else:
             self._outside.take(event)
+        if self._follows_exchanges:
+            self._exchanges.note(step, kernel.clocks[0])
         if self._outside.watching:
             self._outside.refresh()
         if self._log:

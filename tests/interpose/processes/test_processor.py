@@ -58,7 +58,7 @@ def test_all_code_has_a_source() -> None:
     [
         ("rounds.c", "FLOOD = 50000", "FLOOD = 5000"),
         ("clock.hex", "83e70f", "83e707"),
-        ("clock.hex", "time = 67", "time = 68"),
+        ("clock.hex", "clock_gettime = 0", "clock_gettime = 1"),
     ],
 )
 def test_a_changed_file_is_noticed(file: str, old: str, new: str, tmp_path: Path) -> None:

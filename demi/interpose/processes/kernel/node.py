@@ -23,6 +23,7 @@ from demi.interpose.processes.tracer.shared_page import CLOCKS
 from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.interpose.random_stream import Stream, stream_seed
 from demi.linux.constants import CLOCK_REALTIME, CLOCK_REALTIME_COARSE, CLOCK_TAI
+from demi.machine.rules import Rules
 from demi.machine.synced import SYNC_WAITS
 from demi.machine.tcp import IN, OUT
 
@@ -200,6 +201,7 @@ class ProcessNode(NodeHost):
     def __init__(self, index: int, name: str, clock: ProcessClock) -> None:
         self.time = clock
         self.network: Any = None
+        self.may_slow_loops: Callable[[], bool] = bool  # see `LongExchanges`
         self.substitute: Callable[[str], str | None] = lambda path: None
         self.room: Callable[[str], str] = lambda name: name
         self.listed: dict[str, str] = {}  # see `Workspace.listed`
@@ -266,6 +268,8 @@ class ProcessNode(NodeHost):
         # Counts useless runs of the machine-code loop; while negative, the loop is skipped.
         self.rounds = 0
         self.work = Work()
+        # These count from the time at which it was last idle; see `local_exchanges.py`.
+        self.local_sends = self.wakeups = self.pauses = 0
         self.opened: set[str] = set()  # the paths opened in this step
         self.busy_since = 0  # the file time from which new files no longer renew its `FloodLimit`
         self.uncounted = 0  # the calls of this step that usually do not count toward a turn
@@ -288,8 +292,14 @@ class ProcessNode(NodeHost):
         self.over: Callable[[Process], None] = lambda process: None
 
     @property
+    def legacy(self) -> Rules:
+        """The switches for old traces, which are all false in a new run."""
+        rules: Rules = self.network.rules
+        return rules
+
+    @property
     def has_server_settings(self) -> bool:
-        """Whether it has the limits, kernel settings and runtime options that packaged servers need."""
+        """Whether it has the limits and kernel settings that packaged servers need."""
         return self.is_packaged and not self.network.rules.has_hosts_limits
 
     def processor_seconds(self) -> float:
@@ -361,6 +371,8 @@ class ProcessNode(NodeHost):
     def sent(self, thread: Thread, socket: Any) -> None:
         """Note that a thread has written to a connection."""
         self.work.sends(thread, socket)
+        if not socket.joined:
+            self.local_sends += 1
         if self.on_send is not None:
             self.on_send(thread, socket)
 

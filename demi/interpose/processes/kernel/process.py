@@ -388,6 +388,7 @@ class Thread:
         "blocked",
         "came",
         "clears",
+        "clock_reads",
         "deadline",
         "expired",
         "full_turns",
@@ -398,6 +399,7 @@ class Thread:
         "moved",
         "name",
         "nap",
+        "next_clock_period",
         "number",
         "owner",
         "piped",
@@ -429,6 +431,7 @@ class Thread:
         self.waits = self.signaled = self.aside = self.rests = self.blocked = False
         self.clears = self.mask_at = self.awaited = self.moved = self.yields = self.yielded = 0
         self.piped = self.refusals = self.refused = 0
+        self.clock_reads = self.next_clock_period = 0  # see `clock_polling.py`
         self.full_turns = 0  # since it last waited; see `busy_polling.py`
         self.came: list[Any] = []
         self.rounds: list[list[int]] = []

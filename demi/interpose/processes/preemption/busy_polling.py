@@ -25,6 +25,8 @@ _TURN_NS, _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS = 100_000, 64, 13
 """What a turn costs a thread that may be working, at first as much as on a real machine. The first 100,000
 calls take about a second.
 """
+_TURNS_IN_ONE_STEP = 384
+"""After so many further turns, just before a step would be refused as a flood, other nodes may run."""
 _READS = numbers_of("read", "recvfrom", "recvmsg")
 _RECEIVES = numbers_with(Trait.RECEIVES)
 _ASKS = POLLS | numbers_of("wait4", "waitid")
@@ -32,30 +34,41 @@ _ASKS = POLLS | numbers_of("wait4", "waitid")
 
 def end_turn(node: ProcessNode, thread: Thread, extra_calls: int) -> bool:
     """Queue or suspend a thread that has used up its turn. Return False to let it make one more call."""
-    rules, turns = node.network.rules, thread.full_turns - SUSPICIOUS_TURNS
+    legacy, turns = node.legacy, thread.full_turns - SUSPICIOUS_TURNS
     cost = _TURN_NS << min(max(turns, 0) // _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS)
     if node.holds and thread.full_turns:  # It may be polling for what a held thread is to do.
         node.holds.ring(node.time.now)
     is_importing = node.is_timeless(thread.process) and len(thread.process.threads) == 1
-    if turns < 0 or rules.endless_polling or is_importing:
+    if turns < 0 or legacy.endless_polling or is_importing:
         node.ready(thread)
-    elif _reads_nothing(thread, only_connections=rules.free_system_calls):
+    elif _reads_nothing(thread, only_connections=legacy.free_system_calls):
         _suspend(node, thread, _FIRST_DELAY_NS << min(turns, _MAX_DOUBLINGS))
-    elif thread.tracee.number in _ASKS and not rules.free_system_calls:
+    elif thread.tracee.number in _ASKS and not legacy.free_system_calls:
         _suspend(node, thread, cost)  # An event loop asks between any two pieces of work, too.
     elif extra_calls < MAX_LOOP_CALLS:
         return False
+    elif turns >= _TURNS_IN_ONE_STEP and _may_starve_others(node):
+        _suspend(node, thread, cost)
     else:
-        if not rules.free_system_calls:
+        if not legacy.free_system_calls:
             _pass_time(node, cost)
         node.ready(thread)
     thread.full_turns += 1
     return True
 
 
+def _may_starve_others(node: ProcessNode) -> bool:
+    return len(node.network.kernel.hosts) > 1 and not node.legacy.loops_never_yield
+
+
 def _suspend(node: ProcessNode, thread: Thread, nanoseconds: int) -> None:
     """Hold a thread until its node's next step, which comes after `nanoseconds` at the latest."""
     node.spinning.append(thread)
+    continue_later(node, nanoseconds)
+
+
+def continue_later(node: ProcessNode, nanoseconds: int) -> None:
+    """Give a node another step after `nanoseconds` at the latest."""
     node.alarms[:] = [old for old in node.alarms if getattr(old, "function", None) is not _wake]
     node.alarms.append(Delay(node.time.now + nanoseconds, _wake))
 

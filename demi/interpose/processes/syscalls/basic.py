@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from demi.interpose.processes.kernel.node import SHORT, ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.languages.go_monitor import note_sleep
+from demi.interpose.processes.preemption.clock_polling import sleeps_before_read
 from demi.interpose.processes.tracer.processor import abi
 from demi.interpose.processes.tracer.shared_page import NAP
 from demi.linux.calls import NAMES, name_of
@@ -60,25 +61,31 @@ def write_time(thread: Thread, address: int, value: int) -> None:
     thread.process.write(address, _TIMESPEC.pack(*divmod(value, _SECOND)))
 
 
-def clock_gettime(thread: Thread, clock: int, address: int, *_: int) -> int:
+def clock_gettime(thread: Thread, clock: int, address: int, *_: int) -> int | None:
     """Answer `clock_gettime` with the node's virtual time."""
     node = node_of(thread)
+    if sleeps_before_read(node, thread):
+        return None
     write_time(thread, address, node.read_clock(thread.process) + node.offset(number(clock)))
     return 0
 
 
-def gettimeofday(thread: Thread, address: int, *_: int) -> int:
+def gettimeofday(thread: Thread, address: int, *_: int) -> int | None:
     """Answer `gettimeofday` with the node's virtual time."""
     node = node_of(thread)
+    if sleeps_before_read(node, thread):
+        return None
     seconds, rest = divmod(node.read_clock(thread.process) + node.offset(CLOCK_REALTIME), _SECOND)
     if address:
         thread.process.write(address, _TIMESPEC.pack(seconds, rest // 1000))
     return 0
 
 
-def time(thread: Thread, address: int, *_: int) -> int:
+def time(thread: Thread, address: int, *_: int) -> int | None:
     """Answer `time` with the node's virtual time."""
     node = node_of(thread)
+    if sleeps_before_read(node, thread):
+        return None
     seconds = (node.read_clock(thread.process) + node.offset(CLOCK_REALTIME)) // _SECOND
     if address:
         thread.process.put(address, seconds, 8)

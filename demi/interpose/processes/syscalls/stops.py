@@ -95,8 +95,7 @@ def _prepare_program(node: ProcessNode, thread: Thread) -> None:
     if node.function_pattern:
         watch_process(node, process)
     process.sites, process.answerable, process.polled = {}, {}, None
-    if node.has_server_settings:
-        add_runtime_options(thread)
+    add_runtime_options(node, thread)
     vdso, place = prepare_image(process.memory, thread.tracee.sp, chance)
     trapped = startup is not None and not startup.has_read_clock
     process.clocks = install(
@@ -106,6 +105,7 @@ def _prepare_program(node: ProcessNode, thread: Thread) -> None:
         node.offsets,
         trapped=trapped,
         read_cost=0 if node.is_timeless(process) else node.time.read_cost,
+        notices_polling=not node.legacy.loops_never_yield,
     )
     if startup is not None:
         startup.traps_clock = trapped and process.clocks > 0

@@ -94,9 +94,19 @@ GO_IDLE_NS = 60 * 10**9
 MAX_IDLE_THREADS = 32
 """The threads that fit into the table of `rounds.c`."""
 CLOCK_READ_COST_NS = 100
+CLOCK_PERIOD_NS = 1 << 20
+"""A read of the clock that reaches a multiple of this is a system call; see `clock_polling.py`."""
 CLOCKS = 16
 """The clock ids that have an offset in the table behind `clock.S`."""
-LIMITS = "TURN", "NAP", "GO_IDLE_NS", "MAX_IDLE_THREADS", "CLOCK_READ_COST_NS", "CLOCKS"
+LIMITS = (
+    "TURN",
+    "NAP",
+    "GO_IDLE_NS",
+    "MAX_IDLE_THREADS",
+    "CLOCK_READ_COST_NS",
+    "CLOCK_PERIOD_NS",
+    "CLOCKS",
+)
 
 OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x20000, 0x20000, 4096
 """The address and size of the code of `syscall_buffer.S`, and the size of one copy. It lies below every

@@ -45,6 +45,7 @@ class VirtualVdso:
         start = first + _STUB_BYTES * len(names)
         self.syscall, self.table = start + entries["syscall"], start + len(code)
         self._read_cost = start + entries["read_cost"]
+        self._watched_cost = start + entries["watched_cost"]
         self._image = bytearray(image[:start] + code)
         self._calls, self.jumps = dict[int, bytes](), dict[int, bytes]()
         for name, stub in stubs.items():
@@ -59,10 +60,11 @@ class VirtualVdso:
             if name in stubs:
                 struct.pack_into("<QQ", self._image, position + 8, stubs[name], _STUB_BYTES)
 
-    def build(self, read_cost: int, is_trapped: bool) -> bytearray:
+    def build(self, read_cost: int, is_trapped: bool, notices_polling: bool = True) -> bytearray:
         """Return the vDSO up to `table`. If it `is_trapped`, reads of the time are system calls."""
         image = self._image.copy()
         struct.pack_into("<I", image, self._read_cost, read_cost)
+        struct.pack_into("<I", image, self._watched_cost, read_cost if notices_polling else 0)
         for stub, call in self._calls.items() if is_trapped else ():
             image[stub : stub + len(call)] = call
         return image

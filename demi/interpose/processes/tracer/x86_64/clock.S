@@ -2,7 +2,18 @@
 
    `kernel/clock.py` writes them into each process, followed by what each clock shows at virtual time 0.  */
 
+/* Make the system call instead if this read begins another period; see `clock_polling.py`. */
+.macro  trap_at_new_period number
+        movabs  PAGE_ADDRESS + PAGE_TIME, %eax
+        and     $CLOCK_PERIOD_NS - 1, %eax
+        add     export_watched_cost(%rip), %eax
+        cmp     $CLOCK_PERIOD_NS, %eax
+        mov     $\number, %eax
+        jae     trap
+.endm
+
 export_clock_gettime:
+        trap_at_new_period SYS_clock_gettime
         and     $CLOCKS - 1, %edi
         lea     offsets(%rip), %rdx
         mov     (%rdx, %rdi, 8), %rax
@@ -15,6 +26,7 @@ export_clock_gettime:
 export_gettimeofday:
         test    %rdi, %rdi
         je      1f
+        trap_at_new_period SYS_gettimeofday
         mov     offsets(%rip), %rax     /* of CLOCK_REALTIME */
         call    now
         mov     %rax, (%rdi)
@@ -27,12 +39,16 @@ export_gettimeofday:
         ret
 
 export_time:
+        trap_at_new_period SYS_time
         mov     offsets(%rip), %rax
         call    now
         test    %rdi, %rdi
         je      1f
         mov     %rax, (%rdi)
 1:      ret
+
+trap:   syscall
+        ret
 
 export_getcpu:                          /* core 0 of NUMA node 0 */
         xor     %eax, %eax
@@ -69,5 +85,9 @@ now:    mov     $CLOCK_READ_COST_NS, %edx
 
 export_syscall:                         /* With this, a new process maps the page. */
         syscall
-        .byte   0x66, 0x0f, 0x1f, 0x44, 0x00, 0x00 /* a `nop` that aligns the offsets to eight bytes */
+        .balign 8
+
+export_watched_cost:                    /* The cost of a read, or 0 if none is to be trapped. */
+        .long   0
+        .balign 8
 offsets:

@@ -1,0 +1,37 @@
+"""Put a thread to sleep whose own reads are all that moves the clock, so that others can run.
+
+Reading the clock is no system call. But the read that carries the time into another `CLOCK_PERIOD_NS` is made
+one by `clock.S`, and a thread that makes several of those in a row is polling.
+"""
+
+from __future__ import annotations
+
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.tracer.shared_page import CLOCK_PERIOD_NS
+
+_READS_PER_NS, _MAX_READ_NS = 400, 3000
+"""A read costs one more nanosecond for so many earlier ones, up to a limit. The thread may also be working,
+so these guesses let its first million reads take little more than a second."""
+
+
+def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
+    """Return True if a thread has to wait before it gets the time, and arrange for it to wake."""
+    if node.legacy.loops_never_yield:
+        return False
+    now, cost = node.time.now, node.time.read_cost
+    period = (now + cost) // CLOCK_PERIOD_NS
+    if thread.deadline is None:
+        if period == now // CLOCK_PERIOD_NS or node.is_timeless(thread.process):
+            return False
+        if period == thread.next_clock_period:
+            reads = CLOCK_PERIOD_NS // cost
+            thread.clock_reads += reads
+            node.sleep(thread, now + reads * min(thread.clock_reads // _READS_PER_NS, _MAX_READ_NS))
+        else:
+            thread.clock_reads = 0
+    thread.next_clock_period = period + 1
+    if thread.deadline is None or thread.expired or thread.signaled:
+        return False
+    thread.name = "clock"
+    return True
