@@ -38,6 +38,8 @@ def main(programs: Path, folder: Path) -> None:
         done = subprocess.run(words, cwd=place, env=environment, capture_output=True, check=False)
         print(done.returncode, line, flush=True)
 
+    if "build" in plan:
+        subprocess.run(shlex.split(plan["build"]), cwd=place, check=True)
     for race in plan.get("races", ()):
         with server_variables(race.get("server", "")) as variables:
             words = [programs / "python", "-m", "pytest", "-q", "--demi-races", race["test"]]
@@ -53,7 +55,8 @@ def main(programs: Path, folder: Path) -> None:
         demi(f"run {target} --seed 1 --out traces/shipped")
     for name, line in plan.get("explorations", {}).items():
         demi(f"explore {line} {plan['bounds']} --resume {name}.resume")
-    record_killed_hunt(programs / "demi", plan["killed"], place, environment)
+    if "killed" in plan:
+        record_killed_hunt(programs / "demi", plan["killed"], place, environment)
     shutil.copytree(place / ".demi", folder / "store", ignore=shutil.ignore_patterns(".gitignore"))
     for file in sorted((place / "traces").rglob("*.jsonl")):
         packed = folder / file.relative_to(place).with_name(f"{file.name}.gz")
