@@ -20,9 +20,11 @@ WITH_WHEELS := $(if $(filter aarch64,$(shell uname -m)),--excludes .ci/without-w
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p _hypothesis_pytestplugin -p demi.pytest_plugin
 # Tests wait a third of their time, so there are three workers for two processors.
 WORKERS := $(shell expr 3 \* $$(getconf _NPROCESSORS_ONLN) / 2)
-PARALLEL := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs)
+UNRECORDED := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs)
 # SHARD=2/4 runs only that part of a target's tests, and COSTS=1 enters what they cost in tests/costs.txt.
-PARALLEL += $(SHARD:%=--shard=%) $(if $(COSTS),--record-costs)
+UNRECORDED += $(SHARD:%=--shard=%)
+# Each run records which modules its tests execute, for `make changed`.
+PARALLEL := -p tests.executed $(UNRECORDED) $(if $(COSTS),--record-costs)
 # uv writes no bytecode, and the tests may not.  It is compiled once, except for what few or no tests import.
 TOOLS := mypy|mypyc|debugpy|pip|setuptools|babel|z3|mkdocs\w*|material|pymdownx|griffe|backrefs|paramiko|invoke
 UNUSED_PARTS := _?tests?|testing|locale|gis|mssql|oracle|dask/(array|bag|dataframe)|os_ken/services|dashboard
@@ -87,7 +89,7 @@ everything: .venv/.tests .venv/axe/.stamp
 # demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
 UNPRIVILEGED_TESTS := tests/servers tests/confinement tests/interpose/processes tests/targets/test_sql.py
 unprivileged: .venv/.stamp
-	.ci/as-ordinary-user -m pytest $(PARALLEL) -m 'not slow or confinement' $(UNPRIVILEGED_TESTS)
+	.ci/as-ordinary-user -m pytest $(UNRECORDED) -m 'not slow or confinement' $(UNPRIVILEGED_TESTS)
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.

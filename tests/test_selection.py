@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from changes import find_concerned
+from changes import Changes
 from costs import TABLE, read_costs
 from rotation import SLICE_SECONDS, make_slices
 
@@ -81,36 +81,99 @@ def test_only_tests_that_pass_change_their_recorded_cost(project):
     assert costs == {"tests/test_a.py::test_skipped": 7}
 
 
+INDIRECT = """
+import os, subprocess, sys, pytest
+from demi import front
+
+@pytest.fixture(scope="module")
+def shared(): return front.call()
+
+def test_import(): pass
+def test_call(): front.call()
+def test_first_user(shared): pass
+def test_second_user(shared): pass
+def test_failing(): assert False
+
+def test_killed_child():
+    code = "import os, demi.front; demi.front.call(); os.kill(os.getpid(), 9)"
+    assert subprocess.run([sys.executable, "-c", code]).returncode == -9
+
+def test_importing_child():
+    subprocess.run([sys.executable, "-c", "import demi.front"], check=True)
+"""
+
+
+def write_files(root, files):
+    for name, source in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(source)
+
+
 @pytest.mark.slow
-def test_since_takes_files_that_are_not_committed_and_refuses_a_wrong_revision(project):
+def test_since_selects_the_tests_that_executed_a_module_and_those_without_a_record(project):
+    files = {
+        ".gitignore": "__pycache__\n",
+        "demi/__init__.py": "",
+        "demi/front.py": "from demi import back\ndef call(): return back.work()",
+        "demi/back.py": "def work(): return 1",
+        "tests/test_a.py": INDIRECT,
+    }
+    write_files(project, files)
     git = "git", "-c", "user.name=a", "-c", "user.email=a@example.org"
-    (project / ".gitignore").write_text("__pycache__\n")
     for words in ("init -q", "add .", "commit -qm first"):
         subprocess.run([*git, *words.split()], cwd=project, check=True)
-    (project / "tests/test_b.py").write_text("def test_b(): pass\n")
-    assert select(project, "--since", "HEAD") == {"tests/test_b.py::test_b"}
+    assert "1 failed, 6 passed" in run(project, "-p", "tests.executed").stdout
+
+    def changed():
+        return {test.partition("::test_")[2] for test in select(project, "--since", "HEAD")}
+
+    assert changed() == {"failing"}
+    write_files(
+        project, {"demi/back.py": "def work(): return 2", "tests/test_b.py": "def test_new(): pass"}
+    )
+    assert changed() == {"call", "first_user", "second_user", "killed_child", "failing", "new"}
     assert run(project, "--since", "no-such").returncode == pytest.ExitCode.USAGE_ERROR
 
 
+LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
+
+
 @pytest.mark.parametrize(
-    ("changed", "expected"),
+    ("changed", "old", "expected"),
     [
-        ("demi/dpor/deep/search.py", {"dpor/test_dpor.py"}),
-        ("demi/store/findings.py", {"cli/test_cli.py"}),
-        ("demi/console/hunt.py", {"cli/test_cli.py"}),
-        ("tests/dpor/programs/ring.py", {"dpor/test_dpor.py"}),
-        ("tests/cli/test_cli.py", {"cli/test_cli.py"}),
-        ("examples/lock.py", {"dpor/test_dpor.py"}),
-        ("docs/faults.md", {"test_docs.py"}),
-        ("LICENSE", set()),
+        ("demi/core/limits.py", LIMITS.replace("4", "0"), {"cli"}),
+        ("demi/core/limits.py", LIMITS.replace("3", "0"), {"cli"}),
+        ("demi/core/limits.py", LIMITS.replace("1", "0"), {"cli", "dpor"}),
+        ("demi/dpor/pages/style.css", "", {"dpor"}),
+        ("demi/dpor/agent/script.py", "pass", {"dpor"}),
+        ("targets/raft/server.go", "", {"cli"}),
+        ("tests/dpor/programs/test_ring.py", "", {"dpor"}),
+        ("tests/cli/test_cli.py", "", {"cli"}),
+        ("tests/starter.py", "", {"cli"}),
+        ("examples/lock.py", "", {"dpor", "docs"}),
+        ("docs/faults.md", "", {"docs"}),
+        ("constraints.txt", "", {"cli", "dpor", "docs"}),
+        ("LICENSE", "", set()),
     ],
 )
-def test_a_change_concerns_its_mirror_and_the_tests_that_name_it(tmp_path, changed, expected):
-    tests = {"dpor/test_dpor.py": "load('lock.py')", "cli/test_cli.py": "import demi.store"}
-    for name, source in tests.items():
-        (tmp_path / "tests" / name).parent.mkdir(parents=True)
-        (tmp_path / "tests" / name).write_text(source)
-    assert find_concerned(tmp_path, [changed]) == {tmp_path / "tests" / name for name in expected}
+def test_what_is_not_executed_concerns_its_users(tmp_path, changed, old, expected):
+    files = {
+        "demi/core/limits.py": LIMITS,
+        "demi/dpor/search.py": "from demi.core.limits import MOST",
+        "targets/raft/__init__.py": "",
+        "tests/dpor/test_dpor.py": "load('lock.py')",
+        "tests/cli/conftest.py": "from tests.starter import run_demi",
+        "tests/cli/test_cli.py": "",
+    }
+    records = {
+        "tests/dpor/test_dpor.py::dpor": ["demi/dpor/search.py"],
+        "tests/cli/test_cli.py::cli": ["demi/core/limits.py", "targets/raft/__init__.py"],
+        "tests/test_docs.py::docs": [],
+    }
+    write_files(tmp_path, files)
+    changes = Changes(tmp_path, records)
+    changes.add(changed, old)
+    assert {test.partition("::")[2] for test in records if changes.concerns(test)} == expected
 
 
 def test_no_recorded_test_is_so_expensive_that_its_slice_breaks_the_budget():
