@@ -38,7 +38,8 @@ from demi.interpose.processes.kernel.file_times import FileTimes
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
-from demi.interpose.processes.lifecycle import ProcessView, format_exit
+from demi.interpose.processes.nodes.exits import format_exit
+from demi.interpose.processes.nodes.state import ProcessView
 from demi.interpose.processes.programs.launch import Command
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.syscalls.startup_state import StartupState

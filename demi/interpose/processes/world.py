@@ -36,7 +36,7 @@ from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.kernel.node import ProcessNode, Stall
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.languages.go_monitor import time_monitors
-from demi.interpose.processes.lifecycle import Observe, ProcessView
+from demi.interpose.processes.nodes.state import Observe, ProcessView
 from demi.interpose.processes.output.node_output import NodeOutput
 from demi.interpose.processes.output.unsupported import Refusals
 from demi.interpose.processes.programs.containers import (
@@ -222,7 +222,7 @@ class ProcessWorld(ProcessInspection):
         """Clear all that the last run has left, and start the programs."""
         self.seed = seed
         self.note_silent_ports()
-        self._place = self._place or Workspace(follows_tmpdir=self.rules.host_shows_through)
+        self._place = self._place or Workspace(follows_tmpdir=self.legacy.host_shows_through)
         self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
         self._set_start_date()
@@ -268,7 +268,7 @@ class ProcessWorld(ProcessInspection):
         """Return the date at which runs begin: the given one, or one at which the certificates are valid."""
         if self._given_date is not None:
             return self._given_date
-        return EPOCH_SECONDS if self.rules.opaque_tls else choose_date(self._certificates)
+        return EPOCH_SECONDS if self.legacy.opaque_tls else choose_date(self._certificates)
 
     def _set_start_date(self) -> None:
         """Give every node the start date, and warn if a certificate is not yet valid at a given one."""
@@ -418,7 +418,7 @@ class ProcessWorld(ProcessInspection):
     def _decode_packet(self, packet: WirePacket) -> Any:
         """Decode a packet for display. A backup or a snapshot would be megabytes of hexadecimal digits."""
         said, data = super()._decode_packet(packet), packet.data
-        is_long = len(data) > LONG_BINARY_BYTES and not self.rules.shows_long_binary_whole
+        is_long = len(data) > LONG_BINARY_BYTES and not self.legacy.shows_long_binary_whole
         return value_of(data) if is_long and said == data.hex() else said
 
     @contextmanager
@@ -721,14 +721,14 @@ class ProcessWorld(ProcessInspection):
         Short sleeps that end earlier are handled first, and their effects may end the step.
         """
         host, clock, step = self.kernel.hosts[node], self.kernel.clock, self.current
-        due, naps = host.earliest() or 0, 0 if self.rules.coalesce_short_sleeps else SHORT_SLEEPS
+        due, naps = host.earliest() or 0, 0 if self.legacy.coalesce_short_sleeps else SHORT_SLEEPS
         until, began = due + SLACK, clock.now
         while True:
             passed = self.kernel.pass_time(host, until, naps) if self.net.is_done else None
             if passed is not None:
                 naps = passed.naps
                 # The clock is armed between two rounds. After the last one, nothing may be due.
-                if passed.many > (passed.rests and not self.rules.arms_idle_clocks):
+                if passed.many > (passed.rests and not self.legacy.arms_idle_clocks):
                     self.wakes_at(node, clock.now)
                 due = (host.earliest() or 0) if passed.rings else due
             if passed is None or passed.rings:
@@ -764,7 +764,7 @@ class ProcessWorld(ProcessInspection):
         silence.
         """
         silence, interval = began - self._active, due - self.kernel.clock.now
-        if due > began + silence // 4 or interval > POLLS[1] or self.rules.coalesce_short_sleeps:
+        if due > began + silence // 4 or interval > POLLS[1] or self.legacy.coalesce_short_sleeps:
             return False
         if interval >= POLLS[0]:
             is_polling = silence >= SILENCE
@@ -772,7 +772,7 @@ class ProcessWorld(ProcessInspection):
             is_polling = (
                 silence >= SILENT_TICKS * interval
                 and rounds_left > 0
-                and not self.rules.merges_only_slow_ticks
+                and not self.legacy.merges_only_slow_ticks
                 and self._delays_something(node, interval)
             )
         if not is_polling:

@@ -40,7 +40,7 @@ from demi.interpose.processes.assertions import AssertionStatus
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.checkpoints.view import BranchingView, Observation, copy_of
-from demi.interpose.processes.lifecycle import ProcessView
+from demi.interpose.processes.nodes.state import ProcessView
 from demi.interpose.processes.syscalls.startup_state import SEEDS_ALIKE
 from demi.interpose.processes.world import DELIVER, ProcessWorld
 from demi.machine.rules import Rules

@@ -16,7 +16,7 @@ from demi.core.invariant import Invariant, Memory, View, Violation, is_quiescent
 from demi.core.world import Step
 from demi.interpose.processes import fast_paths
 from demi.interpose.processes.assertions import AssertionStatus
-from demi.interpose.processes.lifecycle import ProcessView
+from demi.interpose.processes.nodes.state import ProcessView
 
 OFF = fast_paths.is_off(fast_paths.CHECKS)
 _UNSETTLED = object()

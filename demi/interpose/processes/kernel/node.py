@@ -300,7 +300,7 @@ class ProcessNode(NodeHost):
     @property
     def has_server_settings(self) -> bool:
         """Whether it has the limits and kernel settings that packaged servers need."""
-        return self.is_packaged and not self.network.rules.has_hosts_limits
+        return self.is_packaged and not self.legacy.has_hosts_limits
 
     def processor_seconds(self) -> float:
         """Return the real CPU time of its processes."""
@@ -465,11 +465,10 @@ class ProcessNode(NodeHost):
 
         That is harmless only for Go's monitor. Any other thread may be doing the program's work.
         """
-        rules = self.network.rules
-        if not rules.all_threads_nap:
+        if not self.legacy.all_threads_nap:
             return thread.process.monitor is thread
         # The JVM sleeps briefly while it stops all threads at a safepoint.
-        return not thread.is_jvm_service() or rules.late_safepoints
+        return not thread.is_jvm_service() or self.legacy.late_safepoints
 
     def earliest(self) -> int | None:
         """Return when the node's next timeout or alarm is due, or None; naps count only if nothing

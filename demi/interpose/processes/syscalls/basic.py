@@ -143,7 +143,7 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
     if thread.deadline is not None:
         thread.yielded = node.time.now
         return _sleep(thread, SHORT)
-    if not (thread.expired or node.network.rules.coalesce_short_sleeps):
+    if not (thread.expired or node.legacy.coalesce_short_sleeps):
         thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _YIELD_GAP_NS else 0
         thread.yielded = node.time.now
         if thread.yields > _MAX_YIELDS:
@@ -352,7 +352,7 @@ def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
 
 def rseq(thread: Thread, *_: int) -> int:
     """Refuse restartable sequences, through which the C library would learn the real core."""
-    return PASS if node_of(thread).network.rules.host_shows_through else -errno.ENOSYS
+    return PASS if node_of(thread).legacy.host_shows_through else -errno.ENOSYS
 
 
 def getrandom(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:

@@ -83,7 +83,7 @@ def pass_uncounted(thread: Thread) -> int:
     tracee = thread.tracee
     name, arguments = NAMES[tracee.number], tracee.arguments()
     is_simulated = name in _CHANGES_RIGHTS and number(arguments[0]) in thread.process.files
-    if is_simulated and not node_of(thread).network.rules.changes_rights_of_placeholders:
+    if is_simulated and not node_of(thread).legacy.changes_rights_of_placeholders:
         return tracee.answer(0)
     handler: Handler = read_link if name in _READS_LINK else _pass
     result = _answer(thread, name, handler, arguments)
@@ -109,7 +109,7 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
         if name in _IN_IMAGES:
             return _IN_IMAGES[name](thread, *arguments)
         return image_calls.answer(thread, name, handler, arguments)
-    is_old = node.network.rules.shows_hosts_init
+    is_old = node.legacy.shows_hosts_init
     if is_old and name == "execveat":
         return handler(thread, *arguments)
     try:
@@ -180,7 +180,7 @@ def _answer_redirected(
         if path.access is not Access.READ and path.argument is not None:
             changed_files[path.argument] = found or os.path.normpath(os.path.join(start, text))
     _date_files(node_of(thread), name, [*changed_files.values()])
-    if physical and not node_of(thread).network.rules.renames_across_mounts:
+    if physical and not node_of(thread).legacy.renames_across_mounts:
         physical |= _through_one_mount(node_of(thread), changed_files)
     node_of(thread).changed |= bool(physical)
     return _answer_with(thread, name, handler, arguments, physical)

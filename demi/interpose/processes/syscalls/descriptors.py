@@ -88,7 +88,7 @@ def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> i
         else:
             process.close(fd)
     last &= 0xFFFFFFFF
-    if not first <= PAGE_FD <= last or node_of(thread).network.rules.closes_clock_page:
+    if not first <= PAGE_FD <= last or node_of(thread).legacy.closes_clock_page:
         return PASS
     for low, high in ((first, PAGE_FD - 1), (PAGE_FD + 1, last)):
         if low <= high:

@@ -28,11 +28,11 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
     """Write as many entries as fit into the buffer, and advance the directory's position."""
     node, process, fd = node_of(thread), thread.process, number(fd)
     link = f"/proc/{process.pid}/fd/{fd}"
-    if node.network.rules.host_shows_through or fd in process.files:
+    if node.legacy.host_shows_through or fd in process.files:
         return PASS
     try:
         folder = os.readlink(link)
-        if folder == f"/proc/{process.pid}/fd" and not node.network.rules.closes_clock_page:
+        if folder == f"/proc/{process.pid}/fd" and not node.legacy.closes_clock_page:
             return _list_descriptors(thread, address)
         if folder.startswith("/proc/") or not os.path.isdir(link):
             return PASS

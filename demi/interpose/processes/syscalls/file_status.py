@@ -131,7 +131,7 @@ def answer_status(
     if process.root is not None:
         process.write(address, _status_in_image(thread, original, layout, number(folder), path))
         return 0
-    is_hidden = not node.network.rules.host_shows_through
+    is_hidden = not node.legacy.host_shows_through
     if is_hidden and (known := _old_statuses.get(original)) and known[1] < node.born:
         process.write(address, known[0])
         return 0
@@ -210,7 +210,7 @@ def _hide_file_system(
             elif is_plain and is_own and links:
                 _own_inodes[node, device, inode] = virtual
         is_linked = is_in_run and links and node.synced.has_link_to(inode)
-        if is_linked and not node.network.rules.counts_links_of_syncs:
+        if is_linked and not node.legacy.counts_links_of_syncs:
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, virtual, mode, links)
     return is_unchanged
@@ -290,7 +290,7 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
 
 def read_link(thread: Thread, *arguments: int) -> int:
     """Answer `readlink` or `readlinkat`, with virtual ids for the links in `/proc`."""
-    if node_of(thread).network.rules.host_shows_through:
+    if node_of(thread).legacy.host_shows_through:
         return PASS
     process, has_folder = thread.process, NAMES[thread.tracee.number] == "readlinkat"
     path_address, address, capacity = arguments[has_folder : has_folder + 3]
@@ -330,7 +330,7 @@ def _perform(thread: Thread, path_argument: int, path: str) -> int:
     tracee, process, node = thread.tracee, thread.process, node_of(thread)
     if not path.startswith("/proc/"):
         return tracee.perform()
-    if not node.network.rules.host_shows_through:
+    if not node.legacy.host_shows_through:
         return _call_with_path(thread, path_argument, with_real_ids(thread, path))
     result = tracee.perform()
     if result != -errno.ENOENT or (real_path := translate(node, process, path)) == path:

@@ -108,7 +108,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     if stream in owner.files:
         opened = owner.files[stream]
         opened.links += 1
-        return give(thread, opened, flags * (not node.network.rules.descriptors_from_512))
+        return give(thread, opened, flags * (not node.legacy.descriptors_from_512))
     if (of_machine := _open_machine_file(thread, asked, flags, position)) is not None:
         return of_machine
     strays = _find_strays(thread, [(folder, asked)]) if flags & _WRITES else []
@@ -137,7 +137,7 @@ def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
     """Let the kernel open the path that a thread has named; see `_find_strays` for `strays`."""
     process, node = thread.process, node_of(thread)
     full = process.opens < 0 and _is_out_of_descriptors(process)
-    is_old = node.network.rules.never_delays_synced_writes
+    is_old = node.legacy.never_delays_synced_writes
     is_synced = flags & O_DSYNC == O_DSYNC or (full and is_old)
     if not (is_synced or full or strays):
         return PASS
@@ -168,9 +168,9 @@ def _open_machine_file(thread: Thread, path: str, flags: int, position: int) -> 
     if path == OUTPUT_PATH and node.assertions is not None:
         output = node.assertions.create_file(node.name, node.room("assertions-"))
         return _open_instead(thread, position, output)
-    if path in TCP_TABLES and not node.network.rules.lists_no_sockets:
+    if path in TCP_TABLES and not node.legacy.lists_no_sockets:
         return _open_instead(thread, position, write_tcp_table(node, path))
-    if path in RANDOM_DEVICES and not node.network.rules.host_shows_through:
+    if path in RANDOM_DEVICES and not node.legacy.host_shows_through:
         return give(thread, OpenFileDescription(RandomDevice(node), flags & os.O_ACCMODE), flags)
     return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None
 
@@ -210,7 +210,7 @@ def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int
     if not flags & (_WRITES | O_PATH):
         if asked.rstrip("/") == "/proc":
             return list_processes(node)
-        if asked.endswith(".pyc") and not (node.network.rules.host_shows_through or process.root):
+        if asked.endswith(".pyc") and not (node.legacy.host_shows_through or process.root):
             return cached_bytecode(node, process, asked)
         if listed := node.listed.get(asked.rstrip("/")):
             return listed
@@ -235,7 +235,7 @@ def _find_strays(thread: Thread, changed: Sequence[tuple[int, str]]) -> list[str
             path = os.path.normpath(f"{beside}/{given}") if beside else ""
         if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
             found.append(path)
-    if node.network.rules.notes_failed_writes:
+    if node.legacy.notes_failed_writes:
         node.strays.update(dict.fromkeys(found))
         return []
     return found
@@ -244,7 +244,7 @@ def _find_strays(thread: Thread, changed: Sequence[tuple[int, str]]) -> list[str
 def _note_certificates(thread: Thread, path: str) -> None:
     """Remember when the certificates in a file that a program opens are valid."""
     node = node_of(thread)
-    if not node.network.rules.ignores_opened_certificates:
+    if not node.legacy.ignores_opened_certificates:
         root, now = f"/proc/{thread.process.pid}/root", node.offset(CLOCK_REALTIME) + node.time.now
         node.certificates |= opened_certificates(path, root, node.start_date, now // 10**9)
 

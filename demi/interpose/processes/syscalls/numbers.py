@@ -34,7 +34,7 @@ _MAX_LOW_DESCRIPTORS = (
 
 def of_files(thread: Thread, fd: int) -> bool:
     """Return whether a descriptor number is in the range that the kernel also uses for real files."""
-    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).network.rules.descriptors_from_512)
+    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).legacy.descriptors_from_512)
 
 
 def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int = 0) -> int:
@@ -46,7 +46,7 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
     if (
         least < FIRST_FD
         and len(process.files) < _MAX_LOW_DESCRIPTORS
-        and not node_of(thread).network.rules.descriptors_from_512
+        and not node_of(thread).legacy.descriptors_from_512
     ):
         fd = thread.tracee.make("eventfd2", 0, flags)
         if 0 <= fd < least:
@@ -82,7 +82,7 @@ def _move_descriptor(thread: Thread, call: str, fd: int, *arguments: int) -> int
 def _trap(thread: Thread, fd: int) -> int:
     """Install a seccomp filter that traps calls on this descriptor; return a negative errno on failure."""
     process = thread.process
-    size = 1 if node_of(thread).network.rules.descriptors_from_512 else _BLOCK
+    size = 1 if node_of(thread).legacy.descriptors_from_512 else _BLOCK
     first = fd - fd % size
     if fd <= _STDERR or fd in process.low:
         return 0

@@ -255,7 +255,7 @@ def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
         - node.offset(CLOCK_REALTIME if operation & FUTEX_CLOCK_REALTIME else CLOCK_MONOTONIC)
         - node.time.now
     )
-    return left > _JVM_EXIT_NS or node.network.rules.jvm_waits_at_exit
+    return left > _JVM_EXIT_NS or node.legacy.jvm_waits_at_exit
 
 
 def futex(

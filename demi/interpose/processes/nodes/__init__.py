@@ -1,0 +1,3 @@
+"""The parts of `ProcessLifecycle`, each of which builds on the one before: `state`, `disks`, `commands`
+and `exits`.
+"""

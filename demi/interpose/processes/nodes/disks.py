@@ -1,0 +1,144 @@
+"""Give the nodes of a `ProcessWorld` their files, and carry out the faults of their disks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from demi.interpose.processes.faults.keepalive import start_probes
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.nodes.state import ProcessState
+from demi.interpose.processes.programs.node_disk import (
+    copy_disk,
+    erase,
+)
+from demi.interpose.processes.programs.project_files import (
+    write_files,
+)
+from demi.interpose.processes.syscalls.file_status import forget_inodes
+from demi.machine.damage import NO_SECOND_DISK, damage_file, list_files
+from demi.machine.synced import SyncedFiles
+
+_LOSES_NAMES = (
+    "the file system loses a new file whose folder was not synced, which POSIX allows but ext4, XFS and"
+    " Btrfs do not do"
+)
+
+
+class NodeDisks(ProcessState):
+    """The part of `ProcessWorld` that knows where the files of its nodes lie."""
+
+    _damaged: ProcessNode | None
+    _damage: str
+    _milestones: set[object]
+
+    def _write_files(self, node: int) -> None:
+        """Create a node's folder, with the files that it first starts with."""
+        folder, reads_shell = (
+            self.folder_of(self.names[node]),
+            not self.legacy.overlooks_files_in_shell,
+        )
+        if self._servers[node].image:  # Its files lie in its container.
+            folder.mkdir()
+            return
+        write_files(self._servers[node], folder, self._beside, self.addresses(node), reads_shell)
+
+    def folder_of(self, node: str) -> Path:
+        """Return the real path of a node's folder on the host."""
+        assert self._place is not None
+        return self._place.path / node
+
+    def copy_files_of(self, node: str, to: Path) -> None:
+        """Copy all that lies on a node's disk into a new folder."""
+        copy_disk(self.kernel.hosts[self.names.index(node)], to)
+
+    def found_outside(self, path: str, node: str = "") -> str:
+        """Translate a path as the programs, or those of a node, see it into the real path on the host."""
+        assert self._place is not None
+        if self._containers and (root := self._containers.roots.get(node)):
+            return path if root.virtual(path) else root.find(path)
+        seen_as = str(self._place.seen_as)
+        # Most paths are ruled out by their text, which is many times faster.
+        if not (path.startswith(seen_as) and Path(path).is_relative_to(seen_as)):
+            return path
+        return str(self._place.path / Path(path).relative_to(seen_as))
+
+    def keep_set_up(self, milestone: object, host: ProcessNode | None = None) -> None:
+        """Count what one container or all have written as synced, when the start first reaches a milestone.
+
+        Entrypoints do not sync what they set up, and the loss of that would hide every other finding.
+        """
+        if milestone in self._milestones or self.has_had_fault or self.searches_start:
+            return
+        self._milestones.add(milestone)
+        for one in [host] if host else self.kernel.hosts:
+            if self._servers[one.index].image and one.up and one.saves_syncs:
+                one.synced.sync_all()
+
+    def lose_power(self, host: ProcessNode, is_torn: bool, loses_names: bool) -> None:
+        """Stop a node without a word to its peers, and take from its disk what was not synced."""
+        assert host.saves_syncs
+        self._write_back(host)
+        probing = []
+        if self._has_tcp_timers:
+            for end in host.machine.connections:
+                if not end.lost:
+                    self.tcp_timers.forget(end)
+        elif not self.legacy.sends_no_keepalives:
+            probing = start_probes(host, self.kernel.hosts)
+        self.stop(host.index, off=True)
+        for other in probing:
+            self.wakes_at(other.index, other.earliest())
+        self.update_tcp_timers()
+        forget_inodes()
+        if loses_names and host.synced.drop_unsafe_names():
+            self.assume(_LOSES_NAMES)
+        host.unsynced = host.synced.lose_power(host.random.randrange if is_torn else None)
+        host.synced = self._track_syncs(host)
+
+    def erase_disk(self, host: ProcessNode) -> None:
+        """Crash a node, and leave it only the files with which it first started."""
+        assert self._place is not None
+        self.stop(host.index)
+        forget_inodes()
+        erase(host, self._place, self.replicas or self.names)
+        self._write_files(host.index)
+        host.synced = self._track_syncs(host)
+
+    def _track_syncs(self, host: ProcessNode) -> SyncedFiles:
+        return SyncedFiles(str(self.folder_of(host.name)), self._seconds(), self.legacy.crude_disk)
+
+    def _write_back(self, host: ProcessNode) -> None:
+        """Let a node's disk catch up with what its kernel has written back by now."""
+        if host.saves_syncs and host.synced and not (host.disk_fails or host.has_slow_disk):
+            host.synced.write_back(host.time.now / 1e9)
+
+    def _may_damage(self, host: ProcessNode, damage: str) -> bool:
+        """Return whether a node may lose what it has synced. In a run, that happens to only one disk."""
+        if self._damaged not in (None, host):
+            self._log.append(NO_SECOND_DISK)
+            return False
+        self._damaged, self._damage = host, damage
+        return True
+
+    def replace_disk(self, host: ProcessNode) -> None:
+        """Crash a node, and erase its disk unless another node's has been hit."""
+        if self._may_damage(host, "an empty disk"):
+            self.erase_disk(host)
+            self._log.append("its disk is replaced by an empty one")
+        else:
+            self.stop(host.index)
+
+    def damage_disk(self, host: ProcessNode, how: str, choice: int) -> None:
+        """Crash a node, and damage one of its files unless another node's disk has been hit."""
+        self.stop(host.index)
+        if not self._may_damage(host, "a damaged file"):
+            return
+        server = self._servers[host.index]
+        given = {*server.files, *(str(Path(word)) for word in server.words)}
+        folder = str(self.folder_of(host.name))
+        # A file that has a twin beside the target is the program's, and not its data.
+        spared = given | {name for name in list_files(folder) if (self._beside / name).is_file()}
+        if self._containers and host.name in self._containers.roots:
+            spared |= self._containers.roots[host.name].given
+        forget_inodes()
+        self._log.append(damage_file(host.synced.folders, spared, how, choice))

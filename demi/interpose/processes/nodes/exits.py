@@ -1,0 +1,131 @@
+"""Decide what the end of a program means: a normal end, an orderly stop, a failed start or a crash."""
+
+from __future__ import annotations
+
+import signal
+
+from demi.core.error_lines import without_colours
+from demi.core.errors import TargetError
+from demi.core.events import (
+    Kind,
+)
+from demi.core.invariant import Failure
+from demi.core.membership import Standing
+from demi.core.secrets import mask_text
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.nodes.commands import NodeCommands
+from demi.interpose.processes.output.exits import (
+    advise_start,
+    diagnose_start,
+    error_output,
+    exit_output,
+)
+from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
+
+_SUCCESS, FATAL_LINE = "code 0", "a fatal line"  # values of `ProcessNode.ended`
+
+
+class NodeExits(NodeCommands):
+    """The part of `ProcessWorld` that handles the exits of programs."""
+
+    def _program_of(self, node: int) -> str:
+        """Return the name of a node's program, or "" if it only runs commands."""
+        return next(iter(self._servers[node].words), "").rpartition("/")[2]
+
+    def _accept_exit(self, host: ProcessNode) -> bool:
+        """Handle the end of a program that was asked to stop or is no full member, or else return False."""
+        output, is_member = (
+            self.outputs[host.index],
+            self.services.standing_of(host) is Standing.MEMBER,
+        )
+        if is_member and (output.fatal or not self.services.has_shut_down(host)):
+            return False
+        self._log.append(f"the program of {host.name} ended: {format_exit(host.ended)}")
+        if self.services.is_stopping(host.index):
+            self.stop(host.index)
+            self._outside.refresh()
+        else:
+            output.fatal = False
+            self.services.excuse_exit(host)
+            self.net.flush()
+        return True
+
+    def _quote_exit(self, host: ProcessNode) -> str:
+        """Return the output that says why a node's program has ended."""
+        # Secrets are masked before one can be cut in two.
+        lines = self._redactor.data([*self.outputs[host.index].lines])
+        is_starting = self.current.event[0] == Kind.START or (
+            (host.has_server_settings or host.runs_workload) and not self.has_had_fault
+        )
+        if is_starting:
+            return error_output(lines)
+        if host.has_server_settings:  # The errors of earlier steps are mostly those of the faults.
+            return error_output(lines, max(0, len(lines) - len(self._log)))
+        return exit_output(lines)  # Older traces have recorded these words.
+
+    def _handle_exit(self, node: int) -> None:
+        """Handle the exit or fatal output of a node's program: a normal end, a start-up error, or a crash."""
+        host, server = self.kernel.hosts[node], self._servers[node]
+        ended = host.ended
+        if server.ends and ended == _SUCCESS and self.outputs[node].fatal:
+            ended = FATAL_LINE  # The exit in the same step has overwritten this reason.
+        last = self._quote_exit(host)
+        self._log.append(f"the program of {host.name} ended: {format_exit(ended)}")
+        if self._survives_exit(host, ended):
+            return
+        if server.ends and ended == _SUCCESS:
+            self.finished.add(node)
+        else:
+            program = self._program_of(node)
+            causes = self._refusals.causes_of_exit(program, host.denied, last)
+            lacks = ", ".join([*host.lacks, *host.refused])
+            if lacks:
+                last += f" (it asked for {lacks}, which processes do without here)"
+            if host.strays:
+                last += f" (it writes {', '.join(host.strays)}, where other runs write, too)"
+            # A script that reports its result at once has not failed to start.
+            if self.current.event[0] == Kind.START and not (server.ends and ended == FATAL_LINE):
+                why, remedy = diagnose_start(server, last)
+                if not why:
+                    why = format_exit(ended) + f", without {lacks}" * bool(lacks)
+                    remedy = advise_start(host, server, last, self._beside)
+                raise TargetError(
+                    f"the program of {host.name} exited while starting: {why}",
+                    where=mask_text(f"{program}: {without_colours(last)}", server.environment),
+                    remedy=remedy,
+                )
+            if causes and not self.legacy.blames_refused_programs:
+                raise UnsupportedFeatureError(
+                    f"the program of {host.name} ended ({format_exit(ended)}) after asking for"
+                    f" {', '.join(causes)}, which demi does not provide",
+                    where=f"{program}: {last}",
+                    remedy="switch that feature off in the program's settings, or pass black_box=True",
+                )
+            if ended == _SUCCESS:
+                self.notices.add(
+                    f"the program of {host.name} exited with code 0, which counts as a crash; if it is"
+                    " meant to exit, give it demi.Server(..., ends=True)"
+                )
+            if host is self._damaged:
+                self._condition = f"{host.name} is meant to keep running with {self._damage}"
+            self.current.failure = Failure(host.name, format_exit(ended), program, last, program)
+        self.stop(node)
+        self._outside.refresh()
+
+    def _survives_exit(self, host: ProcessNode, ended: str) -> bool:
+        """Leave a node up if its program is a service that may exit like this, and return whether it is."""
+        how, _, code = ended.partition(" ")
+        has_crashed = how != "code" or self.outputs[host.index].fatal
+        if has_crashed or not (self._compose and self._compose.takes_exit(host, int(code))):
+            return False
+        self.services.excuse_exit(host)
+        self._compose.begin(host)
+        return True
+
+
+def format_exit(ended: str) -> str:
+    """Format how a process ended, such as `SIGABRT` or `exit 1`."""
+    word, _, number = ended.partition(" ")
+    if word == "signal":
+        return signal.Signals(int(number)).name
+    return f"exit {number}" if word == "code" else ended

@@ -1,0 +1,258 @@
+"""Hold what all parts of a `ProcessWorld` share, and show its nodes to invariants."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from demi.core.calls import CallTree
+from demi.core.errors import DemiError, TargetError
+from demi.core.events import (
+    NEXT_TURN,
+    Event,
+    External,
+    Kind,
+)
+from demi.core.invariant import HANG, View, Violation, is_quiescent
+from demi.core.secrets import Redactor
+from demi.interpose.canonical import canonical
+from demi.interpose.network.exchanges import FLOOD_CONDITION
+from demi.interpose.network.model import TURN
+from demi.interpose.network.streams import WirePacket
+from demi.interpose.network.world import ConnectedWorld
+from demi.interpose.notices import Notices
+from demi.interpose.processes.assertions import (
+    AssertionLog,
+    AssertionStatus,
+)
+from demi.interpose.processes.compose_runtime import ComposeRuntime
+from demi.interpose.processes.faults.client_faults import ClientFaults
+from demi.interpose.processes.faults.services import ServiceManager
+from demi.interpose.processes.faults.tcp_timers import TcpTimers
+from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.output.node_output import NodeOutput
+from demi.interpose.processes.output.unsupported import Refusals
+from demi.interpose.processes.programs.containers import Containers
+from demi.interpose.processes.programs.program import (
+    Server,
+)
+from demi.interpose.processes.programs.workspace import Workspace
+from demi.interpose.processes.supervisor import Supervisor
+
+DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+Observe = Callable[[str, NodeOutput], object]
+
+
+class ProcessView(View):
+    """What invariants see of processes: each node that is up, or whose program has finished normally."""
+
+    def __init__(self, world: ProcessState) -> None:
+        self.names = world.names
+        self.touched: Sequence[int] = range(len(world.names))
+        self._world = world
+        self.states = [world.observe_node(node) for node in range(len(world.names))]
+        self._always = False
+
+    def state(self, node: int) -> Any:
+        """Return a node's last observed state, or None while it is down."""
+        return self.states[node]
+
+    def finished_nodes(self) -> Collection[int]:
+        """Return the indices of the nodes whose program has exited normally."""
+        return self.finished
+
+    @property
+    def finished(self) -> Collection[int]:
+        """The indices of the nodes whose program has exited normally."""
+        return self._world.finished
+
+    @property
+    def calls(self) -> CallTree:
+        """The calls between services so far."""
+        return self._world.calls.now()
+
+    def assertion_status(self) -> AssertionStatus:
+        """Return what the programs have reported with the Antithesis SDK."""
+        return self._world.assertion_status()
+
+    def quiescent(self) -> bool:
+        """Return whether no message can arrive and no timer can fire."""
+        return is_quiescent(self._world.enabled())
+
+    def ask_every_step(self) -> None:
+        """From now on, check invariants even after steps that change no observed state."""
+        self._always = True
+
+    def update(self, node: int) -> None:
+        """Observe a node again after its step, and mark it as touched if it changed."""
+        now = self._world.observe_node(node)
+        changed = now != self.states[node] or node in self._world.finished
+        self.states[node] = now
+        self.touched = (node,) if changed or self._always else ()
+
+
+class ProcessState(ConnectedWorld):
+    """The fields of a `ProcessWorld`, and the methods that read them."""
+
+    kernel: Supervisor
+    outputs: list[NodeOutput]
+    finished: set[int]
+    """The nodes whose program has exited normally. Invariants still see their final output."""
+    assertions: AssertionLog
+    function_coverage: dict[str, bool]
+    _printed: set[str]
+    """The lines in the log of this step that a program has printed."""
+    _aimed: list[External]
+    _aside: dict[Event, Thread]
+    _since: dict[Event, float]
+    _turned: list[int]
+    _clocks: dict[int, Event]
+    _due: list[float]
+    _observe: Observe | None
+    _slot: int
+    seed: int
+    _inputs: dict[str, Callable[[Any], Any]]
+    set_up_inputs: set[str]
+    """The inputs that are no operations of a client's history."""
+    replicas: Collection[str] = ()
+    """The servers of a ready-made workload, which have private files without asking for them."""
+    promises_failover = False
+    """Whether they have a deadline even while a fault is in force."""
+    held_nodes: Collection[str] = ()
+    """The nodes whose programs have places at their source lines."""
+    searches_start = False
+    """Whether a power loss may take what containers have written before the system was ready."""
+    _compose: ComposeRuntime | None = None
+    _containers: Containers | None = None
+    has_had_fault: bool
+    _has_tcp_timers: bool
+    tries_holds = False
+    """Whether only a search has asked for those, so that what needs a hold is a possible violation."""
+    _place: Workspace | None
+    _beside: Path
+    _redactor: Redactor
+    _refusals: Refusals
+    _rung: list[int]
+    _servers: Sequence[Server]
+    notices: Notices
+    tcp_timers: TcpTimers
+    client_faults: ClientFaults
+    services: ServiceManager
+    spares: Collection[str] = ()
+    actions: Collection[str] = ()
+    """The spare servers and the administrative actions of a ready-made workload."""
+
+    def observe(self) -> ProcessView:
+        """Return the view for invariants."""
+        raise NotImplementedError
+
+    def stop(self, node: int, off: bool = False) -> None:
+        raise NotImplementedError
+
+    def assertion_status(self) -> AssertionStatus:
+        """Return what the programs have reported with the Antithesis SDK."""
+        return AssertionStatus(self.assertions.failure, self.assertions.is_set_up)
+
+    def timer(self, node: int, nth: int) -> Event:
+        """Return the event that advances a node's time to its next timeout for the `nth` time."""
+        return TIMER, node, self._slot, nth
+
+    def look(self, node: int) -> Any:
+        """Call `observe_node`, under the name that released versions gave it."""
+        return self.observe_node(node)
+
+    def observe_node(self, node: int) -> Any:
+        """Return what invariants see of a node, or None after it has crashed."""
+        host = self.kernel.hosts[node]
+        if not host.up and node not in self.finished:
+            return None
+        output = self.outputs[node]
+        if self._observe is None:
+            return output.shown()
+        try:
+            return self._observe(host.name, output)
+        except DemiError:
+            raise
+        except Exception as error:
+            what = f"observe raised {type(error).__name__}: {error}"
+            raise TargetError(what, where=self.names[node]) from error
+
+    def label(self, event: Event) -> str:
+        """Return an event's short name: its message label, `clock`, the next turn, or its input label."""
+        kind = event[0]
+        if kind == DELIVER:
+            return self._redactor.text(str(self.packet(event).label))
+        if kind == TIMER:
+            return NEXT_TURN if event[2] == TURN else "clock"
+        return self.external(event).label
+
+    def redactor(self) -> Redactor:
+        """Return what removes the secrets of containers."""
+        return self._redactor
+
+    def payload_of(self, packet: WirePacket) -> Any:
+        return self._redactor.data(super().payload_of(packet))
+
+    def _text(self, node: int) -> str:
+        """Return a node's input history and observed state as text, for its digest."""
+        host = self.kernel.hosts[node]
+        return canonical([host.history(), self.observe().state(node) if host.up else None])
+
+    def _waiting(self) -> object:
+        """Return each node that has a clock event with its earliest deadline, for the state digest."""
+        return [(node, self.kernel.hosts[node].earliest()) for node in sorted(self._clocks)]
+
+    def addresses(self, node: int) -> Mapping[str, str]:
+        """Return the address of every node by name, as seen from `node`."""
+        return {host.name: host.address for host in self.kernel.hosts}
+
+    def print_line(self, line: str) -> None:
+        """Add a line to the log of this step, as if its node had printed it."""
+        self._log.append(line)
+        self._printed.add(line)
+
+    def report(self, line: str) -> None:
+        """Add a line to the log of the current step."""
+        self._log.append(line)
+
+    def assume(self, condition: str) -> None:
+        """Make a later violation only possible, under this condition, unless it has one already."""
+        self._condition = self._condition or condition
+
+    def qualify(self, violation: Violation) -> Violation:
+        violation = super().qualify(violation)
+        if self._redactor:
+            texts = {name: getattr(violation.detail, name) for name in ("text", "rows", "advice")}
+            redacted = {name: self._redactor.data(text) for name, text in texts.items()}
+            violation = replace(violation, detail=replace(violation.detail, **redacted))
+        is_certain_hang = violation.detail.key.endswith(HANG) and not violation.detail.condition
+        if is_certain_hang and self._exchanges.has_slowed_flood:
+            return violation.with_condition(FLOOD_CONDITION)
+        doubt = "" if violation.detail.condition else self.client_faults.find_doubt(violation)
+        return violation.with_condition(doubt) if doubt else violation
+
+    def wakes_at(self, node: int, due: int | None) -> None:
+        """Create or cancel a node's clock event, given when it next wakes (None for never)."""
+        before = self._clocks.get(node)
+        if due is not None:
+            self._due[node] = due / 1e9
+        if due is None:
+            if before is not None:
+                del self._clocks[node]
+                self.current.cancelled = [*self.current.cancelled, before]
+        elif before is None:
+            event = self._clocks[node] = self.timer(node, self._rung[node])
+            self.current.armed = sorted([*self.current.armed, event])
+
+    def update_tcp_timers(self) -> None:
+        """Arm or cancel the TCP timers of all nodes, after a link or a machine has gone or come back."""
+        if not (self._has_tcp_timers and self.tcp_timers.is_needed):
+            return
+        for host in self.kernel.hosts:
+            before = host.earliest()
+            self.tcp_timers.update(host)
+            if host.earliest() != before:
+                self.current.wide = True
+                self.wakes_at(host.index, host.earliest())
