@@ -152,6 +152,7 @@ class SteadyClients:
         assumed_limits: The obligations whose time limit the user has not stated.
         final_keys: The beginnings of the keys of those of their violations that waiting does not cure.
         servers: The nodes that hold the clients' data.
+        endpoints: Those of them that get a client.
         data_checks: The invariants of which one must notice if all that data is erased.
         actions: The names of the administrative actions, or None if the workload cannot have any.
         spares: The servers that begin without a program.
@@ -167,6 +168,7 @@ class SteadyClients:
     actions: tuple[str, ...] | None = None
     spares: tuple[str, ...] = ()
     least_fault_seconds: float = 0.0
+    endpoints: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

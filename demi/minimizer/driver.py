@@ -160,7 +160,6 @@ def minimize(
         except BudgetSpent:
             exhausted = True
         problem.limit_spending(1.0)
-        whys = _undo_growth(problem, whys)
         if is_scripted(problem):
             tester = StepTester(problem, findings, recorder.keep_certified(whys, findings))
             if progress:
@@ -174,7 +173,6 @@ def minimize(
         interrupted = True
     finally:
         engine.close()
-    whys = _undo_growth(problem, whys)
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
@@ -200,15 +198,6 @@ def minimize(
         problem.accepted,
         _count_events_early(trace, first),
     )
-
-
-def _undo_growth(
-    problem: Problem, whys: Sequence[RemovalResult | None]
-) -> Sequence[RemovalResult | None]:
-    """Give up a best run that is longer than the original, and return the certificate that remains."""
-    remaining = () if problem.has_grown else whys
-    problem.forbid_growth()
-    return remaining
 
 
 def _test_steps(

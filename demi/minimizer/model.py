@@ -45,7 +45,7 @@ class ShorterRun:
         chosen: The positions of the requested events, if all others happen in the default order (see
             `scheduler/strategies/deviate.py`). None if every event was requested.
         moments: The requested events at those positions.
-        course: The episodes of a run that has followed a script (see `episodes/script.py`).
+        summary: The fault plan of a cluster's run (see `episodes/candidate.py`).
     """
 
     plan: Candidate
@@ -53,7 +53,7 @@ class ShorterRun:
     causes: tuple[int, ...] = ()
     chosen: tuple[int, ...] | None = None
     moments: tuple[Any, ...] = ()
-    course: Any = field(default=None, compare=False)
+    summary: Any = field(default=None, compare=False)
 
     @property
     def size(self) -> tuple[int, int]:

@@ -13,7 +13,9 @@ from typing import Protocol
 
 from demi.core.invariant import Violation, worst_first
 from demi.core.world import World
-from demi.minimizer.episodes.script import Directed
+from demi.minimizer.episodes.candidate import (
+    CandidateRun,
+)
 from demi.minimizer.model import (
     Bound,
     Budget,
@@ -105,8 +107,6 @@ class Problem:
         self.seed = trace.header.seed
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
-        self._best_without_growth = subject, first, False
-        self._may_grow = True
         self.known = KnownRun()
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
@@ -140,17 +140,6 @@ class Problem:
     def has_grown(self) -> bool:
         """Whether the best run has more events than the original, in exchange for fewer inputs."""
         return len(self.best.plan) > len(self.first.plan)
-
-    def forbid_growth(self) -> None:
-        """Go back to the last best run that had no more events than the original, and adopt no longer one."""
-        self._may_grow = False
-        if self.has_grown:
-            self.subject, self.best, self.known.is_replaced = self._best_without_growth
-            self.bound = None
-
-    def allows(self, run: ShorterRun) -> bool:
-        """Return whether a run is short enough to become the best one."""
-        return self._may_grow or len(run.plan) <= len(self.first.plan)
 
     @property
     def replays(self) -> int:
@@ -225,18 +214,18 @@ class Problem:
         """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
-        if trial.run is not None and trial.run.size < self.best.size and self.allows(trial.run):
+        if trial.run is not None and trial.run.size < self.best.size:
             self.better(trial.run)
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
         return trial
 
-    def expect(self, strategies: Sequence[Directed]) -> None:
+    def expect(self, strategies: Sequence[CandidateRun]) -> None:
         """Announce the next experiments, so that workers can begin them."""
         if self.elsewhere is not None:
             self.elsewhere.expect(iter(strategies))
 
-    def experiment(self, strategy: Directed) -> Violation | None:
+    def experiment(self, strategy: CandidateRun) -> Violation | None:
         """Follow a script, and return its violation. The best run stays what it is.
 
         Unless the script was expected, it runs in this process. Raises BudgetSpent.
@@ -252,7 +241,7 @@ class Problem:
             self._progress(self.stage, len(self.best.plan), self.replays)
         return violation
 
-    def _follow_script(self, strategy: Directed) -> Violation | None:
+    def _follow_script(self, strategy: CandidateRun) -> Violation | None:
         strategy.session = session = self.subject.session(self.seed)
         clock = self._spending.clock()
         try:
@@ -281,10 +270,6 @@ class Problem:
         self.best, self.reached = run, self.replays
         self.known.is_replaced |= self.known.is_replacing
         self._answers.forget_ends()
-        if self.has_grown:
-            return
-        if self.subject.world is self.home.world:
-            self._best_without_growth = self.subject, run, self.known.is_replaced
         if self.keep is not None:
             self.keep(run)
 
@@ -397,19 +382,19 @@ def failing_run(
 ) -> ShorterRun | None:
     """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
-    course = None
-    if isinstance(strategy, Directed):  # It asks the session whether the cluster has recovered.
+    summary = None
+    if isinstance(strategy, CandidateRun):  # It asks the session whether the cluster has recovered.
         strategy.session = session = subject.session(seed)
         observer = Observers(planner, clock) if clock else planner
         found = execute(subject, strategy, seed, observer=observer, session=session).violation
         strategy.finish()
-        course = strategy.course if found else None
+        summary = strategy.summarize() if found else None
     else:
         found = prefixes.execute(subject, strategy, seed, planner, clock).violation
     if found is None:
         return None
     plan, causes = tuple(planner.plan), tuple(planner.causes)
-    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken), course)
+    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken), summary)
 
 
 def observed_states(world: World) -> States:

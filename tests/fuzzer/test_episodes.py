@@ -14,10 +14,9 @@ from demi.core.exercise import EXCHANGE
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
-from demi.minimizer.episodes.roles import find_replicas
 from demi.scheduler.execute import Subject
+from demi.scheduler.plans.roles import find_replicas, rename_nodes
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.roles import rename_nodes
 from demi.trace.codec import digest
 
 NODES = ("n1", "n2", "n3")
@@ -79,7 +78,7 @@ def test_a_long_run_is_reduced_to_the_inputs_that_matter(program):
 
 
 def test_only_nodes_with_the_same_inputs_and_faults_are_exchanged(program):
-    assert find_replicas(cluster(program).profile({}), (*NODES, "client")) == NODES
+    assert find_replicas(cluster(program).profile({}), (*NODES, "client")) == (NODES,)
 
 
 def test_renaming_reaches_arguments_and_keeps_links_in_order():

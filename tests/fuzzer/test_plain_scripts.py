@@ -1,24 +1,20 @@
 """Plain scripts come from the declared faults, and aim at the server with which the others talk."""
 
-from types import SimpleNamespace
-
 import pytest
 
 import demi
-from demi.core.events import Kind
 from demi.fuzzer.clusters.plain_scripts import (
     RUNS_IN_A_ROW,
-    Blow,
     FullRestart,
     LoneAction,
     RollingRestart,
+    ScriptedFault,
     StaleMajority,
     Timing,
     choose_plain_script,
     find_plain_faults,
 )
 from demi.scheduler.strategies.long_faults import find_long_faults
-from demi.scheduler.strategies.roles import RecentTraffic, rank_by_traffic
 
 SERVERS = "n1", "n2", "n3"
 
@@ -31,8 +27,8 @@ def list_scripts(faults, runs, actions=()):
     kinds = [fault.kind for fault in long_faults["n1"]]
 
     def describe(part):
-        is_fault = isinstance(part, Blow) and not part.action
-        return (kinds[part.fault], part.hits_busiest) if is_fault else part
+        is_fault = isinstance(part, ScriptedFault) and not part.action
+        return (kinds[part.fault], part.hits_leader) if is_fault else part
 
     return [
         [*map(describe, choose_plain_script(long_faults, seed, actions))] for seed in range(runs)
@@ -118,15 +114,6 @@ def test_a_stale_majority_needs_a_stop_and_a_power_loss_for_every_server(faults,
 def test_each_action_comes_alone_and_at_each_moment_of_a_fault():
     actions = "compact", "transfer"
     parts = [part for script in list_scripts(["crash"], 9, actions) for part in script]
-    timed = {(part.action, part.timing) for part in parts if isinstance(part, Blow)}
+    timed = {(part.action, part.timing) for part in parts if isinstance(part, ScriptedFault)}
     assert timed == {(action, timing) for action in actions for timing in Timing}
     assert {part.action for part in parts if isinstance(part, LoneAction)} == {*actions}
-
-
-def test_requests_of_clients_do_not_hide_the_leader():
-    world = SimpleNamespace(names=(*SERVERS, "client"), label=lambda event: "message")
-    traffic = RecentTraffic(world, SERVERS)
-    beats, requests = [(0, 1), (1, 0), (2, 1), (1, 2)], [(0, 3), (3, 0)] * 10
-    for receiver, sender in (beats + requests) * 5:
-        traffic.note((Kind.DELIVER, receiver, sender, 0))
-    assert rank_by_traffic(traffic.count()) == ["n2", "n1", "n3"]

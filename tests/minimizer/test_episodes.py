@@ -1,7 +1,6 @@
 """Runs in episodes are reduced to a few faults, and experiments find the steps that matter."""
 
 import shutil
-from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,19 +15,18 @@ from demi.engine.originals import keep_original, recheck_with_original
 from demi.engine.recheck import Reproduction
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
+from demi.faults.plan import After, Injection
 from demi.fuzzer.clusters import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
+from demi.minimizer.episodes.candidate import Taken, to_the_end
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import join_repeats
-from demi.minimizer.episodes.roles import find_renamings
-from demi.minimizer.episodes.script import Taken, to_the_end
 from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.render import lanes
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
-from demi.scheduler.strategies.deviate import Chosen
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load, save
 from demi.trace.model import Entry, RunHeader, Trace
@@ -259,19 +257,10 @@ def test_a_row_leaves_out_the_date_of_its_line(line, text):
     assert without_prefix(line) == text
 
 
-def test_roles_follow_the_traffic():
-    def led_by(leader):
-        return Counter({(leader, other, "beat"): 10 for other in "abc" if other != leader})
-
-    renamings = find_renamings("abc", led_by("a"), led_by("c"), {})
-    assert [names["a"] for names in renamings] == ["c", "c"]
-    assert renamings[0]["b"] == "b"
-
-
 def test_repeats_of_a_fault_are_joined_into_one():
     faults = demi.crash("a"), demi.restart("a"), demi.crash("a"), demi.restart("a")
     numbered = [replace(one, nth=at // 2 + 1, group=f"g{at // 2}") for at, one in enumerate(faults)]
-    joined = join_repeats([Chosen(one.id, one, (at, 0)) for at, one in enumerate(numbered)])
+    joined = join_repeats([Injection(one, After(at)) for at, one in enumerate(numbered)])
     assert [(act.moment[0], act.external.group) for act in joined] == [(0, "g0"), (3, "g0")]
 
 

@@ -272,7 +272,11 @@ def with_steady_client(
     # Episodes suit any number of servers here, since the client keeps the system busy.
     options = {"strategy": "episodes", **options, "faults": ()}
     clients = replace(
-        _rests_of(served), final_keys=(READ_THEN_LOST,), servers=tuple(names), **facts
+        _rests_of(served),
+        final_keys=(READ_THEN_LOST,),
+        servers=tuple(names),
+        endpoints=tuple(served),
+        **facts,
     )
     target = processes_in(
         folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients

@@ -1,23 +1,24 @@
-"""Turn the faults of a trace into a timetable that the real kernel can follow."""
+"""Turn the fault plan of a trace into a timetable that the real kernel can follow."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 from typing import NamedTuple
 
 from demi.core.errors import UsageError
-from demi.core.events import REST, Kind
+from demi.core.events import REST
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.export.native.attempt import CALM_SECONDS, ROLE_SECONDS, find_busiest
+from demi.export.native.attempt import CALM_SECONDS, find_busiest
 from demi.faults import kinds
 from demi.faults.arguments import action_of, grace_of, quick_syncs_of
-from demi.faults.in_force import ends, faults_after, find_sole_victim
-from demi.faults.kinds import FaultKind
-from demi.faults.recognize import kind_of_entry
+from demi.faults.in_force import faults_after, find_sole_victim
+from demi.faults.plan_recorder import read_plan
+from demi.faults.recognize import kind_of, kind_of_entry
+from demi.faults.roles import Roles
 from demi.machine.damage import NO_SECOND_DISK
-from demi.scheduler.strategies.roles import TRAFFIC_MESSAGES
 from demi.trace.model import Trace
 
 
@@ -26,7 +27,7 @@ class TimedFault(NamedTuple):
 
     Attributes:
         at: The seconds since the start.
-        busiest: The server that had the most traffic, if no other fault was in force.
+        busiest: The server that led, or else had the most traffic, if no other fault was in force.
         action: The name of an administrative action.
         grace: The seconds that an orderly stop may take.
         victim: The one server that has a fault from then on, if there is only one.
@@ -60,41 +61,35 @@ def require_native_faults(trace: Trace) -> None:
 
 def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
     """Return the faults of a trace whose steps have ended at these times. All are repaired in the end."""
-    faults: list[TimedFault] = []
-    in_force: list[tuple[FaultKind, tuple[str, ...]]] = []
-    seen: tuple[Fault, ...] = ()
     servers = [name for name in trace.header.nodes if name != WORKLOAD_CLIENT]
-    for index, (entry, now) in enumerate(zip(trace.entries, times, strict=False)):
-        if (kind := kind_of_entry(entry)) is None:
-            continue
-        kind = kinds.CRASH if NO_SECOND_DISK in entry.log else kind
-        nodes, external = entry.name.nodes, entry.external()
-        seen = tuple(one for one in faults_after(seen, external, now) if one.until > now)
-        grace = grace_of(external) if kind is kinds.TERMINATE else 0.0
-        after = quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0
-        details = action_of(external), grace, find_sole_victim(seen, servers), after
-        busiest = "" if in_force else _busiest_before(trace, times, index)
-        faults.append(TimedFault(round(now, 3), kind.native, nodes, busiest, *details))
-        in_force = [fault for fault in in_force if not ends(kind, nodes, *fault)]
-        if kind.repair is not None:
-            in_force.append((kind, nodes))
-    end = round(times[-1] + CALM_SECONDS, 3) if times else 0.0
-    repairs = dict.fromkeys((kind.repair.native, nodes) for kind, nodes in in_force if kind.repair)
-    return [*faults, *(TimedFault(end, *repair) for repair in repairs)]
+    plan = read_plan(trace.entries[: len(times)], servers, times=times)
+    # A server that has no second disk to start with has only crashed.
+    crashes = {entry.id for entry in trace if entry.is_external and NO_SECOND_DISK in entry.log}
+    faults: list[TimedFault] = []
+    in_force: tuple[Fault, ...] = ()
+    for episode in plan.with_repairs(CALM_SECONDS, restarts_all=True).episodes:
+        for injection in episode.injections:
+            external, now = injection.external, injection.seconds
+            if (kind := kinds.CRASH if injection.name in crashes else kind_of(external)) is None:
+                continue
+            is_healthy = all(fault.until < inf for fault in in_force)
+            in_force = tuple(
+                one for one in faults_after(in_force, external, now) if one.until > now
+            )
+            timed = TimedFault(
+                round(now, 3),
+                kind.native,
+                external.nodes,
+                busiest=(injection.leader or _find_busiest(episode.roles)) if is_healthy else "",
+                action=action_of(external),
+                grace=grace_of(external) if kind is kinds.TERMINATE else 0.0,
+                victim=find_sole_victim(in_force, servers),
+                after=quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0,
+            )
+            faults.append(timed)
+    return faults
 
 
-def _busiest_before(trace: Trace, times: Sequence[float], end: int) -> str:
-    """Return the server with the most messages to and from others just before a step, or "".
-
-    If the last seconds show no clear lead, the latest messages decide, by which a search aims its faults.
-    """
-    messages = [
-        (now, (name.node, name.peer))
-        for entry, now in zip(trace.entries[:end], times, strict=False)
-        if (name := entry.name).kind == Kind.DELIVER
-        and WORKLOAD_CLIENT not in (name.node, name.peer)
-    ]
-    since = times[end] - ROLE_SECONDS
-    recent = Counter(node for now, nodes in messages if now >= since for node in nodes)
-    latest = Counter(node for _, nodes in messages[-TRAFFIC_MESSAGES:] for node in nodes)
-    return find_busiest(recent) or find_busiest(latest, 1.0)
+def _find_busiest(roles: Roles) -> str:
+    ends = (node for one in roles.traffic.elements() for node in (one.sender, one.receiver))
+    return find_busiest(Counter(ends), 1.0)

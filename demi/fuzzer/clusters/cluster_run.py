@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.events import External
 from demi.core.target import Profile
-from demi.core.world import Step, SupportsFunctions, due_of, now_of, supports
+from demi.core.world import SupportsFunctions, supports
 from demi.faults import kinds
 from demi.faults.arguments import arguments_of, make_slow_disk
 from demi.faults.recognize import is_repair, kind_of, kind_of_choice
 from demi.fuzzer.clusters.episode_draws import Action, EpisodeDraws
-from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, is_hang_check
+from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS
 from demi.machine.synced import SYNC_WAITS
+from demi.scheduler.plans.executor import PlanExecutor
+from demi.scheduler.plans.orders import (
+    Inject,
+    Orders,
+    Proceed,
+    Recover,
+)
 from demi.scheduler.session import Session
 from demi.scheduler.shutdown import awaits_shutdown
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.deviate import OrdinaryOrder
-from demi.scheduler.strategies.roles import (
-    RECENT_SENDS,
-    RecentSenders,
-)
 
 AWAIT_SYNC_SECONDS = 2.5
 """For so long, half of the power losses wait for a sync into which they can fall."""
@@ -32,63 +33,66 @@ QUICK_SYNCS = 0, 0, 0, 1, 2, 3
 """How many syncs return before that one. A step can have several, with a state of the disk after each."""
 NAME_LOSS_INTERVAL = 4
 """One power loss in so many also takes the new files whose folders were not synced."""
-CALM_SECONDS = 1.0, 5.0
-"""The least time between two episodes, and the most that is spent waiting for enough traffic."""
+GAP_SECONDS = 1.0
+"""The least time between two episodes."""
+ROLE_MESSAGES, ROLE_SECONDS = 40, 5.0
+"""The next episode waits for so many messages between servers to show their roles, for at most so long."""
 STEP_SECONDS = 0.001
 """Each event counts as this much time, so that a loop of messages cannot stop an episode's clock."""
 LAST_EPISODE_AT = 0.75
 """No episode begins after this share of the step limit."""
 
 
-class ClusterRun:
-    """One run of a cluster. Its methods yield events, each of which is executed before the next is asked for.
+def recovery_patience(session: Session) -> float:
+    """Return the seconds after which a cluster that has neither recovered nor hung is given up."""
+    limits = (getattr(check, "limit_seconds", 0.0) for check in session.invariants)
+    return 2 * max(DEFAULT_HANG_SECONDS, *limits, 0.0)
 
-    Attributes:
-        stem_counts: How many external events of each name the run has had.
-    """
+
+class ClusterRun:
+    """One run of a search. Its methods yield orders for the run's executor."""
 
     def __init__(
-        self, session: Session, profile: Profile, draws: Draws, episodes: EpisodeDraws, boot: Step
+        self, executor: PlanExecutor, profile: Profile, draws: Draws, episodes: EpisodeDraws
     ) -> None:
-        self.session, self.world, self.profile = session, session.world, profile
-        self.draws, self.episodes, self.last_step = draws, episodes, boot
-        self.senders, self.stem_counts = RecentSenders(), Counter[str]()
-        self._order = OrdinaryOrder(self.world, boot)
+        self.executor, self.session, self.world = executor, executor.session, executor.session.world
+        self.profile, self.draws, self.episodes = profile, draws, episodes
         self._has_stalls = kinds.STALL in map(kind_of_choice, profile.choices)
         self._group_count = 0
 
-    def note(self, step: Step) -> None:
-        """Take note of the step that has just been executed."""
-        self.last_step = step
-        self._order.note(step)
-        self.senders.note(step)
+    def now(self) -> float:
+        """Return the virtual time plus `STEP_SECONDS` per step, which passes even if the clock stands."""
+        return self.executor.seconds + STEP_SECONDS * self.session.steps
 
-    def work(self, seconds: float) -> Iterator[Event]:
-        """Yield the default schedule's events for so many virtual seconds."""
+    def rank(self, servers: Sequence[str]) -> list[str]:
+        """Return those of some servers that take part, with the leader first."""
+        return [node for node in self.executor.recorder.tracker.roles().rank() if node in servers]
+
+    def name_group(self) -> str:
+        """Return a new name for a fault and its repair, which the minimizer removes together."""
+        self._group_count += 1
+        return f"fault#{self._group_count}"
+
+    def work(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
+        """Go on for so many seconds, or until a condition holds. Return False if nothing can happen."""
         end = self.now() + seconds
-        while self.now() < end and (event := self.next_in_order()) is not None:
-            yield event
+        return seconds <= 0 or (yield Proceed(until=lambda: self.now() >= end or until()))
 
-    def recover(self) -> Iterator[Event]:
-        """Yield the default schedule's events until all liveness obligations are met and enough traffic
-        has shown the busiest node, or a time limit passes.
-        """
-        session, began, sent = self.session, self.now(), self.senders.count
+    def recover(self) -> Orders[None]:
+        """Go on until the cluster has recovered and has shown its roles, or a time limit passes."""
+        executor, tracker = self.executor, self.executor.recorder.tracker
         if self._has_stalls and supports(self.world, SupportsFunctions):
             self.world.watch_functions()
-        obligations = [at for at, check in enumerate(session.invariants) if is_hang_check(check)]
-        limits = (getattr(session.invariants[at], "limit_seconds", 0.0) for at in obligations)
-        patience = 2 * max(DEFAULT_HANG_SECONDS, *limits, 0.0)
-        while (elapsed := self.now() - began) < patience:
-            is_calm = elapsed >= CALM_SECONDS[self.senders.count - sent < RECENT_SENDS]
-            if is_calm and all(session.memory[at] is None for at in obligations):
-                return
-            if (event := self.next_in_order()) is None:
-                return
-            yield event
+        enough = tracker.message_count + ROLE_MESSAGES
+        yield from self.work(GAP_SECONDS)
+        if tracker.message_count < enough:
+            yield from self.work(
+                ROLE_SECONDS - GAP_SECONDS, lambda: tracker.message_count >= enough
+            )
+        yield Recover(0.0, recovery_patience(executor.session))
 
-    def begin_action(self, action: Action, limit: float) -> Generator[Event, None, list[External]]:
-        """Yield the events that start an input or fault, and return the events that will repair it.
+    def begin_action(self, action: Action, limit: float) -> Orders[list[External]]:
+        """Start an input or fault, and return the events that will repair it.
         Return [] if it could not start, as when the fault is already in force. `limit` is the
         step by which all must be repaired.
         """
@@ -96,19 +100,17 @@ class ClusterRun:
         if self.world.capabilities.how == "processes":
             action = yield from self._prepare_power_losses(action, limit)
         if len(action) > 1:
-            self._group_count += 1
-            action = [replace(event, group=f"fault#{self._group_count}") for event in action]
+            group = self.name_group()
+            action = [replace(event, group=group) for event in action]
         has_begun, repairs = False, []
         for external in action:
             if is_repair(external) and not is_repair(action[0]):
                 repairs.append(external)
-                continue
-            for event in self.take(external):
+            elif (yield Inject(external)):
                 has_begun = True
-                yield event
         return repairs if has_begun else []
 
-    def _prepare_power_losses(self, action: Action, limit: float) -> Generator[Event, None, Action]:
+    def _prepare_power_losses(self, action: Action, limit: float) -> Orders[Action]:
         """Decide how harsh the power losses of an action are, and return the action accordingly.
 
         A sync usually ends within the step that began it, so the power could never fail during one.
@@ -130,63 +132,33 @@ class ClusterRun:
             for event in action
         ]
 
-    def _enter_sync(self, nodes: Sequence[str], limit: float) -> Iterator[Event]:
-        """Slow some nodes' disks down, and yield events until a sync has been under way for a moment."""
+    def _enter_sync(self, nodes: Sequence[str], limit: float) -> Orders[None]:
+        """Slow some nodes' disks down, and go on until a sync has been under way for a moment."""
         last_step = min(limit - len(nodes) - 16, self.session.steps + self.profile.steps)
         if self.session.steps >= last_step:
             return
         quick_syncs = self.draws.choice(QUICK_SYNCS)
         for node in nodes:
-            yield from self.take(make_slow_disk(node, quick_syncs))
+            yield Inject(make_slow_disk(node, quick_syncs))
         yield from self.await_sync(last_step)
 
-    def await_sync(self, last_step: float) -> Generator[Event, None, bool]:
-        """Yield events until a sync on a slow disk has been under way for a moment. Return whether one is."""
-        end, is_syncing = self.now() + AWAIT_SYNC_SECONDS, False
-        while self.now() < end and self.session.steps < last_step:
-            if (event := self.next_in_order()) is None:
-                break
-            # The next timer may be far away, and the sync would then have hung for that long.
-            if is_syncing and event[0] == Kind.TIMER and self._is_due_after(event, end):
-                break
-            yield event
-            if not is_syncing and SYNC_WAITS in self.last_step.log:
-                end, is_syncing = self.now() + self.draws.choice(SYNC_SECONDS), True
-        return is_syncing
+    def await_sync(self, last_step: float) -> Orders[bool]:
+        """Go on until a sync on a slow disk has been under way for a moment. Return whether one is."""
 
-    def _is_due_after(self, timer: Event, end: float) -> bool:
-        return (due_of(self.world, timer) or 0.0) + STEP_SECONDS * self.session.steps > end
+        def is_syncing() -> bool:
+            return SYNC_WAITS in self.executor.last_step.log
 
-    # ---- single events
+        def is_late() -> bool:
+            return self.session.steps >= last_step
 
-    def now(self) -> float:
-        """Return the virtual time plus `STEP_SECONDS` per step, so that time passes even if the clock
-        stands still.
-        """
-        return now_of(self.world) + STEP_SECONDS * self.session.steps
+        yield from self.work(AWAIT_SYNC_SECONDS, lambda: is_syncing() or is_late())
+        if not is_syncing():
+            return False
+        # The next timer may be far away, and the sync would then have hung for that long.
+        yield Proceed(self.draws.choice(SYNC_SECONDS), is_late, is_limit=True)
+        return True
 
-    def next_in_order(self) -> Event | None:
-        """Return the next message or timer of the default schedule, or None."""
-        enabled = self.world.enabled()
-        if len(enabled) == 1 and enabled[0][0] < FIRST_EXTERNAL:  # So it is in most steps.
-            return enabled[0]
-        return self._order.first(
-            [event for event in enabled if event[0] == Kind.DELIVER],
-            [event for event in enabled if event[0] == Kind.TIMER],
-        )
-
-    def await_shutdown(self, restart: External) -> Iterator[Event]:
-        """Yield the default schedule's events until the program that is to be restarted has ended."""
-        while awaits_shutdown(self.session, restart) and (event := self.next_in_order()):
-            yield event
-
-    def take(self, external: External) -> Iterator[Event]:
-        """Yield the event of an input or fault, unless it is impossible now."""
-        yield from self.await_shutdown(external)
-        nth = self.stem_counts[external.stem] + 1
-        (event,) = self.world.offer((replace(external, nth=nth),))
-        if self.world.allowed(event):
-            self.stem_counts[external.stem] = nth
-            yield event
-        else:
-            self.world.withdraw(event)
+    def await_shutdown(self, restart: External) -> Orders[None]:
+        """Go on until the program that is to be restarted has ended."""
+        if awaits_shutdown(self.session, restart):
+            yield Proceed(until=lambda: not awaits_shutdown(self.session, restart))

@@ -7,12 +7,11 @@ finding.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import replace
 
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
-from demi.core.events import Event, Wait
+from demi.core.events import Wait
 from demi.core.exercise import NOTICED, UNNOTICED, Exercise
 from demi.core.phase import CONTROL, in_phase
 from demi.faults import kinds
@@ -22,6 +21,10 @@ from demi.fuzzer.hangs import has_open_obligation
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.warm_up import keeping_start_rule
 from demi.scheduler.execute import Subject, execute
+from demi.scheduler.plans.orders import (
+    Inject,
+    Orders,
+)
 from demi.scheduler.session import Session
 
 WORK_SECONDS = 1.0, 2.0, 3.0, 5.0, 8.0
@@ -62,17 +65,17 @@ class _Erasures(Episodes):
 
     has_erased = False
 
-    def _disturb(self) -> Iterator[Event]:
+    def _disturb(self) -> Orders[None]:
         clients = self._profile.steady_clients
         assert clients is not None
         for seconds in WORK_SECONDS:
-            yield from self._cluster.work(seconds)
+            yield from self._run.work(seconds)
             for kind in (kinds.ERASE_DISK, kinds.RESTART):
                 for server in clients.servers:
-                    yield from self._cluster.take(kind.at(server))
+                    yield Inject(kind.at(server))
                 self.has_erased = True
-            yield from self._cluster.recover()
+            yield from self._run.recover()
             if has_open_obligation(self._session):
                 return
-        yield from self._cluster.work(WORK_SECONDS[-1])
-        yield from self._cluster.recover()
+        yield from self._run.work(WORK_SECONDS[-1])
+        yield from self._run.recover()

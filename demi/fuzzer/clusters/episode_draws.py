@@ -20,8 +20,8 @@ from demi.faults.arguments import action_of, aim_stall, is_open_stall
 from demi.faults.kinds import STALL
 from demi.faults.recognize import is_disturbance, is_repair, is_request, kind_of_choice
 from demi.fuzzer.plan import pick_choice
+from demi.scheduler.plans.roles import string_arguments
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.roles import string_arguments
 
 STORM_SECONDS = 1.0, 10.0
 FRAME_SECONDS = 2.0, 8.0
@@ -45,7 +45,7 @@ Action = Sequence[External]
 
 
 @dataclass(frozen=True, slots=True)
-class Episode:
+class EpisodeParameters:
     """The randomly drawn parameters of one episode: a short burst of inputs and faults around two nodes."""
 
     focus: str
@@ -104,18 +104,18 @@ class EpisodeDraws:
             elif all(action and all(map(is_request, action)) for action in actions):
                 self.inputs.append(choice)
         # Episodes are about the nodes that get faults, and not about their clients.
-        self._servers = [name for name in world.names if name in disturbed] or world.names
+        self.servers = [name for name in world.names if name in disturbed] or world.names
 
-    def draw_episode(self, busiest: str) -> Episode:
-        """Draw the next burst of inputs and faults. It usually targets the `busiest` node and holds one
+    def draw_episode(self, leader: str) -> EpisodeParameters:
+        """Draw the next burst of inputs and faults. It usually targets the `leader` and holds one
         fault in force throughout.
         """
-        draws, names = self._draws, self._servers
-        focus = busiest if busiest in names and draws.below(8) else draws.choice(names)
+        draws, names = self._draws, self.servers
+        focus = leader if leader in names and draws.below(8) else draws.choice(names)
         partner = draws.choice([name for name in names if name != focus] or names)
         if self._lasting_faults and draws.below(4):
             return self._draw_framed_episode(focus, partner)
-        return Episode(
+        return EpisodeParameters(
             focus,
             partner,
             self._draw_seconds(*STORM_SECONDS),
@@ -125,7 +125,7 @@ class EpisodeDraws:
             [choice for choice in self._choices if draws.below(2)] or self._choices,
         )
 
-    def _draw_framed_episode(self, focus: str, partner: str) -> Episode:
+    def _draw_framed_episode(self, focus: str, partner: str) -> EpisodeParameters:
         """Draw an episode that holds one fault (its frame) on `focus` or `partner` throughout, while it
         repeats one or two actions.
         """
@@ -136,9 +136,9 @@ class EpisodeDraws:
         if self._has_outages and not draws.below(3):
             seconds = self._draw_seconds(*OUTAGE_SECONDS)
             gap = 4 * seconds  # Further faults would disturb the silence that lets timeouts expire.
-        episode = Episode(focus, partner, seconds, gap, max_faults=1, eagerness=0.0)
+        episode = EpisodeParameters(focus, partner, seconds, gap, max_faults=1, eagerness=0.0)
         kind = pick_choice(self._lasting_faults, draws)
-        # The busiest node has the most threads at work, and so gets most of the stalls.
+        # The leader has the most threads at work, and so gets most of the stalls.
         hits_focus = draws.below(4 if kind_of_choice(kind) is STALL else 2)
         fault = self._draw_aimed(episode.pair, kind, focus if hits_focus else partner)
         frame = self._aim_stalls(fault, seconds, is_frame=True)
@@ -153,7 +153,7 @@ class EpisodeDraws:
             repertoire.append(self._draw_aimed(episode.pair, pick_choice(kinds, draws), subject))
         return replace(episode, frame=frame, repertoire=repertoire)
 
-    def draw_action(self, episode: Episode) -> Action:
+    def draw_action(self, episode: EpisodeParameters) -> Action:
         """Draw the next input or fault of an episode."""
         draws = self._draws
         if episode.repertoire:
@@ -173,7 +173,7 @@ class EpisodeDraws:
 
     def draw_input(self, node: str) -> Action:
         """Draw one of the target's inputs, for this node if it may be given there."""
-        return self._draw_aimed({*self._servers}, pick_choice(self.inputs, self._draws), node)
+        return self._draw_aimed({*self.servers}, pick_choice(self.inputs, self._draws), node)
 
     def with_unused_number(self, action: Action) -> Action:
         """Return an action for one more use. An input that is repeated keeps its random numbers but gets
@@ -195,13 +195,13 @@ class EpisodeDraws:
         self._used_numbers.add(number)
         return [replace(event, among=()) for event in again]
 
-    def draw_gap(self, episode: Episode) -> float:
+    def draw_gap(self, episode: EpisodeParameters) -> float:
         """Draw the seconds until an episode's next action."""
         return self._draw_seconds(
             episode.longest_gap / (4 if episode.frame else 30), episode.longest_gap
         )
 
-    def draw_duration(self, episode: Episode, seconds_left: float) -> float:
+    def draw_duration(self, episode: EpisodeParameters, seconds_left: float) -> float:
         """Draw how many seconds a fault lasts. If the episode holds another fault throughout, this one
         ends within `seconds_left`.
         """
@@ -221,7 +221,7 @@ class EpisodeDraws:
             misses_subject = any(subject not in event.nodes for event in action)
             return (
                 misses_subject,
-                not named.isdisjoint(set(self._servers) - pair),
+                not named.isdisjoint(set(self.servers) - pair),
                 len(pair - named),
             )
 

@@ -4,7 +4,7 @@ The bugs of a mature cluster need several things to go wrong around the same nod
 Inputs and faults that are drawn independently before the run rarely meet, and they hit nodes by name,
 before anybody leads. An episode is drawn while the run goes on:
 
-- It involves a pair of nodes, usually the busiest one and another.
+- It involves a pair of nodes, usually the leader and another.
 - Usually only one or two faults are in force at once, so that the rest of the cluster moves on.
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
@@ -18,16 +18,16 @@ the target's obligations are met. Messages and timers always follow the default 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import count, islice
+from collections.abc import Sequence
+from itertools import count
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Program, number
+from demi.core.events import FIRST_EXTERNAL, Event, External, number
 from demi.core.exercise import ANY_INPUT
 from demi.core.log_lines import kind_of_line
 from demi.core.target import EPISODES, Profile, Target
 from demi.core.world import Step, World
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, STEP_SECONDS, ClusterRun
-from demi.fuzzer.clusters.episode_draws import Action, Episode, EpisodeDraws
+from demi.fuzzer.clusters.episode_draws import Action, EpisodeDraws, EpisodeParameters
 from demi.fuzzer.clusters.plain_scripts import (
     RUN_WEIGHTS_WITH_INPUTS,
     Part,
@@ -41,7 +41,15 @@ from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import has_open_obligation
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
-from demi.scheduler.script import NEVER, Script
+from demi.scheduler.plans.executor import PlanStrategy
+from demi.scheduler.plans.orders import (
+    ONE_STEP,
+    FollowItems,
+    Inject,
+    Orders,
+    Proceed,
+)
+from demi.scheduler.plans.roles import Cluster, list_fixed
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 
@@ -61,7 +69,7 @@ MAX_STEPS_INTO_WORK = 32
 """The others begin it up to so many events after the work has begun, and mostly after few."""
 
 
-class Episodes:
+class Episodes(PlanStrategy):
     """A strategy that injects inputs and faults in short bursts (episodes), and lets the cluster recover
     between them. It also injects the fixed events that begin and end the run.
 
@@ -73,17 +81,18 @@ class Episodes:
     """
 
     name = EPISODES
-    offers = True
 
     def __init__(
         self, session: Session, target: Target, profile: Profile, warm_up_items: int
     ) -> None:
+        super().__init__(session, Cluster(list_fixed(profile)))
         self._warm_up_items = warm_up_items
-        self._session, self._target, self._profile = session, target, profile
+        self._target, self._profile = target, profile
         self._parts: list[Part] = []
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Reset the strategy for a run with this seed, and return True."""
+        super().begin(world, seed, boot)
         self._world, self._draws = world, Draws(seed)
         self._line_counts = Counter[str]()
         self._saw_rare_line = False
@@ -98,11 +107,10 @@ class Episodes:
         is_outage_run, _ = deal("outages", shares, self._session.seed, opens=True)
         has_outages = has_clients or self._may_finish or (is_awaited and is_outage_run)
         self._episodes = EpisodeDraws(world, profile.choices, self._draws, has_outages, has_clients)
-        self._cluster = ClusterRun(self._session, profile, self._draws, self._episodes, boot)
+        self._run = ClusterRun(self.executor, profile, self._draws, self._episodes)
         faults, actions = find_plain_faults(profile, world.names, seed), [*self._episodes.actions]
         self._parts = choose_plain_script(faults, self._session.seed, actions, needs_inputs)
-        self._script = ScriptRun(self._cluster, self._parts, faults)
-        self._events = self._run()
+        self._script = ScriptRun(self._run, self._parts, faults)
         return True
 
     @property
@@ -115,16 +123,12 @@ class Episodes:
         run is over.
         """
         if last is not None:
-            self._cluster.note(last)
             self._saw_rare_line = False
             for line in last.log if last.event[0] < FIRST_EXTERNAL else ():
                 self._line_counts[kind := kind_of_line(line)] += 1
                 if self._line_counts[kind] * RARE_LINE_STEPS < self._session.steps:
                     self._saw_rare_line = True
-        event = next(self._events, None)
-        if event is not None and self._parts:
-            self._script.traffic.note(event)
-        return event
+        return self.executor.choose(last)
 
     def draw(self, kind: str, bound: int) -> int:
         """Return a seeded random integer below `bound` for a random choice of the program."""
@@ -132,101 +136,78 @@ class Episodes:
 
     # ---- the parts of a run
 
-    def _run(self) -> Iterator[Event]:
-        """Yield the events of the whole run: the prefix, episodes with recovery between them, and
+    def orders(self) -> Orders[None]:
+        """Yield the orders of the whole run: the prefix, episodes with recovery between them, and
         the postfix.
         """
         profile = self._profile
         fixed = number((*profile.prefix, *profile.postfix))
-        self._cluster.stem_counts.update(item.stem for item in fixed if isinstance(item, External))
-        yield from self._follow(fixed[self._warm_up_items : len(profile.prefix)])
+        yield FollowItems(fixed[self._warm_up_items : len(profile.prefix)], self._target)
         if self._may_finish and self._draws.below(CALM_START_INTERVAL):
             yield from self._enter_work()
         else:
-            yield from self._cluster.recover()
+            yield from self._run.recover()
         yield from self._disturb()
         if profile.postfix:
-            yield from self._follow(fixed[len(profile.prefix) :])
-            yield from iter(self._cluster.next_in_order, None)
+            yield FollowItems(fixed[len(profile.prefix) :], self._target)
+            yield Proceed()
 
-    def _disturb(self) -> Iterator[Event]:
-        """Yield the events between the start of the work and the postfix."""
+    def _disturb(self) -> Orders[None]:
+        """Yield the orders between the start of the work and the postfix."""
         if not self._profile.choices:
-            yield from self._cluster.work(
-                FAULTLESS_SECONDS if self._profile.steady_clients else 0.0
-            )
-            yield from self._cluster.recover()
+            yield from self._run.work(FAULTLESS_SECONDS if self._profile.steady_clients else 0.0)
+            yield from self._run.recover()
         elif self._parts:
             yield from self._script.follow()
         else:
             yield from self._run_episodes()
 
-    def _run_episodes(self) -> Iterator[Event]:
+    def _run_episodes(self) -> Orders[None]:
         """Yield random episodes, each with its recovery, while the step limit leaves room."""
         profile = self._profile
         for episode in count(1):
-            steps_before, busiest = (
-                self._session.steps,
-                self._cluster.senders.busiest(self._world.names),
-            )
-            yield from self._act(self._episodes.draw_episode(busiest))
-            yield from self._cluster.recover()
+            steps_before = self._session.steps
+            leader = next(iter(self._run.rank(self._episodes.servers)), "")
+            yield from self._act(self._episodes.draw_episode(leader))
+            yield from self._run.recover()
             has_room = steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps
             if not has_room or episode == profile.max_episodes:
                 return
 
-    def _follow(self, items: Sequence[Item]) -> Iterator[Event]:
-        """Offer the fixed items of a run, and take each external event as soon as it is possible."""
-        session = self._session
-        script = Script(Program(tuple(items)), self._world, self._target)
-        while True:
-            if session.steps >= script.due or (script.condition and script.condition(session.view)):
-                event = script.advance(session.steps)
-            elif offered := [one for one in self._world.enabled() if one[0] >= FIRST_EXTERNAL]:
-                event = min(offered, key=lambda one: one[2])
-            elif script.due == NEVER:
-                return
-            elif (event := self._cluster.next_in_order()) is None:
-                script.due = session.steps  # Quiescence ends every wait.
-            if event is not None:
-                yield event
-
-    def _enter_work(self) -> Iterator[Event]:
-        """Yield the default schedule's events until the work has begun, and then a random number more."""
-        work, began = WorkWatch(self._session), self._cluster.now()
-        work.began(self._cluster.last_step)
+    def _enter_work(self) -> Orders[None]:
+        """Go on until the work has begun, and then a random number of steps."""
+        work, began = WorkWatch(self._session), self._run.now()
+        work.began(self.executor.last_step)
         # An obligation that is open already may be work that is under way.
         while not (work.has_begun() or has_open_obligation(self._session)):
-            if (
-                self._cluster.now() - began > UNEVENTFUL_SECONDS
-                or (event := self._cluster.next_in_order()) is None
-            ):
+            if self._run.now() - began > UNEVENTFUL_SECONDS or not (yield ONE_STEP):
                 return
-            yield event
-            work.after(self._cluster.last_step)
+            work.after(self.executor.last_step)
         more = int(MAX_STEPS_INTO_WORK ** self._draws.unit()) - 1
-        yield from islice(iter(self._cluster.next_in_order, None), more)
+        for _ in range(more):
+            yield ONE_STEP
 
-    def _act(self, episode: Episode) -> Iterator[Event]:
+    def _act(self, episode: EpisodeParameters) -> Orders[None]:
         """Carry out one episode, up to the repair of its last fault."""
-        end, limit = self._cluster.now() + episode.seconds, self._profile.steps
+        end, limit = self._run.now() + episode.seconds, self._profile.steps
         repairs: list[tuple[float, External]] = []
         for fault in episode.frame:
             repairs += [
-                (end, repair) for repair in (yield from self._cluster.begin_action(fault, limit))
+                (end, repair) for repair in (yield from self._run.begin_action(fault, limit))
             ]
         frame_groups = {repair.group for _, repair in repairs}
         previous: Action = ()
-        due = self._cluster.now() + (self._episodes.draw_gap(episode) / 2 if episode.frame else 0.0)
-        skipped, commands = 0.0, 0
+        due = self._run.now() + (self._episodes.draw_gap(episode) / 2 if episode.frame else 0.0)
+        skipped, commands = 0.0, count(1)
         while True:
-            now = self._cluster.now() + skipped
+            now = self._run.now() + skipped
             # Before the step limit everything is repaired, because a hang is only judged without faults.
             is_last_chance = self._session.steps + 2 * len(repairs) + 8 >= limit
             is_over = now >= end or is_last_chance
-            for entry in [entry for entry in repairs if entry[0] <= now or is_last_chance]:
-                repairs.remove(entry)
-                yield from self._cluster.take(entry[1])
+            for moment, repair in [*repairs]:
+                if moment <= now or is_last_chance:
+                    repairs.remove((moment, repair))
+                    yield Inject(repair)
             if is_over and not repairs:
                 return
             is_eager = self._saw_rare_line and self._draws.unit() < episode.eagerness
@@ -235,17 +216,14 @@ class Episodes:
                 repeats = len(previous) == 1 and not self._draws.below(4)
                 previous = previous if repeats else self._episodes.draw_action(episode)
                 in_force = len({repair.group for _, repair in repairs} - frame_groups)
-                is_command = self._episodes.is_command(previous)
-                commands += is_command
-                if is_command and commands > MAX_COMMANDS:
+                if self._episodes.is_command(previous) and next(commands) > MAX_COMMANDS:
                     continue
                 if len(previous) == 1 or in_force < episode.max_faults:
                     duration = self._episodes.draw_duration(episode, end - now)
                     until = min(now + duration, end + OVERTIME_SECONDS)
-                    later = yield from self._cluster.begin_action(previous, limit)
+                    later = yield from self._run.begin_action(previous, limit)
                     repairs += [(until, repair) for repair in later]
-            elif (following := self._cluster.next_in_order()) is not None:
-                yield following
-            else:  # Nothing can happen, so the clock stands still until the next action or repair.
-                moments = [moment for moment, _ in repairs] + [due] * (not is_over)
+            elif not (yield ONE_STEP):
+                # Nothing can happen, so the clock stands still until the next action or repair.
+                moments = [moment for moment, _ in repairs] + ([] if is_over else [due])
                 skipped += min(moments) - now + STEP_SECONDS

@@ -4,7 +4,7 @@ A failure that such a script finds is small from the start. The run judges the r
 before the next begins, so a script also covers its own beginnings.
 
 What a fault has damaged on one server often shows only when that server takes over. So a script ends by
-taking down the busiest node, or by repeating its last fault.
+taking down the leader, or by repeating its last fault.
 
 Other scripts restart the whole cluster as an operator does, put administrative actions around the faults, or
 leave the cluster to those servers that may lack a write. They use only the faults that the target declares.
@@ -33,8 +33,8 @@ chosen with `benchmarks/failing_runs.py`. Such a target has as few runs with out
 RUNS_IN_A_ROW = 4
 """Runs of one sort come together, so that a row of plain scripts has several lists."""
 TIER_WEIGHTS = {"smallest": 3, "restarts": 1, "busiest": 1, "all": 1, "stale majorities": 2}
-"""The shares of five lists: all of the smallest faults on the busiest node in each order, restarts of the
-whole cluster, any two faults on the busiest node, any two faults on any nodes, and `StaleMajority`. The last
+"""The shares of five lists: all of the smallest faults on the leader in each order, restarts of the
+whole cluster, any two faults on the leader, any two faults on any nodes, and `StaleMajority`. The last
 share is a guess."""
 ACTION_RUN_WEIGHTS = {True: 1, False: 2}
 """If the target has actions, the shares of the runs with a script around those, and of all others."""
@@ -42,7 +42,7 @@ INTERRUPTION_WEIGHTS = {False: 2, True: 1}
 """Of those, the shares of the scripts with several actions, and of those that interrupt a single one."""
 MAX_SMALLEST_FAULTS = 3
 """A script of the first list has at most so many faults before its last."""
-BLOWS_WITH_ACTION = 2
+FAULTS_WITH_ACTION = 2
 
 
 class Timing(Enum):
@@ -53,12 +53,12 @@ class Timing(Enum):
     WHILE_CATCHING_UP = auto()
 
 
-class Blow(NamedTuple):
+class ScriptedFault(NamedTuple):
     """One fault of a plain script, with or without an administrative action."""
 
     fault: int
     """Its position among the long faults of the node that it hits."""
-    hits_busiest: bool
+    hits_leader: bool
     action: str = ""
     timing: Timing | None = None
 
@@ -106,7 +106,7 @@ class StaleMajority(NamedTuple):
     loss: str
 
 
-Part = Blow | LoneAction | InterruptedAction | RollingRestart | FullRestart | StaleMajority
+Part = ScriptedFault | LoneAction | InterruptedAction | RollingRestart | FullRestart | StaleMajority
 
 
 def waits_until_ready(profile: Profile) -> bool:
@@ -152,22 +152,26 @@ def choose_plain_script(
     if tier in optional:
         return pick_in_turn(optional[tier], turn)
     roles = (True, False) if tier == "all" else (True,)
-    blows = [Blow(position, role) for position in range(len(kinds)) for role in roles]
-    first, second = pick_in_turn([*product(blows, blows)], turn)
+    scripted_faults = [
+        ScriptedFault(position, role) for position in range(len(kinds)) for role in roles
+    ]
+    first, second = pick_in_turn([*product(scripted_faults, scripted_faults)], turn)
     return [first, second, second]
 
 
-def _list_smallest(kinds: Sequence[LongFault]) -> list[Blow]:
-    """Return the smallest faults on the busiest node, and of those the ones with the greatest weight."""
+def _list_smallest(kinds: Sequence[LongFault]) -> list[ScriptedFault]:
+    """Return the smallest faults on the leader, and of those the ones with the greatest weight."""
     smallest = [at for at, fault in enumerate(kinds) if fault.size == kinds[0].size]
     weight = max(kinds[at].weight for at in smallest)
-    return [Blow(at, True) for at in smallest if kinds[at].weight == weight]
+    return [ScriptedFault(at, True) for at in smallest if kinds[at].weight == weight]
 
 
-def _choose_last(kinds: Sequence[LongFault]) -> Blow:
-    """Return a small fault on the busiest node, which takes it down if there is one that does."""
+def _choose_last(kinds: Sequence[LongFault]) -> ScriptedFault:
+    """Return a small fault on the leader, which takes it down if there is one that does."""
     smallest = _list_smallest(kinds)
-    return next((blow for blow in smallest if kinds[blow.fault].stops_node), smallest[0])
+    return next(
+        (scripted for scripted in smallest if kinds[scripted.fault].stops_node), smallest[0]
+    )
 
 
 def _find_kinds(faults: Sequence[LongFault], *rows: table.FaultKind, hits_one: bool) -> list[str]:
@@ -219,6 +223,8 @@ def _choose_around_actions(
     faults = [*range(len(kinds)), *[_choose_last(kinds).fault] * len(kinds)]
     places = [*product(faults, (True, False))]
     timed = [*product(actions, Timing)]
-    turns = range(BLOWS_WITH_ACTION * turn, BLOWS_WITH_ACTION * (turn + 1))
-    blows = [Blow(*pick_in_turn(places, at), *pick_in_turn(timed, at)) for at in turns]
-    return [*blows, *alone, _choose_last(kinds)]
+    turns = range(FAULTS_WITH_ACTION * turn, FAULTS_WITH_ACTION * (turn + 1))
+    scripted_faults = [
+        ScriptedFault(*pick_in_turn(places, at), *pick_in_turn(timed, at)) for at in turns
+    ]
+    return [*scripted_faults, *alone, _choose_last(kinds)]

@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Mapping, Sequence
 from math import inf
 from typing import TypeVar
 
-from demi.core.events import Event, External
-from demi.core.world import now_of
+from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import make_slow_disk
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.clusters.plain_scripts import (
-    Blow,
     FullRestart,
     InterruptedAction,
     LoneAction,
     Part,
     RollingRestart,
+    ScriptedFault,
     StaleMajority,
     Timing,
 )
 from demi.machine.synced import WRITE_BACK_SECONDS
+from demi.scheduler.plans.orders import (
+    ONE_STEP,
+    Inject,
+    Orders,
+    Proceed,
+)
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
-from demi.scheduler.strategies.roles import RecentTraffic, rank_by_traffic
 
 SETTLING_SECONDS = 2.0
 """So long after a long fault, the clients have seen what it has done."""
@@ -47,11 +50,7 @@ _Item = TypeVar("_Item")
 
 
 class ScriptRun:
-    """The rest of one run's script.
-
-    Attributes:
-        traffic: Must be given each event of the run.
-    """
+    """The rest of one run's script."""
 
     def __init__(
         self, run: ClusterRun, parts: list[Part], faults: Mapping[str, Sequence[LongFault]]
@@ -61,17 +60,16 @@ class ScriptRun:
         self._servers = [name for name, own in faults.items() if own]
         self._least_seconds = clients.least_fault_seconds if clients else 0.0
         self._spares = clients.spares if clients else ()
-        self.traffic = RecentTraffic(run.world, self._servers)
         # A step limit that nobody has chosen gives way to the script.
         self._limit = inf if run.profile.has_default_steps else run.profile.steps
         self._input_due = 0.0
 
-    def follow(self) -> Iterator[Event]:
+    def follow(self) -> Orders[None]:
         """Yield the parts one after the other, each with its recovery."""
         while self.parts and self._has_room():
             match self.parts[0]:
-                case Blow() as blow:
-                    yield from self._strike(blow)
+                case ScriptedFault() as scripted:
+                    yield from self._hold(scripted)
                 case LoneAction(action):
                     yield from self._administer(action, self._choose_node(self._toss()))
                 case InterruptedAction(action):
@@ -87,28 +85,28 @@ class ScriptRun:
             yield from self._run.recover()
         self.parts.clear()
 
-    def _strike(self, blow: Blow) -> Iterator[Event]:
-        node = self._choose_node(blow.hits_busiest)
-        fault = self._faults[node][blow.fault % len(self._faults[node])]
+    def _hold(self, scripted: ScriptedFault) -> Orders[None]:
+        node = self._choose_node(scripted.hits_leader)
+        fault = self._faults[node][scripted.fault % len(self._faults[node])]
         yield from self._age_before(fault)
-        if blow.timing is Timing.JUST_BEFORE:
-            server = node if self._toss() else self._busiest()
-            yield from self._administer(blow.action, server)
+        if scripted.timing is Timing.JUST_BEFORE:
+            server = node if self._toss() else self._leader()
+            yield from self._administer(scripted.action, server)
             yield from self._take_some_steps(server)
         seconds = max(self._draw(*LONG_SECONDS), self._least_seconds)
         repairs = yield from self._begin_all([fault])
         yield from self._work(seconds, repairs)
         # It comes late, when the others have a leader again and the node lacks something.
-        if blow.timing is Timing.DURING:
-            yield from self._administer(blow.action, self._busiest(but=node))
+        if scripted.timing is Timing.DURING:
+            yield from self._administer(scripted.action, self._leader(but=node))
             yield from self._work(self._draw(0.0, SETTLING_SECONDS), repairs)
-        other = self._busiest(but=node)
+        other = self._leader(but=node)
         yield from self._repair(repairs)
-        if blow.timing is Timing.WHILE_CATCHING_UP:
+        if scripted.timing is Timing.WHILE_CATCHING_UP:
             yield from self._take_some_steps(node)
-            yield from self._administer(blow.action, node if self._toss() else other)
+            yield from self._administer(scripted.action, node if self._toss() else other)
 
-    def _interrupt(self, action: str) -> Iterator[Event]:
+    def _interrupt(self, action: str) -> Orders[None]:
         run, slowed = self._run, self._list_faults(kinds.SLOW_DISK.name)
         crashes = {fault.begin[0].nodes: fault for fault in self._list_faults(kinds.CRASH.name)}
         # The order is random, since an action such as a change of members works only once.
@@ -118,7 +116,7 @@ class ScriptRun:
             crash = crashes.get((node,))
             if crash is None or not any(node in fault.begin[0].nodes for fault in slowed):
                 continue
-            yield from run.take(make_slow_disk(node, quick_syncs))
+            yield Inject(make_slow_disk(node, quick_syncs))
             yield from self._administer(action, node)
             if not (yield from run.await_sync(LAST_EPISODE_AT * self._limit)):
                 counts = [count for count in counts if count < quick_syncs]
@@ -127,7 +125,7 @@ class ScriptRun:
             yield from self._work(SETTLING_SECONDS)
             yield from run.recover()
 
-    def _restart_each(self, kind: str) -> Iterator[Event]:
+    def _restart_each(self, kind: str) -> Orders[None]:
         for fault in self._list_faults(kind):
             if self._has_room():
                 repairs = yield from self._begin_all([fault])
@@ -135,7 +133,7 @@ class ScriptRun:
                 yield from self._repair(repairs)
                 yield from self._run.recover()
 
-    def _restart_all(self, kind: str) -> Iterator[Event]:
+    def _restart_all(self, kind: str) -> Orders[None]:
         faults = self._list_faults(kind)
         yield from self._age_before(faults[0])
         stops = {event.stem: event for fault in faults for event in fault.begin}
@@ -151,7 +149,7 @@ class ScriptRun:
         yield from self._work(self._draw(*LONG_SECONDS), repairs)
         yield from self._repair([repair for repair in repairs if repair.nodes[0] in late])
 
-    def _leave_to_stale_majority(self, stop: str, loss: str) -> Iterator[Event]:
+    def _leave_to_stale_majority(self, stop: str, loss: str) -> Orders[None]:
         losses = [one for one in self._list_faults(loss) if self._is_member(one.begin[0].nodes[0])]
         if not losses:
             return
@@ -172,22 +170,22 @@ class ScriptRun:
 
     # ---- single steps
 
-    def _begin_all(self, faults: Sequence[LongFault]) -> Generator[Event, None, list[External]]:
-        """Yield the events that begin some faults, and return those that will repair them."""
+    def _begin_all(self, faults: Sequence[LongFault]) -> Orders[list[External]]:
+        """Begin some faults, and return the events that will repair them."""
         repairs: list[External] = []
         for fault in faults:
             repairs += yield from self._run.begin_action([*fault.begin, *fault.repair], self._limit)
         return repairs
 
-    def _administer(self, action: str, node: str) -> Iterator[Event]:
+    def _administer(self, action: str, node: str) -> Orders[None]:
         yield from self._run.begin_action(self._run.episodes.aim_action(action, node), self._limit)
 
-    def _repair(self, repairs: Sequence[External]) -> Iterator[Event]:
+    def _repair(self, repairs: Sequence[External]) -> Orders[None]:
         for repair in repairs:
-            yield from self._run.take(repair)
+            yield Inject(repair)
 
-    def _work(self, seconds: float, repairs: Sequence[External] = ()) -> Iterator[Event]:
-        """Yield the default schedule's events for so many seconds, and now and then an input."""
+    def _work(self, seconds: float, repairs: Sequence[External] = ()) -> Orders[None]:
+        """Go on for so many seconds, with an input now and then."""
         run, end = self._run, self._run.now() + seconds
         # Before the step limit everything is repaired, because a hang is only judged without faults.
         while run.now() < end and run.session.steps + 2 * len(repairs) + 8 < self._limit:
@@ -195,51 +193,48 @@ class ScriptRun:
                 self._input_due = run.now() + self._draw(*INPUT_GAP_SECONDS)
                 request = run.episodes.draw_input(self._choose_node(self._toss()))
                 yield from run.begin_action(request, self._limit)
-            elif (event := run.next_in_order()) is not None:
-                yield event
-            else:
+            elif not (yield ONE_STEP):
                 return
 
-    def _take_some_steps(self, server: str) -> Iterator[Event]:
-        """Yield events until a server has taken some steps, and mostly few."""
+    def _take_some_steps(self, server: str) -> Orders[None]:
+        """Go on until a server has taken some steps, and mostly few."""
         least, most = NEAR_STEPS
         left = int(least * (most / least) ** self._draws.unit())
-        for event in self._run.work(SETTLING_SECONDS):
-            yield event
-            left -= self._run.world.names[event[1]] == server
-            if not left:
-                return
+        run, node = self._run, self._run.world.names.index(server)
+        end = run.now() + SETTLING_SECONDS
+        for _ in range(left):
+            yield from run.work(end - run.now(), lambda: run.executor.last_step.event[1] == node)
 
-    def _age_before(self, fault: LongFault) -> Iterator[Event]:
-        """Before a power loss, yield events until `AGED_SECONDS`, but no more than a run's usual steps.
+    def _age_before(self, fault: LongFault) -> Orders[None]:
+        """Before a power loss, go on until `AGED_SECONDS`, but no more than a run's usual steps.
 
         A young cluster loses its set-up, and that outage hides lost writes. Episodes cover it.
         """
         run = self._run
         if kind_of(fault.begin[0]) is kinds.POWER_LOSS and run.profile.has_default_steps:
-            for event in islice(iter(run.next_in_order, None), run.profile.steps):
-                if now_of(run.world) >= AGED_SECONDS:
-                    return
-                yield event
+            last_step = run.session.steps + run.profile.steps
+            yield Proceed(
+                AGED_SECONDS - run.executor.seconds, lambda: run.session.steps >= last_step
+            )
 
     # ---- choices
 
     def _has_room(self) -> bool:
         return self._run.session.steps < LAST_EPISODE_AT * self._limit
 
-    def _busiest(self, but: str = "") -> str:
-        ranked = *rank_by_traffic(self.traffic.count()), *self._servers
+    def _leader(self, but: str = "") -> str:
+        ranked = *self._run.rank(self._servers), *self._servers
         return next((name for name in ranked if name != but), but)
 
-    def _choose_node(self, is_busiest: bool) -> str:
-        """Return the busiest server, or any other one but a spare that takes no part."""
-        busiest = self._busiest()
-        others = [name for name in self._servers if name != busiest and self._is_member(name)]
-        return self._draws.choice(others) if others and not is_busiest else busiest
+    def _choose_node(self, is_leader: bool) -> str:
+        """Return the leader, or any other one but a spare that takes no part."""
+        leader = self._leader()
+        others = [name for name in self._servers if name != leader and self._is_member(name)]
+        return self._draws.choice(others) if others and not is_leader else leader
 
     def _is_member(self, server: str) -> bool:
         """Return False for a spare that takes no part."""
-        return server not in self._spares or server in rank_by_traffic(self.traffic.count())
+        return server not in self._spares or server in self._run.rank(self._servers)
 
     def _list_faults(self, kind: str) -> list[LongFault]:
         """Return each server's fault of a kind, in a random order."""

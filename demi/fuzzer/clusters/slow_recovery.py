@@ -6,16 +6,20 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from demi.core.events import Event, Kind
+from demi.core.events import Kind
 from demi.core.invariant import HANG
 from demi.core.phase import in_phase
 from demi.core.target import Profile
-from demi.core.world import Step, World
+from demi.core.world import Step
 from demi.fuzzer.hangs import has_open_obligation
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Outcome
+from demi.scheduler.plans.executor import FixedOrders
+from demi.scheduler.plans.orders import (
+    Recover,
+)
+from demi.scheduler.plans.roles import Cluster
 from demi.scheduler.session import Session
-from demi.scheduler.strategies.deviate import OrdinaryOrder
 
 FOLLOW_SECONDS = 300.0
 MAX_STEPS = 200_000
@@ -39,7 +43,10 @@ def follow_recovery(
         for check in checks
     ]
     session.violation, began = None, session.log.now()
-    strategy = _UntilRecovered(session, began + FOLLOW_SECONDS - limit)
+    strategy = FixedOrders(session, Cluster(), [Recover(0.0, FOLLOW_SECONDS - limit)])
+    pending = Step((int(Kind.START), -1, -1, 0))
+    pending.sent = [event for event in session.world.enabled() if event[0] == Kind.DELIVER]
+    strategy.begin(session.world, session.seed, pending)
     with in_phase("following a slow recovery"):
         execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
     if session.violation is not None or has_open_obligation(session):
@@ -51,32 +58,3 @@ def follow_recovery(
         " with recovery=SECONDS, a slower run is a violation and is saved"
     )
     return Outcome(ExitReason.STRATEGY, session.steps)
-
-
-class _UntilRecovered:
-    """A strategy that follows the default schedule until all obligations are met, or until a time."""
-
-    name = "recovery"
-    offers = False
-
-    def __init__(self, session: Session, end: float) -> None:
-        self._session, self._end = session, end
-        start = Step((int(Kind.START), -1, -1, 0))
-        start.sent = [event for event in session.world.enabled() if event[0] == Kind.DELIVER]
-        self._order = OrdinaryOrder(session.world, start)
-
-    def begin(self, world: World, seed: int, boot: Step) -> bool:
-        return True
-
-    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        if last is not None:
-            self._order.note(last)
-            if self._session.log.now() > self._end or not has_open_obligation(self._session):
-                return None
-        return self._order.first(
-            [event for event in enabled if event[0] == Kind.DELIVER],
-            [event for event in enabled if event[0] == Kind.TIMER],
-        )
-
-    def draw(self, kind: str, bound: int) -> int:
-        return 0

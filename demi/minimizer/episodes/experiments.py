@@ -15,10 +15,16 @@ from typing import NamedTuple, TypeVar
 
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import LineQuery
+from demi.minimizer.episodes.candidate import (
+    CandidateRun,
+    Setting,
+)
 from demi.minimizer.episodes.code_facts import CodeFacts
 from demi.minimizer.episodes.facts import Facts
-from demi.minimizer.episodes.script import Directed, Order, Setting
 from demi.minimizer.problem import Problem
+from demi.scheduler.plans.orders import (
+    Order,
+)
 
 LEAST_WAIT_SHARE = 0.25
 """Unless an experiment is patient, a hang counts after this share of its limit, or twice the longest
@@ -81,22 +87,22 @@ class Experimenter:
                 verdicts[inquiry] = self._judge(run, violation, experiment.shared_steps)
         return verdicts
 
-    def _direct(self, experiment: Experiment, allowed: float) -> Directed:
+    def _direct(self, experiment: Experiment, allowed: float) -> CandidateRun:
         is_hasty = self.is_hang and not experiment.is_patient
         share = max(LEAST_WAIT_SHARE, 2 * self._longest_recovery) if is_hasty else inf
         steps = int(min(self._setting.steps, experiment.shared_steps + allowed))
         code = self._code
         query = LineQuery(code.list_refutable(experiment.shared_steps)) if code else None
-        return Directed(experiment.script, replace(self._setting, steps=steps), share, query)
+        return CandidateRun(experiment.script, replace(self._setting, steps=steps), share, query)
 
-    def note_passing(self, run: Directed) -> None:
+    def note_passing(self, run: CandidateRun) -> None:
         """Learn from a run that has recovered."""
         self._longest_recovery = max(self._longest_recovery, run.longest_stall)
         self._facts.note_passing(run.log)
         if self._code is not None:
             self._code.note_passing(run.waits)
 
-    def _judge(self, run: Directed, violation: Violation | None, shared_steps: int) -> Fails:
+    def _judge(self, run: CandidateRun, violation: Violation | None, shared_steps: int) -> Fails:
         if violation is None and run.has_recovered:
             self.note_passing(run)
             return False

@@ -14,7 +14,9 @@ from typing import NamedTuple
 from demi.core.events import FIRST_EXTERNAL
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import distinctive_values, kind_of_line, without_prefix
-from demi.minimizer.episodes.script import Taken
+from demi.minimizer.episodes.candidate import (
+    Taken,
+)
 
 KIND_WORDS = 8
 """Later words of a line are mostly its arguments."""

@@ -4,32 +4,34 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import TypeVar
 
+from demi.faults.plan import Injection
 from demi.faults.recognize import kind_of
 from demi.scheduler.strategies.deviate import Chosen
 
-Group = tuple[Chosen, ...]
+Group = tuple[Injection, ...]
 """Events that are removed together: a fault and its repair, or one event alone."""
+_Event = TypeVar("_Event", Chosen, Injection)
 
 
-def groups_of(events: Sequence[Chosen]) -> list[Group]:
+def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
     """Partition events into their atomic groups, such as a fault and its repair, ordered by each group's
     first event.
     """
-    groups: dict[str, list[Chosen]] = {}
+    groups: dict[str, list[_Event]] = {}
     for event in events:
         group = event.external.group if event.external is not None else ""
         groups.setdefault(group or event.name, []).append(event)
     return [tuple(group) for group in groups.values()]
 
 
-def pair_faults(events: Sequence[Chosen]) -> list[Group]:
+def pair_faults(events: Sequence[Injection]) -> list[Group]:
     """Partition events so that each fault is with its own repair alone, as one link of a partition is."""
-    pairs: list[list[Chosen]] = []
-    in_force: dict[tuple[object, ...], list[Chosen]] = {}  # by the repair that each awaits
+    pairs: list[list[Injection]] = []
+    in_force: dict[tuple[object, ...], list[Injection]] = {}  # by the repair that each awaits
     for event in events:
         external = event.external
-        assert external is not None
         kind = kind_of(external)
         if begun := in_force.pop((kind, external.nodes), None):
             begun.append(event)
@@ -40,28 +42,27 @@ def pair_faults(events: Sequence[Chosen]) -> list[Group]:
     return [tuple(pair) for pair in pairs]
 
 
-def group_repeats(events: Sequence[Chosen]) -> list[Group]:
+def group_repeats(events: Sequence[Injection]) -> list[Group]:
     """Partition events so that all repeats of one action are together."""
-    repeats: dict[str, list[Chosen]] = {}
+    repeats: dict[str, list[Injection]] = {}
     for group in groups_of(events):
-        action = [(event.external.stem, event.external.args) for event in group if event.external]
+        action = [(event.external.stem, event.external.args) for event in group]
         repeats.setdefault(repr(action), []).extend(group)
     return [tuple(group) for group in repeats.values()]
 
 
-def join_repeats(events: Sequence[Chosen]) -> list[Chosen]:
+def join_repeats(events: Sequence[Injection]) -> list[Injection]:
     """Return the events with each fault held from its first beginning to its last repair."""
-    joined: list[Chosen] = []
-    repeats: dict[str, list[Chosen]] = {}
+    joined: list[Injection] = []
+    repeats: dict[str, list[Injection]] = {}
     for pair in pair_faults(events):
         if len(pair) == 1:
             joined += pair
         else:
             repeats.setdefault(pair[0].name.rpartition("#")[0], []).extend(pair)
     for fault, *_, repair in repeats.values():
-        assert fault.external is not None and repair.external is not None
         joined += (
             fault,
-            replace(repair, choice=replace(repair.external, group=fault.external.group)),
+            replace(repair, external=replace(repair.external, group=fault.external.group)),
         )
     return joined

@@ -62,7 +62,7 @@ def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
             evidence.setdefault(at, "common")
             lines[at], repeats[at] = tuple(repeated[:LINES_PER_ROW]), count
     # A step's time is that at which the next one begins.
-    times = [step.moment[0] for step in (*findings.log[1:], *findings.log[-1:])]
+    times = [step.moment.seconds for step in (*findings.log[1:], *findings.log[-1:])]
     first = min(evidence)
     rows = tuple(
         SequenceRow(

@@ -19,7 +19,16 @@ from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, 
 from demi.core.world import supports
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
+from demi.faults.plan import After
 from demi.faults.recognize import is_repair
+from demi.minimizer.episodes.candidate import (
+    WATCH_SECONDS,
+    CandidateRun,
+    Taken,
+    injections_of,
+    to_the_end,
+    without,
+)
 from demi.minimizer.episodes.code_facts import CodeFacts
 from demi.minimizer.episodes.experiments import (
     LEAST_WAIT_SHARE,
@@ -38,22 +47,16 @@ from demi.minimizer.episodes.handlers import (
 from demi.minimizer.episodes.leads import Lead, rank_leads
 from demi.minimizer.episodes.observation import WatchedRecording
 from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
-from demi.minimizer.episodes.script import (
-    CALM_SECONDS,
+from demi.minimizer.problem import Problem
+from demi.scheduler.plans.orders import (
+    AssignRoles,
     Branch,
-    Cast,
-    Directed,
-    Do,
+    Inject,
     Order,
     Recover,
-    Taken,
     Until,
     exactly,
-    to_the_end,
-    without,
 )
-from demi.minimizer.problem import Problem
-from demi.scheduler.strategies.deviate import Chosen
 from demi.trace.model import Trace
 from demi.trace.sequence import Evidence
 
@@ -116,13 +119,13 @@ class StepTester:
         """`trace` is that of the best run. `findings` has the faults that its certificate has tested."""
         self._trace = trace
         self._problem, self._findings, self._setting = problem, findings, setting_of(problem)
-        self._acts: Sequence[Chosen] = problem.best.moments
+        self._injections = injections_of(problem.best.moments)
         self._violation = problem.best.violation
 
     def test(self, is_thorough: bool) -> None:
         """Make all experiments, or else the most telling ones within `DEFAULT_STEPS`. Raises BudgetSpent."""
         findings = self._findings
-        control = Directed(to_the_end(self._acts), self._setting)
+        control = CandidateRun(to_the_end(self._injections), self._setting)
         violation = self._problem.experiment(control)
         is_same = violation is not None and violation.fingerprint == self._violation.fingerprint
         if not is_same or len(control.log) != len(self._problem.best.plan):
@@ -131,8 +134,11 @@ class StepTester:
             )
             return
         self._log = findings.log = control.log
-        self._course = control.course
-        self._episodes, self._calm = self._course.episodes, self._course.calm_seconds
+        self._summary = control.summarize()
+        self._episodes, self._watch_seconds = (
+            self._summary.plan.episodes,
+            self._summary.watch_seconds,
+        )
         names = self._problem.subject.world.names
         self._facts = findings.facts = Facts(names, control.log, self._violation.detail.text)
         if not self._episodes:
@@ -160,23 +166,27 @@ class StepTester:
         """Return whether the steps that are left suffice for so many failing runs from a position on."""
         end = float(len(self._log))
         if self._experimenter.is_hang:
-            calm = max(self._course.last_well, self._episodes[-1].end)
-            end -= (1 - LEAST_WAIT_SHARE) * sum(step.moment[0] > calm for step in self._log)
+            calm = max(self._summary.last_well, self._episodes[-1].end)
+            end -= (1 - LEAST_WAIT_SHARE) * sum(step.moment.seconds > calm for step in self._log)
         return runs * (end - position) < self._experimenter.steps_left
 
     # ---- the faults
 
     def _before_faults(self) -> tuple[list[Order], int]:
         """Return the script up to the first episode, and its number of steps."""
-        start = self._episodes[0].acts[0].moment
-        script = [*exactly(act for act in self._acts if act.moment < start), Until(start), Branch()]
+        start = self._episodes[0].injections[0].moment
+        script = [
+            *exactly(injection for injection in self._injections if injection.moment < start),
+            Until(start),
+            Branch(),
+        ]
         return script, sum(step.moment < start for step in self._log)
 
     def _compare_with_health(self) -> None:
         """Learn what a healthy cluster logs and runs, and then watch the best run for all other lines."""
         findings, (script, shared) = self._findings, self._before_faults()
         script += Branch(is_last=True), Recover(HEALTHY_SECONDS)
-        healthy = Directed(script, self._setting, query=LineQuery())
+        healthy = CandidateRun(script, self._setting, query=LineQuery())
         self._problem.experiment(healthy)
         self._facts.note_healthy(healthy.log[shared:])
         first_start = self._watch_first_start()
@@ -196,10 +206,14 @@ class StepTester:
         if not (restarted and supports(world, SupportsCodeWatch)):
             return set()
         script, _ = self._before_faults()
-        script += (Do(kinds.ERASE_DISK.at(node)) for node in restarted)
-        script += (Do(kinds.CRASH.at(node)) for node in self._setting.replicas)
-        script += Branch(is_last=True), *(Do(kinds.RESTART.at(node)) for node in restarted)
-        start = Directed(script, self._setting, query=LineQuery())
+        script += (Inject(kinds.ERASE_DISK.at(node)) for node in restarted)
+        script += (
+            Inject(kinds.CRASH.at(node))
+            for nodes in self._setting.cluster.replicas
+            for node in nodes
+        )
+        script += Branch(is_last=True), *(Inject(kinds.RESTART.at(node)) for node in restarted)
+        start = CandidateRun(script, self._setting, query=LineQuery())
         self._problem.experiment(start)
         return start.lines
 
@@ -242,31 +256,36 @@ class StepTester:
                 experimenter.pursue([variant])
 
     def _find_groups(self) -> list[Group]:
-        return groups_of([act for episode in self._episodes for act in episode.acts])
+        return groups_of(
+            [injection for episode in self._episodes for injection in episode.injections]
+        )
 
     def _leave_out(self, group: Group) -> Inquiry[None]:
         """Mark an input, or a fault and its repair, if the run does not fail without it."""
-        names = (act.name for act in self._acts)
+        names = (injection.name for injection in self._injections)
         places = dict(zip(names, self._problem.best.chosen or (), strict=True))
-        script = without(self._acts, group, self._course)
+        script = without(self._injections, group, self._summary)
         script.insert(script.index(Branch()) + 1, Branch(is_last=True))
         if not (yield Experiment(script, places[group[0].name], is_patient=True)):
-            self._findings.evidence.update({places[act.name]: "needed" for act in group})
+            self._findings.evidence.update(
+                {places[injection.name]: "needed" for injection in group}
+            )
 
     def _vary_moments(self) -> list[Inquiry[None]]:
         if any(
-            act.name in self._setting.fixed and act.moment[0] >= self._episodes[0].start
-            for act in self._acts
+            injection.name in self._setting.cluster.fixed
+            and injection.seconds >= self._episodes[0].start
+            for injection in self._injections
         ):
             return []  # The final reads cannot be moved with the faults.
         return [*map(self._repeat_later, range(1, VARIANTS + 1))]
 
-    def _repeat_later(self, roll: int) -> Inquiry[None]:
+    def _repeat_later(self, attempt: int) -> Inquiry[None]:
         script, shared = self._before_faults()
         script.append(Branch(is_last=True))
         for episode in self._episodes:
-            gap = self._calm if episode is self._episodes[-1] else GAP_SECONDS
-            script += Cast(episode, roll), *exactly(episode.acts), Recover(gap)
+            gap = self._watch_seconds if episode is self._episodes[-1] else GAP_SECONDS
+            script += AssignRoles(episode, attempt), *exactly(episode.injections), Recover(gap)
         yield Experiment(script, shared)
 
     # ---- the steps between them
@@ -325,24 +344,26 @@ class StepTester:
 
     def _is_recovery(self, gap: _Gap) -> bool:
         """Return whether a gap begins with a repair, and does not lead up to the violation."""
-        acts = [act.external for act in self._acts if act.external and act.moment[0] <= gap.start]
-        return bool(acts) and is_repair(acts[-1]) and not gap.is_final
+        injections = [
+            injection.external for injection in self._injections if injection.seconds <= gap.start
+        ]
+        return bool(injections) and is_repair(injections[-1]) and not gap.is_final
 
     def _find_gaps(self) -> list[_Gap]:
-        end = self._log[-1].moment[0]
+        end = self._log[-1].moment.seconds
         times = sorted(
             {
-                min(act.moment[0] + later, end)
-                for act in self._acts
-                if act.external and act.external.label != REST
-                if act.moment[0] >= self._episodes[0].start
-                for later in (0.0, duration_of(act.external) or 0.0)
+                min(injection.seconds + later, end)
+                for injection in self._injections
+                if injection.external.label != REST
+                if injection.seconds >= self._episodes[0].start
+                for later in (0.0, duration_of(injection.external) or 0.0)
             }
         )
         gaps = [_Gap(*pair) for pair in pairwise(times) if pair[1] - pair[0] > LEAST_GAP_SECONDS]
         if self._experimenter.is_hang:  # A hang is judged only while no node is frozen.
-            return [*gaps, _Gap(times[-1], times[-1] + CALM_SECONDS)]
-        return [*gaps, _Gap(times[-1], times[-1] + self._calm, is_final=True)]
+            return [*gaps, _Gap(times[-1], times[-1] + WATCH_SECONDS)]
+        return [*gaps, _Gap(times[-1], times[-1] + self._watch_seconds, is_final=True)]
 
     def _find_steps(self, node: int, gap: _Gap) -> list[int]:
         """Return the deliveries and timers of a node in a gap, without the step of the violation."""
@@ -351,7 +372,7 @@ class StepTester:
             at
             for at, (step, following) in enumerate(pairwise(self._log))
             if step.event[1] == node and step.event[0] < FIRST_EXTERNAL and at > first
-            if gap.start <= step.moment[0] and following.moment[0] < gap.end
+            if gap.start <= step.moment.seconds and following.moment.seconds < gap.end
         ]
 
     def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> Inquiry[None]:
@@ -400,7 +421,7 @@ class StepTester:
 
     def _try_placebo(self, position: int, gap: _Gap) -> Inquiry[bool]:
         """Return whether the run still fails if a step comes only a moment late."""
-        end = self._log[position].moment[0] + PLACEBO_SECONDS
+        end = self._log[position].moment.seconds + PLACEBO_SECONDS
         placebo = _Gap(gap.start, end, is_placebo=True)
         for probe in self._list_probes(placebo):
             if (yield self._freeze(position, placebo, probe)):
@@ -408,28 +429,28 @@ class StepTester:
         return False
 
     def _list_probes(self, gap: _Gap) -> Sequence[int | None]:
-        """Return the rolls with which the last episode is tried after a freeze; None repeats it exactly.
+        """Return the attempts with which the last episode is tried after a freeze; None repeats it exactly.
 
         A freeze before that episode may only change who leads when it begins, so it then gets new roles.
         """
         is_earlier = gap.end < self._episodes[-1].start
-        is_movable = is_earlier and self._acts[-1].name not in self._setting.fixed
+        is_movable = is_earlier and self._injections[-1].name not in self._setting.cluster.fixed
         return range(PROBES - 1) if is_movable else [None]
 
     def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:
         """Return the experiment in which a node is frozen from just before its step until a gap ends."""
         step, last = self._log[position], self._episodes[-1]
         node = self._problem.subject.world.names[step.event[1]]
-        before = [act for act in self._acts if act.moment < step.moment]
-        after = self._acts[len(before) :]
+        before = [injection for injection in self._injections if injection.moment < step.moment]
+        after = self._injections[len(before) :]
         script = [*exactly(before), Branch(), Until(step.moment), Branch(is_last=True)]
-        script += Do(kinds.PAUSE.at(node)), Until((gap.end, 0), gap.is_placebo)
+        script += Inject(kinds.PAUSE.at(node)), Until(After(gap.end), gap.is_placebo)
         if gap.is_final:
             return Experiment(script, position)
-        script.append(Do(kinds.RESUME.at(node)))
+        script.append(Inject(kinds.RESUME.at(node)))
         if probe is None:
             script += exactly(after)
         else:
-            script += *exactly(after[: -len(last.acts)]), Until(last.acts[0].moment)
-            script += Cast(last, probe), *exactly(last.acts)
-        return Experiment([*script, Recover(self._calm)], position)
+            script += *exactly(after[: -len(last.injections)]), Until(last.injections[0].moment)
+            script += AssignRoles(last, probe), *exactly(last.injections)
+        return Experiment([*script, Recover(self._watch_seconds)], position)

@@ -39,7 +39,6 @@ from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.faults.recognize import is_interrupt, passes_time
 from demi.minimizer.certificate import (
-    NOT_JUDGED,
     RemovalResult,
     positions_without,
     summarize_removal,
@@ -54,9 +53,14 @@ from demi.minimizer.engine import (
     propose_single_removals,
     smaller_than,
 )
-from demi.minimizer.episodes.groups import Group, groups_of
+from demi.minimizer.episodes.candidate import (
+    CandidateRun,
+    injections_of,
+    to_the_end,
+    without,
+)
+from demi.minimizer.episodes.groups import groups_of
 from demi.minimizer.episodes.rebuild import is_scripted, rebuild_episodes, setting_of
-from demi.minimizer.episodes.script import Directed, Order, to_the_end, without
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
@@ -66,8 +70,14 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.lenient import Lenient
+from demi.scheduler.plans.orders import (
+    Order,
+)
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
 from demi.scheduler.strategies.published import FifoOrder
+
+Group = tuple[Chosen, ...]
+"""Chosen events that are removed together."""
 
 CERTIFIED_MAX = 200  # events that are left out one by one; nobody reads more
 INPUTS_ONLY = ("system", "simpler", "again")  # stages
@@ -468,24 +478,27 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
     best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
-    direct = partial(Directed, setting=setting_of(problem)) if is_scripted(problem) else None
-    whole = problem.ended(problem.attempt(direct(to_the_end(events)) if direct else follow(events)))
+    injections = injections_of(events)
+    direct = partial(CandidateRun, setting=setting_of(problem)) if is_scripted(problem) else None
+    whole = problem.ended(
+        problem.attempt(direct(to_the_end(injections)) if direct else follow(events))
+    )
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
         return ()
     groups = groups_of([one for one in events if not (one.external and one.external.label == REST)])
     ends: dict[int, End] = {}
-    course = whole.trial.run.course
+    summary = whole.trial.run.summary
     if (
-        direct and course.episodes
+        direct and summary.plan.episodes
     ):  # A cluster never stops, but a script ends once it has recovered.
         removals = problem.known.removals = []
 
-        def direct_and_keep(script: Sequence[Order]) -> Directed:
+        def direct_and_keep(script: Sequence[Order]) -> CandidateRun:
             removals.append(strategy := direct(script))
             return strategy
 
-        scripts = (without(events, group, course) for group in groups)
+        scripts = (without(injections, injections_of(group), summary) for group in groups)
         plans = Plans(enumerate(scripts), follow=direct_and_keep)
     else:
         rests = ([one for one in events if one not in group] for group in groups)
@@ -497,8 +510,6 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     for number, group in enumerate(groups):
         kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
         why = summarize_removal(ends[number].trial, kept, False, whole.states, ends[number].states)
-        if (rest := ends[number].trial.run) is not None and not problem.allows(rest):
-            why = RemovalResult(NOT_JUDGED)  # It still fails, but only later than the original.
         for at in set(positions) - set(kept):
             whys[at] = why
     return tuple(whys)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
 from demi.core.events import Event, External, Kind
@@ -26,7 +26,6 @@ from demi.core.world import Step, World, due_of, now_of
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
-from demi.scheduler.strategies.roles import RecentSenders
 
 _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
@@ -85,14 +84,12 @@ Moment = tuple[float, int]
 class Chosen:
     """An event that a schedule executes at a fixed moment, instead of in the default order.
 
-    `name` is its id, and `choice` is the `External` or the event of the run that it came from. For an
-    external event, `busiest` is the node that had lately sent most often.
+    `name` is its id, and `choice` is the `External` or the event of the run that it came from.
     """
 
     name: str
     choice: Taken
     moment: Moment
-    busiest: str = field(default="", compare=False)
 
     @property
     def external(self) -> External | None:
@@ -130,16 +127,13 @@ class Deviations:
         self._events: list[Chosen] = []
         self._passed: list[tuple[int, Event]] = []  # position of an event, one that it overtook
         self._at: dict[Event, int] = {}
-        self._senders = RecentSenders()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Record the chosen event with its moment, and the older events that it overtakes."""
         here, order = len(self._events), self._order
         choice: Taken = event
-        busiest = ""
         if event >= _OUTSIDE:
             choice = self._world.external(event)
-            busiest = self._senders.busiest(self._world.names)
         else:
             mine = order.due(event)
             inside = enabled[: bisect_left(enabled, _OUTSIDE)]
@@ -147,11 +141,10 @@ class Deviations:
                 (here, overtaken) for overtaken in inside if order.due(overtaken) < mine
             ]
             self._at[event] = here
-        self._events.append(Chosen(self._namer.name(event), choice, self._clock.moment, busiest))
+        self._events.append(Chosen(self._namer.name(event), choice, self._clock.moment))
 
     def after(self, step: Step) -> None:
         """Update the default order, the clock and the event ids with a finished step."""
-        self._senders.note(step)
         self._order.note(step)
         self._clock.count_event()
         self._namer.happened(step)
@@ -221,7 +214,6 @@ class Scheduled(Lenient):
         self._namer = Namer(world, boot) if self._waits else None
         self.taken: list[Chosen] = []
         self.positions: list[int] = []
-        self._senders = RecentSenders()
         self._done = -1
         return super().begin(world, seed, boot)
 
@@ -248,9 +240,7 @@ class Scheduled(Lenient):
             (self.absent if event is None else self.used).append(self._at)
             self._at += 1
             if event is not None:
-                self.taken.append(
-                    Chosen(planned.name, planned.choice, self._clock.moment, self._busiest())
-                )
+                self.taken.append(Chosen(planned.name, planned.choice, self._clock.moment))
                 self.positions.append(self._done)
                 return event
             ordinary = self._ordinary(enabled)
@@ -262,13 +252,8 @@ class Scheduled(Lenient):
         """
         return planned
 
-    def _busiest(self) -> str:
-        """Return the name of the node that has recently sent the most messages."""
-        return self._senders.busiest(self._world.names)
-
     def _note(self, step: Step) -> None:
         """Update the event order, the clock and the event names with a step."""
-        self._senders.note(step)
         self._order.note(step)
         self._clock.count_event()
         if self._namer is not None:

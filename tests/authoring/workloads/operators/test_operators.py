@@ -12,7 +12,12 @@ import demi
 from demi.core.exercise import ACTION, FAULT
 from demi.export.native.namespaces import find_obstacle
 from demi.fuzzer.clusters import episodes
-from demi.fuzzer.clusters.plain_scripts import Blow, FullRestart, RollingRestart, StaleMajority
+from demi.fuzzer.clusters.plain_scripts import (
+    FullRestart,
+    RollingRestart,
+    ScriptedFault,
+    StaleMajority,
+)
 from demi.render.timeline import story_of
 from demi.scheduler.execute import Recording, Subject, execute
 
@@ -193,7 +198,16 @@ def test_after_a_full_restart_a_majority_works_before_the_last_returns(kind, mon
     ("defect", "script", "is_found"),
     [
         ("never syncs", [StaleMajority("crash", "power_loss")], True),
-        ("never syncs", [Blow(0, True), Blow(1, False), Blow(1, True), Blow(0, False)], False),
+        (
+            "never syncs",
+            [
+                ScriptedFault(0, True),
+                ScriptedFault(1, False),
+                ScriptedFault(1, True),
+                ScriptedFault(0, False),
+            ],
+            False,
+        ),
         ("", [StaleMajority("crash", "power_loss")], False),
     ],
 )

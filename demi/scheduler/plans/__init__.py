@@ -1,0 +1,1 @@
+"""Run the fault plan of a cluster, for the search, the minimizer and the recheck alike."""

@@ -1,0 +1,322 @@
+"""Carry out the orders for one run of a cluster, and record its fault plan."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from demi.core.branching import leave_shared_path, mark_branch_point
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.world import Step, World, due_of, now_of
+from demi.faults.plan import After, AtEvent
+from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line, classify_message
+from demi.faults.recognize import is_repair
+from demi.faults.roles import Message
+from demi.scheduler.plans.orders import (
+    AssignRoles,
+    AwaitEvent,
+    Branch,
+    FollowItems,
+    Inject,
+    Order,
+    Orders,
+    Proceed,
+    Recover,
+    Until,
+)
+from demi.scheduler.plans.roles import Cluster, Renaming, find_renamings, rename_nodes
+from demi.scheduler.script import NEVER, Script
+from demi.scheduler.session import Session
+from demi.scheduler.shutdown import awaits_shutdown
+from demi.scheduler.strategies.deviate import OrdinaryOrder
+
+BRANCH_POINT_STEPS = 200
+"""Fewer steps are repeated faster than a checkpoint is taken."""
+LEADER_SECONDS = 10.0
+"""For so long, an episode that knows a leader waits for the run to show one."""
+COMMON_WORDS_SHARE = 0.75
+"""Two lines are of one kind if they share so many of their words. Generated names may lack a digit."""
+
+_Events = Generator[Event, None, bool]
+
+
+class PlanExecutor:
+    """Turns orders into the events of one run. `choose` is that of a strategy.
+
+    Attributes:
+        recorder: Has the present moment, the leader and the plan so far.
+        last_step: The step that has just been executed.
+        last_message: What that step has delivered, if anything.
+        last_well: The last time at which no obligation was open.
+        is_finished: Whether all orders have been carried out.
+        missed_leader: The faults that were meant for the leader, and could not be aimed at it.
+    """
+
+    def __init__(self, session: Session, boot: Step, cluster: Cluster) -> None:
+        """`boot` lists the pending messages and timers, of a run that may already be under way."""
+        world = session.world
+        self.session, self._world, self._cluster = session, world, cluster
+        self.recorder = PlanRecorder(
+            {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world)
+        )
+        for node, lines, _ in session.log.read_since(None)[2]:
+            self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
+        self.last_step, self.last_well, self.is_finished = boot, self.seconds, False
+        self.last_message: Message | None = None
+        self.missed_leader: list[External] = []
+        self.obligations = [
+            position
+            for position, check in enumerate(session.invariants)
+            if hasattr(check, "deferred_verdict")
+        ]
+        self._order = OrdinaryOrder(world, boot)
+        self._counts = Counter(name.rpartition("#")[0] for name in cluster.fixed)
+        self._names: Renaming = {}
+        self._names_by_group: dict[str, Renaming] = {}
+        self._shift, self._branched_at = 0.0, -BRANCH_POINT_STEPS
+        self._events: Iterator[Event] = iter(())
+
+    @property
+    def seconds(self) -> float:
+        """The virtual time."""
+        return self.recorder.moment.seconds
+
+    def is_well(self) -> bool:
+        """Return whether the target's obligations are met."""
+        memory = self.session.memory
+        return all(memory[position] is None for position in self.obligations)
+
+    def awaits_repair(self) -> bool:
+        return awaits_repair(self.session.log.entry.faults)
+
+    def has_recovered(self) -> bool:
+        """Return whether all faults are repaired and all obligations met. This alone defines a recovery."""
+        return self.is_well() and not self.awaits_repair()
+
+    def follow(self, orders: Orders[None]) -> None:
+        """Make these the orders of the run."""
+        self._events = self._carry_out_all(orders)
+
+    def choose(self, last: Step | None) -> Event | None:
+        """Note the last step, and return the next event, or None when the orders have ended."""
+        world, recorder = self._world, self.recorder
+        if last is not None:
+            self.last_step, is_well = last, self.is_well()
+            self._order.note(last)
+            recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_well)
+            if is_well:
+                self.last_well = self.seconds
+        if (event := next(self._events, None)) is None:
+            return None
+        kind, node, sender, _ = event
+        self.last_message = None
+        if kind == Kind.DELIVER:
+            self.last_message = Message(world.names[sender], world.names[node], world.label(event))
+            recorder.begin_message(self.last_message)
+        elif kind == Kind.TIMER:
+            recorder.begin_timer()
+        else:
+            recorder.begin_injection(world.external(event))
+        return event
+
+    # ---- the orders
+
+    def _carry_out_all(self, orders: Orders[None]) -> Iterator[Event]:
+        try:
+            order = next(orders)
+            while True:
+                order = orders.send((yield from self._carry_out(order)))
+        except StopIteration:
+            self.is_finished = True
+
+    def _carry_out(self, order: Order) -> _Events:
+        match order:
+            case Proceed(seconds, until, is_limit):
+                return (yield from self._advance(After(self.seconds + seconds), until, is_limit))
+            case Inject():
+                return (yield from self._inject(order))
+            case Until(moment, is_limit):
+                # A shifted time is rounded, and counts other events.
+                moment = After(moment.seconds + self._shift - 1e-9) if self._shift else moment
+                yield from self._advance(moment, is_limit=is_limit)
+            case AwaitEvent():
+                return (yield from self._await_event(order))
+            case Recover(seconds, patience):
+                yield from self._advance(After(self.seconds + seconds))
+                if not (self.is_well() or self.awaits_repair()):
+                    yield from self._advance(After(self.seconds + patience), self.is_well)
+                return self.has_recovered()
+            case AssignRoles():
+                yield from self._assign_roles(order)
+            case FollowItems():
+                yield from self._follow_items(order)
+            case Branch(is_last):
+                self._branch(is_last)
+        return True
+
+    def _next_in_order(self) -> Event | None:
+        enabled = self._world.enabled()
+        if len(enabled) == 1 and enabled[0][0] < FIRST_EXTERNAL:  # So it is in most steps.
+            return enabled[0]
+        return self._order.first(
+            [event for event in enabled if event[0] == Kind.DELIVER],
+            [event for event in enabled if event[0] == Kind.TIMER],
+        )
+
+    def _advance(
+        self, end: After, until: Callable[[], bool] = bool, is_limit: bool = False
+    ) -> _Events:
+        """Follow the default schedule up to a moment, and return whether `until` has ended that."""
+        while self.recorder.moment < end and (event := self._next_in_order()) is not None:
+            if is_limit and event[0] == Kind.TIMER and due_of(self._world, event) > end.seconds:
+                break
+            yield event
+            if until():
+                return True
+        return False
+
+    def _inject(self, order: Inject) -> _Events:
+        external = order.external
+        is_fixed = order.is_recorded and external.id in self._cluster.fixed
+        if not is_fixed:
+            external = (
+                rename_nodes(external, self._find_names(order)) if order.is_recorded else external
+            )
+            external = replace(external, nth=self._counts[external.stem] + 1)
+        while awaits_shutdown(self.session, external) and (event := self._next_in_order()):
+            yield event
+        if (event := self.session.offered(external)) is None:
+            return False
+        if not is_fixed:
+            self._counts[external.stem] += 1
+        yield event
+        return True
+
+    def _find_names(self, order: Inject) -> Renaming:
+        """Return who has the roles of an injection. A repair goes to the nodes that got its fault."""
+        external = order.external
+        if external.group in self._names_by_group:
+            return self._names_by_group[external.group]
+        if order.leader and not is_repair(external):
+            self._follow_leader(order)
+        if external.group:
+            self._names_by_group[external.group] = self._names
+        return self._names
+
+    def _follow_leader(self, order: Inject) -> None:
+        """Give the role of the leader to the server that has become it during the episode."""
+        assumed = self._names.get(order.leader, order.leader)
+        actual = self.recorder.tracker.leader_name
+        faulty = {node for fault in self.session.log.faults() for node in fault.nodes}
+        # The victims of faults keep their roles, or a second fault could meet the first.
+        if assumed == actual or not faulty.isdisjoint((assumed, actual)):
+            return
+        if self._cluster.can_swap(assumed, actual):
+            swap = {assumed: actual, actual: assumed}
+            names = {name: self._names.get(name, name) for name in self._world.names}
+            self._names = {name: swap.get(node, node) for name, node in names.items()}
+        elif order.leader in order.external.nodes:
+            self.missed_leader.append(order.external)
+
+    def _await_event(self, order: AwaitEvent) -> _Events:
+        delay, end = order.trigger.delay, After(self.seconds + order.patience)
+        has_come = yield from self._advance(end, partial(self._is_triggered, order.trigger))
+        if has_come and delay.seconds:
+            yield from self._advance(After(self.seconds + delay.seconds - 1e-9))
+        elif has_come:
+            end = After(self.seconds, self.recorder.moment.events + delay.events)
+            yield from self._advance(end, is_limit=True)
+        self._shift = self.seconds - order.seconds
+        return has_come
+
+    def _is_triggered(self, trigger: AtEvent) -> bool:
+        if not trigger.link:
+            return _has_line(map(classify_line, self.last_step.log), trigger.kind)
+        sender, receiver = (self._names.get(node, node) for node in trigger.link)
+        message = self.last_message
+        return message is not None and classify_message(message) == (sender, receiver, trigger.kind)
+
+    def _assign_roles(self, order: AssignRoles) -> Iterator[Event]:
+        episode, tracker = order.episode, self.recorder.tracker
+        # Multiples of the golden ratio spread evenly, and share no period with the programs' timers.
+        yield from self._advance(After(self.seconds + order.attempt * 0.618 % 1 * 2))
+        if episode.roles.leader and tracker.leader is None:
+            end = After(self.seconds + LEADER_SECONDS)
+            yield from self._advance(end, lambda: tracker.leader is not None)
+        self._shift = self.seconds - episode.start
+        fitting = find_renamings(
+            self._cluster.replicas, episode.roles, tracker.roles(), self._names
+        )
+        self._names = fitting[order.attempt % len(fitting)]
+        self._names_by_group.clear()
+
+    def _follow_items(self, order: FollowItems) -> Iterator[Event]:
+        session = self.session
+        script = Script(Program(tuple(order.items)), self._world, order.target)
+        while True:
+            if session.steps >= script.due or (script.condition and script.condition(session.view)):
+                event = script.advance(session.steps)
+            elif offered := [one for one in self._world.enabled() if one[0] >= FIRST_EXTERNAL]:
+                event = min(offered, key=lambda one: one[2])
+            elif script.due == NEVER:
+                return
+            elif (event := self._next_in_order()) is None:
+                script.due = session.steps  # Quiescence ends every wait.
+            if event is not None:
+                yield event
+
+    def _branch(self, is_last: bool) -> None:
+        if is_last:
+            leave_shared_path(self._world)
+        elif self.session.steps - self._branched_at >= BRANCH_POINT_STEPS:
+            self._branched_at = self.session.steps
+            mark_branch_point(self._world)
+
+
+def _has_line(kinds: Iterable[str], wanted: str) -> bool:
+    words = {*wanted.split()}
+    others = ({*kind.split()} for kind in kinds)
+    return any(len(words & other) >= COMMON_WORDS_SHARE * len(words | other) for other in others)
+
+
+class PlanStrategy:
+    """The base of the strategies that give orders to an executor."""
+
+    name = "plan"
+    offers = True
+    executor: PlanExecutor
+
+    def __init__(self, session: Session, cluster: Cluster) -> None:
+        self._session, self._cluster = session, cluster
+
+    def orders(self) -> Orders[None]:
+        """Yield the orders of the run."""
+        raise NotImplementedError
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        self.executor = PlanExecutor(self._session, boot, self._cluster)
+        self.executor.follow(self.orders())
+        return True
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        return self.executor.choose(last)
+
+    def draw(self, kind: str, bound: int) -> int:
+        return 0
+
+
+class FixedOrders(PlanStrategy):
+    """Follows a list of orders, and keeps those that have failed in `failed`."""
+
+    def __init__(self, session: Session, cluster: Cluster, orders: Sequence[Order]) -> None:
+        super().__init__(session, cluster)
+        self._orders = orders
+        self.failed: list[Order] = []
+
+    def orders(self) -> Orders[None]:
+        for order in self._orders:
+            if not (yield order):
+                self.failed.append(order)

@@ -1,0 +1,121 @@
+"""Give the roles of a plan to the servers of another run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import combinations, permutations, product
+from math import factorial, prod
+
+from demi.core.events import External, Kind, number
+from demi.core.target import Profile, offer
+from demi.faults.roles import Message, Roles
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+
+FITTING_SHARE = 0.85
+"""A renaming fits if it explains this share of the messages that the best one explains."""
+MAX_RENAMINGS = 720
+"""If there are more, only two nodes change places."""
+
+Renaming = Mapping[str, str]
+"""For each name in a plan, the node that has its role now."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """What all runs of a target have in common.
+
+    Attributes:
+        fixed: The ids of the events that the target prescribes.
+        replicas: The sets of nodes that may change places.
+    """
+
+    fixed: frozenset[str] = frozenset()
+    replicas: tuple[tuple[str, ...], ...] = ()
+
+    def can_swap(self, first: str, second: str) -> bool:
+        return any(first in nodes and second in nodes for nodes in self.replicas)
+
+
+def describe_cluster(profile: Profile, names: Sequence[str]) -> Cluster:
+    return Cluster(list_fixed(profile), find_replicas(profile, names))
+
+
+def list_fixed(profile: Profile) -> frozenset[str]:
+    items = number((*profile.prefix, *profile.postfix))
+    return frozenset(item.id for item in items if isinstance(item, External))
+
+
+def find_replicas(profile: Profile, names: Sequence[str]) -> tuple[tuple[str, ...], ...]:
+    """Return the sets of nodes that get the same inputs, faults and clients."""
+    below = Draws(0).below
+    traits: dict[str, set[str]] = {name: set() for name in names}
+    for choice in profile.choices:
+        for _ in range(SAMPLES_PER_CHOICE):
+            for external in offer(choice, below, names, 0):
+                for node in external.nodes:
+                    traits[node].add(choice.name)
+    if (clients := profile.steady_clients) is not None:
+        for node in clients.servers:
+            traits[node].add("has a client" if node in clients.endpoints else "has no client")
+    groups = (
+        tuple(other for other in names if traits[other] == traits[name])
+        for name in names
+        if traits[name]
+    )
+    return tuple(dict.fromkeys(groups))
+
+
+def find_renamings(
+    replicas: Sequence[Sequence[str]], recorded: Roles, seen: Roles, current: Renaming
+) -> list[dict[str, str]]:
+    """Return the renamings that turn recorded roles into those seen, the nearest to `current` first.
+
+    The leader decides. Traffic, which changes between releases, only tells the other servers apart.
+    """
+    nodes = [node for group in replicas for node in group]
+    if prod(factorial(len(group)) for group in replicas) <= MAX_RENAMINGS:
+        orders = (sum(parts, ()) for parts in product(*map(permutations, replicas)))
+        renamings = [dict(zip(nodes, order, strict=True)) for order in orders]
+    else:
+        renamings = [{}, *({a: b, b: a} for group in replicas for a, b in combinations(group, 2))]
+    if recorded.leader and seen.leader:
+        led = [one for one in renamings if one.get(recorded.leader, recorded.leader) == seen.leader]
+        renamings = led or renamings
+
+    def count_explained(names: Renaming) -> int:
+        return sum(
+            min(count, seen.traffic[Message(names.get(a, a), names.get(b, b), kind)])
+            for (a, b, kind), count in recorded.traffic.items()
+        )
+
+    def count_changes(names: Renaming) -> int:
+        return len([node for node in nodes if current.get(node, node) != names.get(node, node)])
+
+    scores = [*map(count_explained, renamings)]
+    least = FITTING_SHARE * max(scores)
+    fitting = (names for names, score in zip(renamings, scores, strict=True) if score >= least)
+    return sorted(fitting, key=count_changes)
+
+
+def string_arguments(external: External) -> list[str]:
+    """Return the arguments of an input that are strings, and so may be the names of nodes."""
+    values = external.args.values() if isinstance(external.args, dict) else ()
+    return [value for value in values if isinstance(value, str)]
+
+
+def rename_nodes(external: External, names: Mapping[str, str]) -> External:
+    """Return an input or fault with other nodes, also where its arguments name one."""
+    nodes = tuple(names.get(node, node) for node in external.nodes)
+    if external.kind in (Kind.CUT, Kind.HEAL) and not external.one_way and nodes != external.nodes:
+        nodes = tuple(sorted(nodes))
+    args = external.args
+    if isinstance(args, dict):
+        args = {
+            key: names.get(value, value) if isinstance(value, str) else value
+            for key, value in args.items()
+        }
+    if (nodes, args) == (external.nodes, external.args):
+        return external
+    return replace(external, nodes=nodes, args=args, drawn=None)
