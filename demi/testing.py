@@ -24,7 +24,7 @@ from demi.core.exercise import Gap
 from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import Invariant, same_bug
 from demi.core.secrets import Masker
-from demi.core.target import Target, configure, configure_recorded
+from demi.core.target import EPISODES, Target, configure, configure_recorded
 from demi.core.world import World
 from demi.engine.api import is_vacuous_replay
 from demi.engine.api import replay as replay_with_api
@@ -42,6 +42,7 @@ from demi.engine.project import (
     target_options,
 )
 from demi.engine.recheck import MAX_ORDERS, recheck
+from demi.engine.recheck_request import TEST_VARIATIONS
 from demi.engine.settings import RANDOM
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
@@ -395,8 +396,8 @@ def replay_as_test(
     failure, needs_search = _replay_as_test(path, options, target, expect)
     if not needs_search:
         return failure
-    result = recheck(path, target, folder=options.root)
-    if result.is_gone:
+    result = recheck(path, target, folder=options.root, variations=TEST_VARIATIONS)
+    if result.passes:
         return None
     shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
     arguments = [shown, *(["--target", target] if target else [])]
@@ -419,6 +420,9 @@ def _replay_as_test(
         if expect == "violated":
             loaded = project.load_recorded(trace.header, loaded.spec)
             return _check_reproduces(loaded.target, trace, path if options.update else None), False
+        config = configure_recorded(loaded.target, trace.header.config)
+        if trace.violation is not None and loaded.target.profile(config).strategy == EPISODES:
+            return None, True
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", NothingTested)  # it is reported below
             replayed = replay_with_api(trace, loaded.target, lenient=True)
@@ -430,7 +434,7 @@ def _replay_as_test(
         # An edit moves the lines of a test's holds, and changes the statements of a race.
         names_source = trace.header.target.startswith(TESTS_PREFIX)
         names_source = names_source or driver_for(loaded.target).recheck_replaces_replay
-        return None, names_source or is_vacuous_replay(trace, replayed)
+        return None, names_source or bool(replayed.absent)
     if is_vacuous_replay(trace, replayed):
         message = (
             f"{shown} tests nothing any more: {replayed.absent[0]} and most other events are absent"
@@ -442,7 +446,6 @@ def _replay_as_test(
     )
     if seen is None or not seen.severity.fails(strict=bool(is_strict or was_kept_for)):
         return None, False
-    config = configure_recorded(loaded.target, trace.header.config)
     changed, today = changed_settings(loaded.target, config)
     message = (
         f"{seen.severity.label} {seen.fingerprint} by {shown}:"

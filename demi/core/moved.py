@@ -8,7 +8,6 @@ MODULES: dict[str, str] = {
     "demi.debugger.registers": "demi.interpose.processes.tracer.x86_64.gdb",
     "demi.fuzzer.episode_draws": "demi.fuzzer.clusters.episode_draws",
     "demi.fuzzer.episodes": "demi.fuzzer.clusters.episodes",
-    "demi.fuzzer.fault_replay": "demi.fuzzer.clusters.fault_replay",
     "demi.fuzzer.plain_scripts": "demi.fuzzer.clusters.plain_scripts",
     "demi.fuzzer.slow_recovery": "demi.fuzzer.clusters.slow_recovery",
     "demi.interpose.processes.accepting": "demi.interpose.processes.faults.accepting",

@@ -264,13 +264,14 @@ def replay(
         target: By default the run's own target, or the installed one that the trace names.
         settings: Settings of the target that replace all recorded ones.
         lenient: Skip events that cannot happen. If no violation appears and fewer than half of the
-            events could happen, a `NothingTested` warning says that the replay proves nothing.
+            events could happen, a `NothingTested` warning says that the replay proves nothing. A cluster
+            gets some variations of its faults, and the result is one that fails, if any does.
 
     Raises:
         TraceError: `run` is not a trace.
         TargetError: The target is unknown.
     """
-    from demi.fuzzer.clusters.fault_replay import replay_faults
+    from demi.engine.drivers import needs_fault_plan
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
     from demi.scheduler.replay import replay as strictly
@@ -283,11 +284,10 @@ def replay(
             again = record(subject, done.choices, seed, strategy=trace.header.strategy)
             differs = done.divergence
             return Replay(Run(again, chosen), differs.describe() if differs else "")
+        if needs_fault_plan(subject, trace) and (varied := _vary_faults(subject, trace)):
+            return Replay(Run(varied, chosen))
         again, absent = follow(subject, trace)
         followed = Replay(Run(again, chosen), absent=absent)
-        if is_vacuous_replay(trace, followed):
-            with_faults = replay_faults(subject, trace)
-            followed = followed if with_faults is None else Replay(Run(with_faults, chosen))
     if is_vacuous_replay(trace, followed):
         happened = len(trace) - len(absent)
         warnings.warn(
@@ -299,11 +299,21 @@ def replay(
     return followed
 
 
+def _vary_faults(subject: Subject, trace: Trace) -> Trace | None:
+    """Return a failing variation of a cluster's plan, or else a passing one. Warn if they test nothing."""
+    from demi.engine.cluster_recheck import recheck_cluster
+    from demi.engine.recheck_request import TEST_VARIATIONS, RecheckRequest
+
+    request = RecheckRequest(variations=TEST_VARIATIONS)
+    result = recheck_cluster(subject, trace, request, records_pass=True)
+    if result.obstacle and result.violation is None:
+        warnings.warn(result.obstacle, NothingTested, stacklevel=6)
+    return result.run
+
+
 def is_vacuous_replay(trace: Trace, again: Replay) -> bool:
     """Return whether a lenient replay missed the violation and also most of the events."""
-    from demi.engine.recheck import MIN_EVENT_SHARE
-
-    return again.violation is None and len(trace) - len(again.absent) < MIN_EVENT_SHARE * len(trace)
+    return again.violation is None and 2 * len(again.absent) > len(trace)
 
 
 @confined_call

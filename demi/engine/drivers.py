@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from demi.core.identity import TESTS_PREFIX
-from demi.core.target import Target
+from demi.core.target import EPISODES, Target
+from demi.core.world import SupportsSharedClock, supports
 from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
+from demi.scheduler.execute import Subject
+from demi.trace.model import Trace
 
 
 def driver_for(target: Target) -> SearchDriver:
@@ -33,3 +36,19 @@ def driver_for(target: Target) -> SearchDriver:
     if target.started is None and target.scope is not None:
         return InProcessDriver(target.scope)
     return MultiprocessDriver(target.scope)
+
+
+def is_cluster(subject: Subject) -> bool:
+    """Return whether a target is searched with fault plans."""
+    if not supports(subject.world, SupportsSharedClock):
+        return False
+    return subject.target.profile(subject.config).strategy == EPISODES
+
+
+def needs_fault_plan(subject: Subject, trace: Trace) -> bool:
+    """Return whether a trace is that of a cluster, and its recorded events no longer settle anything."""
+    if not is_cluster(subject):
+        return False
+    from demi.engine.cluster_recheck import is_repeatable  # Only clusters need it.
+
+    return not is_repeatable(subject, trace)

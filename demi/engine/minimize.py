@@ -12,9 +12,11 @@ import os
 import re
 import signal
 import threading
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,6 +26,7 @@ from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
+from demi.engine.drivers import is_cluster
 from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
 from demi.engine.loader import LoadedTarget
 from demi.trace.codec import load, save, sibling_path, stem
@@ -283,6 +286,15 @@ def minimize_trace(
             )
     if limit.has_passed and report.interrupted:  # by the timer, not by the user
         report = replace(report, interrupted=False, exhausted=True)
+    if file and is_cluster(subject) and subject.world.capabilities.exact and not report.interrupted:
+        report = _with_calibration(
+            subject,
+            report,
+            budget,
+            lambda: listener(
+                MinimizeProgress("variations", len(trace), len(report.trace), report.replays)
+            ),
+        )
     if file is None:
         return Minimization(report, Path(), rate)
     if subject.world.capabilities.exact and not report.interrupted:
@@ -299,6 +311,24 @@ def minimize_trace(
         )
         listener(Notice(text, "kept", data={"kept": str(file.path)}))
     return Minimization(report, written, rate)
+
+
+def _with_calibration(
+    subject: Subject, report: Report, budget: Budget, show_progress: Callable[[], None]
+) -> Report:
+    """Find out whether variations of a cluster's faults can fail, in the time that is left."""
+    from demi.engine.cluster_recheck import calibrate
+
+    end = time.monotonic() + budget.seconds - report.seconds if budget.seconds else inf
+
+    def keep_going() -> bool:
+        show_progress()
+        return time.monotonic() < end
+
+    try:
+        return replace(report, trace=calibrate(subject, report.trace, keep_going))
+    except KeyboardInterrupt:
+        return replace(report, interrupted=True)
 
 
 def save_other_violations(report: Report, path: Path) -> dict[str, Path]:

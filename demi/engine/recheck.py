@@ -4,9 +4,10 @@ Each check is `demi replay --lenient` in a process of its own, so a target that 
 or needs another hash seed costs no other result. The minimized trace is replayed first, and other
 orders of its inputs are then tried within a time budget.
 
-A replay without a violation counts only if the trace can still happen. If most of its events are absent,
+A replay without a violation counts only if the whole trace can still happen. If any of its events is absent,
 or if it holds threads at lines that an edit may have renamed, only the new search counts, and that must be
 several times as long as the one that found the violation. If an input is rejected, the result is unclear.
+`cluster_recheck.py` has the rule for clusters.
 """
 
 from __future__ import annotations
@@ -18,19 +19,23 @@ import signal
 import subprocess
 import sys
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from demi.confinement.scratch import ScratchFolder
-from demi.core.errors import ExitCode, TraceError
+from demi.core.errors import ExitCode, NothingTested, TraceError
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX, Identity, identify
 from demi.core.invariant import Severity, same_bug
 from demi.core.target import RUNS
+from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
+from demi.engine.references import TRACE_LOST, finding_target_options
 from demi.store.findings import GONE, STILL, UNCLEAR, Finding
+from demi.store.originals import list_originals
 from demi.trace.codec import load
 
 ENDS_PROCESS = "crash/ProcessDied"
@@ -39,24 +44,29 @@ ENDS_PROCESS = "crash/ProcessDied"
 INVARIANT = "Serial"
 """The invariant of races, whose drivers tell the recorded anomaly from others of the same requests."""
 
-MIN_EVENT_SHARE = 0.5
-"""If a smaller share of a trace's events can happen, "no violation" says little."""
-
 INEXACT_REPLAYS = 5
 """Replays of a target that is not deterministic: enough for a majority."""
 
+
+class _Default(float):
+    """A time limit that nobody has chosen."""
+
+    __slots__ = ()
+
+
 MAX_ORDERS = 200
-DEFAULT_SECONDS = 30.0
-"""Other orders are tried until either of these limits is reached."""
+DEFAULT_SECONDS = _Default(30.0)
+"""Other orders are tried until either limit is reached, and beyond this one while the answer needs them."""
 
 DISCOVERY_FACTOR = 3
 """A new search must be so many times as long as the discovery. It is a guess: the search of a test repeats
 the seed of the discovery, and that of a target has only the inputs that matter, so both need less."""
-UNKNOWN_DISCOVERY_RUNS = 30
-"""Stands for the length of a discovery that was not recorded. It is a guess."""
 
 HANG_SECONDS = 600.0
-"""A check that takes this much longer than its budget is given up."""
+"""A check that is silent for this much longer than its budget is given up."""
+
+MORE_TIME, NEW_SEARCH = "raise --max-time", "search again with demi fuzz"
+"""The remedies for a check that has left its answer unclear."""
 
 _TICK_SECONDS = 0.25
 _STOP_SECONDS = 10.0
@@ -78,7 +88,19 @@ class Reproduction:
     severity: Severity = Severity.FAILURE
     """The severity of the violation that still occurs."""
     other: str = ""
-    """The fingerprint of another failure that appeared in a complete search of a race's requests."""
+    """The fingerprint of another failure that appeared in a check that was otherwise complete."""
+    saved: str = ""
+    """The path of a new run that fails."""
+    counts: Mapping[str, int] = field(default_factory=dict, hash=False)
+    """For a cluster, how many runs of each kind have passed, and how many failed before the change."""
+    remarks: tuple[str, ...] = ()
+    is_sample: bool = False
+    """The fixed number of variations that was asked for has passed, which is too few for `GONE`."""
+
+    @property
+    def passes(self) -> bool:
+        """Whether a regression test should pass."""
+        return self.is_gone or self.is_sample
 
     @property
     def is_gone(self) -> bool:
@@ -130,7 +152,8 @@ def recheck_finding(
     environment: Mapping[str, str],
     *,
     seconds: float = DEFAULT_SECONDS,
-    discovery: int = 0,
+    request: RecheckRequest | None = None,
+    on_estimate: Callable[[str], None] = lambda text: None,
     on_replay: Callable[[Reproduction], None] = lambda result: None,
     on_tick: Callable[[], None] = lambda: None,
 ) -> Reproduction:
@@ -143,15 +166,18 @@ def recheck_finding(
         folder: The working directory of the process.
         environment: Its environment.
         seconds: The time for other orders, or 0 for no limit.
-        discovery: The runs that it took to find the violation, if the trace itself does not say.
+        request: What else to check, and how.
+        on_estimate: Called with a sentence about how long a cluster's runs will take.
         on_replay: Called as soon as the first replay has passed, before other orders are tried.
         on_tick: Called several times a second, to show progress.
     """
-    demand = _Demand.of(trace, discovery)
+    request = request or RecheckRequest()
+    demand = _Demand.of(trace, request.discovery)
+    request = replace(request, least_runs=demand.runs, is_patient=seconds is DEFAULT_SECONDS)
     # -P keeps `folder` off the module path, where an old checkout could hide demi itself.
     command = [sys.executable, "-P", "-m", "demi", "--json", "replay", str(trace), "--lenient"]
     command += [f"--inexact-times={INEXACT_REPLAYS}", f"--orders={demand.orders}"]
-    command += [f"--max-time={seconds:f}", *options]
+    command += [f"--max-time={seconds:f}", f"--recheck={request.encode()}", *options]
     messages: dict[str, dict[str, Any]] = {}
     process = subprocess.Popen(
         command,
@@ -164,16 +190,22 @@ def recheck_finding(
     try:
         for message in _read_messages(process, seconds + HANG_SECONDS, on_tick):
             messages[message.get("about", message["type"])] = message
-            if message["type"] == "replay" and not message.get("fingerprint"):
+            if message.get("about") == "estimate":
+                on_estimate(message["text"])
+            elif message["type"] == "replay" and not (
+                message.get("fingerprint") or message.get("only_faults")
+            ):
                 on_replay(_interpret_passing_replay(message, None, demand))
         code = process.wait(_STOP_SECONDS)
     except (TimeoutError, subprocess.TimeoutExpired):
         return Reproduction(
-            UNCLEAR, f"the check did not finish within {seconds + HANG_SECONDS:.0f} s"
+            UNCLEAR, f"the check made no progress for {seconds + HANG_SECONDS:.0f} s"
         )
     finally:
         _stop(process)
     result = interpret_replay(messages, fingerprint, code, demand)
+    if "saved" in messages:
+        result = replace(result, saved=os.path.relpath(folder / messages["saved"]["saved"]))
     settings = messages.get("settings")
     if settings is None or result.verdict != STILL:
         return result
@@ -183,7 +215,7 @@ def recheck_finding(
 def _read_messages(
     process: subprocess.Popen[bytes], timeout: float, on_tick: Callable[[], None]
 ) -> Iterator[dict[str, Any]]:
-    """Yield the JSON lines of a process as they arrive. Raise TimeoutError after `timeout`."""
+    """Yield the JSON lines of a process as they arrive. Raise TimeoutError if none comes in `timeout`."""
     assert process.stdout is not None
     end, pending = time.monotonic() + timeout, b""
     while time.monotonic() < end:
@@ -196,6 +228,7 @@ def _read_messages(
         chunk = os.read(process.stdout.fileno(), 1 << 16)
         if not chunk:
             return
+        end = time.monotonic() + timeout
         *lines, pending = (pending + chunk).split(b"\n")
         for line in lines:
             with suppress(ValueError):  # the target's compiled code may print, too
@@ -225,6 +258,8 @@ def interpret_replay(
     """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
     if "summary" not in messages and fingerprint == ENDS_PROCESS:
         return Reproduction(STILL, "replaying it still crashes the process")
+    if "summary" in messages and "outcome" in messages.get("orders", ()):
+        return _interpret_cluster(messages["orders"], messages["summary"])
     if "summary" not in messages or code not in (ExitCode.OK, ExitCode.VIOLATION):
         error = messages.get("error", {"what": f"the process exited with {code}", "remedy": ""})
         return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))
@@ -247,15 +282,31 @@ def interpret_replay(
     return _interpret_passing_replay(replay, orders, demand or _Demand())
 
 
-def without_known_races(result: Reproduction, stored: Sequence[Finding]) -> Reproduction:
-    """Return a race as gone if all that its requests still show is another one of the `stored` findings."""
+def _interpret_cluster(orders: Mapping[str, Any], summary: Mapping[str, Any]) -> Reproduction:
+    """Return the verdict that `cluster_recheck.py` has reached."""
+    verdict, seen = orders["outcome"], summary.get("fingerprint") or ""
+    result = Reproduction(
+        verdict, orders["text"], counts=orders["counts"], remarks=tuple(orders["remarks"])
+    )
+    if verdict == STILL:
+        return replace(result, severity=Severity(summary["severity"]))
+    if orders["complete"]:
+        return replace(result, other=seen, is_sample=verdict == UNCLEAR and not seen)
+    return replace(result, remedy=MORE_TIME if orders["timed_out"] else NEW_SEARCH)
+
+
+def without_known_others(result: Reproduction, stored: Sequence[Finding]) -> Reproduction:
+    """Return a finding as gone if all that its check still shows is another one of the `stored` findings."""
     for finding in stored if result.other else ():
         names = {finding.fingerprint}
         with suppress(TraceError):  # The headline is only in the trace.
             violation = load(finding.trace).violation
             names |= {violation.group} if violation else set()
         if result.other in names:
-            return Reproduction(GONE, f"its requests now show only finding {finding.id}")
+            reason = (
+                f"its {'runs' if result.counts else 'requests'} now show only finding {finding.id}"
+            )
+            return Reproduction(GONE, reason, counts=result.counts)
     return result
 
 
@@ -279,7 +330,7 @@ def _interpret_passing_replay(
     total = replay["used"] + len(absent)
     if inputs := [name for name in absent if name.startswith("ext:")]:
         return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
-    is_stale = replay["used"] < MIN_EVENT_SHARE * total
+    is_stale = bool(absent)
     reason = "its minimized run does not fail"
     if is_stale:
         reason = f"only {replay['used']} of its {total} recorded events can still happen"
@@ -287,9 +338,7 @@ def _interpret_passing_replay(
         tried = orders["tried"]
         if tried < demand.runs and (orders.get("timed_out") or orders.get("hit_step_limit")):
             needed = f"{demand.runs} are needed"
-            remedy = (
-                "raise --max-time" if orders.get("timed_out") else "search again with demi fuzz"
-            )
+            remedy = MORE_TIME if orders.get("timed_out") else NEW_SEARCH
             text = f"{reason}, and a new search made only {plural(tried, 'run')}, but {needed}; {remedy}"
             return Reproduction(UNCLEAR, text, remedy)
     if is_stale and not orders:
@@ -298,13 +347,40 @@ def _interpret_passing_replay(
         return Reproduction(
             GONE, f"{reason}, and its inputs do not fail in {plural(orders['tried'], 'new run')}"
         )
-    if replay.get("only_faults"):
-        reason = "a run with its inputs and faults, but today's messages, does not fail"
     if orders:
         reason += f", nor {'does' if orders['tried'] == 1 else 'do'}"
         reason += f" {plural(orders['tried'], 'other order')} of its inputs"
         reason += " (all that the time allowed; see --max-time)" if orders.get("timed_out") else ""
     return Reproduction(GONE, reason)
+
+
+def recheck_stored(
+    finding: Finding,
+    root: Path,
+    *,
+    seconds: float = DEFAULT_SECONDS,
+    discovery: int = 0,
+    workers: int = 1,
+    **callbacks: Any,
+) -> Reproduction:
+    """Check a finding of the project in `root` with its originals; see `recheck_finding`."""
+    if not finding.trace.is_file():
+        return Reproduction(UNCLEAR, TRACE_LOST)
+    originals = tuple(str(path.resolve()) for path in list_originals(finding))
+    result = recheck_finding(
+        finding.trace.resolve(),
+        finding.fingerprint,
+        finding_target_options(finding, root, root),
+        root,
+        os.environ,
+        seconds=seconds,
+        request=RecheckRequest(discovery, workers=workers, originals=originals, saves=True),
+        **callbacks,
+    )
+    if result.is_gone and not originals and load(finding.trace).has_replaced_faults:
+        reason = f"{result.reason}, but its faults were replaced, and the original run is lost"
+        return Reproduction(UNCLEAR, reason, NEW_SEARCH)
+    return result
 
 
 def recheck(
@@ -313,6 +389,7 @@ def recheck(
     *,
     folder: str | Path = ".",
     max_time: float = DEFAULT_SECONDS,
+    variations: int = 0,
 ) -> Reproduction:
     """Check whether the violation of a trace still occurs with today's code, as `demi again` does.
 
@@ -320,7 +397,10 @@ def recheck(
         run: The path of a trace file, or its lines.
         target: The name of its target, as for `--target`, unless the trace identifies that.
         folder: The project's folder, in which the check runs as a process of its own.
-        max_time: The seconds for a new search after the replay has passed, or 0 for no limit.
+        max_time: The seconds for a new search after the replay has passed, or 0 for no limit. Unless it
+            is given, the search takes the time that its answer needs.
+        variations: For a regression test of a cluster, make only so many variations of its faults, and ask
+            for `passes`. A `NothingTested` warning says if they did not fail even before the fix.
 
     Raises:
         TraceError: `run` is not a trace that ends in a violation.
@@ -339,6 +419,17 @@ def recheck(
         environment = {
             key: value for key, value in os.environ.items() if not key.startswith("PYTEST_XDIST")
         }
-        return recheck_finding(
-            path, violation.fingerprint, options, Path(folder), environment, seconds=max_time
+        request = RecheckRequest(variations=variations)
+        result = recheck_finding(
+            path,
+            violation.fingerprint,
+            options,
+            Path(folder),
+            environment,
+            seconds=max_time,
+            request=request,
         )
+    if result.is_sample and result.counts["failed_before"] < CALIBRATION_FAILURES:
+        text = f"this test proves little: {result.reason}; demi again also makes a new search"
+        warnings.warn(text, NothingTested, stacklevel=2)
+    return result

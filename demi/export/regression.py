@@ -73,6 +73,6 @@ TRACE = [
 
 
 def test_{name}_is_gone():
-    result = demi.recheck(TRACE, TARGET, folder=PROJECT)
-    assert result.is_gone, f"{{result.verdict}}: {{result.reason}}"
+    result = demi.recheck(TRACE, TARGET, folder=PROJECT, variations=12)
+    assert result.passes, f"{{result.verdict}}: {{result.reason}}"
 '''

@@ -26,7 +26,12 @@ class SuiteDriver(DefaultDriver):
     minimizes_findings = True
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Search the trace's test, with delays only if the trace needed one."""
         inputs = [entry for entry in trace.entries if entry.is_external]

@@ -8,13 +8,15 @@ applications.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
+from demi.core.errors import DivergenceError
 from demi.core.events import Program, Wait
 from demi.core.invariant import Violation, same_bug
 from demi.core.target import Config
-from demi.scheduler.execute import Subject, execute
+from demi.scheduler.execute import Choices, Subject, execute, record
 from demi.scheduler.replay import follow
 from demi.scheduler.strategies.base import make_strategy
 
@@ -53,6 +55,8 @@ class RecheckResult:
     """Why the attempts prove nothing, if the program now rejects the recorded inputs."""
     hit_step_limit: bool = False
     """Whether `RECHECK_MAX_STEPS` ended the recheck before all attempts were made."""
+    run: Trace | None = None
+    """The run that has shown the recorded violation, if the driver can record it."""
 
 
 class SearchDriver(Protocol):
@@ -91,10 +95,16 @@ class SearchDriver(Protocol):
         """
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Run the inputs of a trace in up to `attempts` other orders, with today's code.
 
+        No limit on steps applies to the first `least` of them.
         A driver that tries a fixed list of orders may ignore `attempts` and `keep_going`.
         """
 
@@ -132,7 +142,12 @@ class DefaultDriver:
         return None
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Run random schedules in which each input comes at about its recorded position.
 
@@ -153,10 +168,17 @@ class DefaultDriver:
         if profile.again is None and 2 * len(follow(subject, trace)[1]) > len(trace):
             # The protocol has changed, so the trace no longer says how long a run of its inputs is.
             steps = max(steps, profile.steps)
-        while not is_same_violation(recorded, seen) and attempt < attempts and steps_left > 0:
+        choices = Choices(subject.world)
+        while (
+            not is_same_violation(recorded, seen)
+            and attempt < attempts
+            and (steps_left > 0 or attempt < least)
+        ):
             if profile.again is not None:
                 program = profile.again(inputs, attempt)
-            outcome = execute(subject, strategy, attempt, program=program, steps=steps)
+            outcome = execute(
+                subject, strategy, attempt, program=program, steps=steps, observer=choices
+            )
             attempt, steps_left = attempt + 1, steps_left - outcome.steps
             if seen is None or is_same_violation(recorded, outcome.violation):
                 seen = outcome.violation
@@ -166,7 +188,11 @@ class DefaultDriver:
             if not keep_going(attempt):
                 break
         hit_step_limit = steps_left <= 0 and attempt < attempts
-        return RecheckResult(seen, attempt, rejected or "", hit_step_limit)
+        run = None
+        if is_same_violation(recorded, seen):
+            with suppress(DivergenceError):  # A system that is not deterministic has still failed.
+                run = record(subject, choices.taken, attempt - 1, strategy=profile.strategy)
+        return RecheckResult(seen, attempt, rejected or "", hit_step_limit, run)
 
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int

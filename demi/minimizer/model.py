@@ -45,7 +45,7 @@ class ShorterRun:
         chosen: The positions of the requested events, if all others happen in the default order (see
             `scheduler/strategies/deviate.py`). None if every event was requested.
         moments: The requested events at those positions.
-        summary: The fault plan of a cluster's run (see `episodes/candidate.py`).
+        course: The `RunSummary` of a cluster's run (see `episodes/candidate.py`).
     """
 
     plan: Candidate
@@ -53,7 +53,7 @@ class ShorterRun:
     causes: tuple[int, ...] = ()
     chosen: tuple[int, ...] | None = None
     moments: tuple[Any, ...] = ()
-    summary: Any = field(default=None, compare=False)
+    course: Any = field(default=None, compare=False)
 
     @property
     def size(self) -> tuple[int, int]:

@@ -107,6 +107,8 @@ class Problem:
         self.seed = trace.header.seed
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
+        self._best_without_growth = subject, first, False
+        self._may_grow = True
         self.known = KnownRun()
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
@@ -140,6 +142,20 @@ class Problem:
     def has_grown(self) -> bool:
         """Whether the best run has more events than the original, in exchange for fewer inputs."""
         return len(self.best.plan) > len(self.first.plan)
+
+    def forbid_growth(self) -> None:
+        """Go back to the last best run that had no more events than the original, and adopt no longer one.
+
+        This is for the passes of plug-ins. demi's own prefer fewer inputs and faults to fewer events.
+        """
+        self._may_grow = False
+        if self.has_grown:
+            self.subject, self.best, self.known.is_replaced = self._best_without_growth
+            self.bound = None
+
+    def allows(self, run: ShorterRun) -> bool:
+        """Return whether a run is short enough to become the best one."""
+        return self._may_grow or len(run.plan) <= len(self.first.plan)
 
     @property
     def replays(self) -> int:
@@ -214,7 +230,7 @@ class Problem:
         """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
-        if trial.run is not None and trial.run.size < self.best.size:
+        if trial.run is not None and trial.run.size < self.best.size and self.allows(trial.run):
             self.better(trial.run)
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
@@ -270,6 +286,8 @@ class Problem:
         self.best, self.reached = run, self.replays
         self.known.is_replaced |= self.known.is_replacing
         self._answers.forget_ends()
+        if not self.has_grown and self.subject.world is self.home.world:
+            self._best_without_growth = self.subject, run, self.known.is_replaced
         if self.keep is not None:
             self.keep(run)
 

@@ -148,6 +148,9 @@ CHOSEN = "chosen"
 REPLACED = "replaced"
 """The footer key that says that the minimizer has put other faults in the place of the original's."""
 
+VARIATIONS = "variations"
+"""The footer key for how many variations of a cluster's fault plan were run, and which of them failed."""
+
 UNSYNCED = "unsynced"
 """The entry key for what a power loss has taken from the disk, each item in a few words."""
 

@@ -73,7 +73,12 @@ class InProcessDriver(WebDriver):
         return Workers(count, lambda: InProcessSearch(subject, scope, plan, keep))
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Run the recorded requests in other orders, and look for the recorded anomaly among all others."""
         from demi.racing.checker import INVARIANT, RaceChecker
@@ -82,10 +87,10 @@ class InProcessDriver(WebDriver):
         judges = [getattr(invariant, "judge", None) for invariant in subject.invariants]
         checker = next((judge for judge in judges if isinstance(judge, RaceChecker)), None)
         if checker is None or recorded is None or recorded.invariant != INVARIANT:
-            return super().recheck(subject, trace, attempts, keep_going)
+            return super().recheck(subject, trace, attempts, keep_going, least)
         checker.sought = recorded.detail
         try:
-            return super().recheck(subject, trace, attempts, keep_going)
+            return super().recheck(subject, trace, attempts, keep_going, least)
         finally:
             checker.sought = None
 
@@ -123,7 +128,12 @@ class MultiprocessDriver(WebDriver):
         return service_engine(subject, plan, count, keep, single_pass)
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Send the recorded requests to a newly started system, in every order with one switch."""
         from demi.history.serial import Scenario

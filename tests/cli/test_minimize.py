@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from demi.engine import minimize as shrink
-from demi.engine.originals import recheck_with_original, store_minimized
-from demi.engine.recheck import Reproduction
+from demi.engine.originals import store_minimized
 from demi.engine.references import open_findings, resolve_finding
 from demi.minimizer.driver import link_to_original
-from demi.store.findings import GONE, STILL, finding
+from demi.store.findings import finding
+from demi.store.originals import list_originals
 from demi.trace.codec import load
 from demi.trace.model import REPLACED
 
@@ -264,9 +264,6 @@ def test_a_finding_gets_its_minimized_trace(demi: Demi, store_folder: Path) -> N
 
 @pytest.mark.slow
 def test_a_finding_keeps_its_original_however_often_it_is_minimized(store_folder: Path) -> None:
-    def check(path: Path) -> Reproduction:
-        return Reproduction(GONE if load(path).has_replaced_faults else STILL, "")
-
     with open_findings(store_folder) as store:
         for _ in range(2):
             found = finding(store, 1)
@@ -275,4 +272,5 @@ def test_a_finding_keeps_its_original_however_often_it_is_minimized(store_folder
             small = link_to_original(replace(source, footer=footer), source)
             assert store_minimized(store, found, source, small)
             assert not store_minimized(store, found, source, small)  # `found` is out of date.
-            assert recheck_with_original(finding(store, 1).trace, check).verdict == STILL
+            (original,) = list_originals(finding(store, 1))
+            assert not load(original).has_replaced_faults

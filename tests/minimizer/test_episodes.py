@@ -11,8 +11,6 @@ from demi.core.events import Kind
 from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
-from demi.engine.originals import keep_original, recheck_with_original
-from demi.engine.recheck import Reproduction
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.faults.plan import After, Injection
@@ -27,7 +25,6 @@ from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.render import lanes
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
-from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load, save
 from demi.trace.model import Entry, RunHeader, Trace
 from demi.trace.sequence import SEQUENCE, sequence_of
@@ -71,23 +68,6 @@ def test_a_storm_of_cuts_is_replaced_by_pauses(storm):
     assert storm.best.trace.has_replaced_faults
     assert any("faults were replaced" in line for line in outline(storm.best.trace).legend)
     assert demi.replay(storm.best, f"{TARGETS}:second_term").violation == storm.best.violation
-
-
-@pytest.mark.slow
-@on_processes
-def test_a_finding_with_replaced_faults_is_gone_only_if_its_original_is(storm, tmp_path):
-    stored = tmp_path / "finding.jsonl"
-    save(storm.best.trace, stored)
-
-    def verdict(of_original):
-        def check(path):
-            return Reproduction(GONE if load(path).has_replaced_faults else of_original, "")
-
-        return recheck_with_original(stored, check).verdict
-
-    assert verdict(GONE) == UNCLEAR
-    keep_original(stored, storm.run.trace)
-    assert (verdict(STILL), verdict(GONE)) == (STILL, GONE)
 
 
 @pytest.mark.slow
@@ -229,7 +209,7 @@ def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
     turn += (["b installs it", "b keeps its tail"],)
     logs = [[]] * tested + [*turn] * 20 + [["a tidies up"]] * 6 + [[]]
     entries = tuple(Entry(f"a!clock#{at}", log=tuple(log)) for at, log in enumerate(logs, 1))
-    taken = [Taken((at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)]
+    taken = [Taken(After(at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)]
     findings = steps.Findings(
         taken, Facts("a", taken, ""), dict.fromkeys(range(tested), "deciding")
     )

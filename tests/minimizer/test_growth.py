@@ -1,11 +1,10 @@
-"""Fewer inputs must not cost a result more events than its original had."""
+"""Fewer inputs and faults beat fewer events."""
 
 from pathlib import Path
 
 import pytest
 
 import demi
-from demi.trace.sequence import sequence_of
 
 
 class Tank(demi.Node):
@@ -32,23 +31,17 @@ def holds(view):
     return "it overflows" if view["tank"].level >= 100 else None
 
 
-def test_a_result_is_no_longer_than_its_original():
+def test_an_input_goes_although_the_run_then_fails_only_later():
     (found,) = demi.fuzz(tank, seed=1, minimize=False).violations
     result = demi.minimize(found.run, tank, pipeline="inputs").best.trace
-    assert len(result) <= len(found.run.trace) < 50
-    assert result.footer.extra.get("minimality") != "1-minimal"
+    assert result.externals == 1 and len(result) > 50 > len(found.run.trace)
 
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
-def test_a_cluster_keeps_the_faults_without_which_it_fails_only_later():
+def test_a_cluster_loses_the_faults_without_which_it_fails_only_later():
     target = f"{Path(__file__).parent}/clusters/targets.py:wear"
     (found,) = demi.fuzz(target, seed=1, runs=20).violations
     result = found.best.trace
-    assert len(result) <= len(found.run.trace) and result.externals == 4
-    assert result.footer.extra["minimality"] == "not established"
-    marks = {
-        row.evidence for row in sequence_of(result).rows if result.entries[row.step - 1].is_external
-    }
-    assert "untested" in marks
+    assert result.externals == 2 < found.run.trace.externals
     assert demi.replay(found.best, target).violation == found.best.violation

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import CancelledError, ThreadPoolExecutor, wait
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -22,11 +22,16 @@ from demi.console.writer import Line, Message
 from demi.core.errors import StoreError
 from demi.core.invariant import Severity
 from demi.engine.ledger import Ledger, current_commit, timestamp
-from demi.engine.originals import recheck_with_original
 from demi.engine.prepare import worker_count
-from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding, without_known_races
-from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
-from demi.engine.settings import parse
+from demi.engine.recheck import (
+    DEFAULT_SECONDS,
+    MORE_TIME,
+    Reproduction,
+    recheck_stored,
+    without_known_others,
+)
+from demi.engine.references import finding_target_options, open_findings
+from demi.engine.settings import AUTO, parse
 from demi.engine.verdict import completed_runs, decide
 from demi.store import findings as table
 from demi.store.findings import GONE, STILL, UNCLEAR, Finding
@@ -37,18 +42,28 @@ def again(
     numbers: Numbers = None,
     max_time: Annotated[
         str,
-        typer.Option(help="How long to try each finding's inputs in other orders; 0 for no limit."),
+        typer.Option(
+            help="The time limit for each finding, or 0. Without it, a check takes what it needs.",
+            show_default=False,
+        ),
     ] = f"{DEFAULT_SECONDS:g}s",
     strict: Strict = None,
     workers: Annotated[
-        str, typer.Option("--workers", "-j", help="How many findings to check at a time, or auto.")
+        str,
+        typer.Option(
+            "--workers",
+            "-j",
+            help="How many processes to use, or auto. Without it, a cluster gets all processors.",
+            show_default=False,
+        ),
     ] = "1",
 ) -> int:
     """Check which findings still occur with the code as it is now.
 
-    Each finding's minimized trace is replayed first. If it no longer fails, that is reported at once,
-    and other orders of the same inputs are tried. The exit code is 1 if a finding still occurs that is
-    neither marked as known nor in the baseline, and otherwise 5 if any finding could not be checked.
+    Each finding's minimized trace is replayed first. If it no longer fails, other orders of the same
+    inputs are tried, or variations of a cluster's faults. The exit code is 1 if a finding still occurs
+    that is neither marked as known nor in the baseline, and otherwise 5 if any finding could not be
+    checked.
 
     \b
     Examples:
@@ -56,7 +71,11 @@ def again(
       demi again 3 5 --max-time 5m
     """
     session: CommandSession = context.obj
-    seconds = parse("max_time", max_time, "--max-time")
+    seconds = (
+        parse("max_time", max_time, "--max-time")
+        if _is_given(context, "max_time")
+        else DEFAULT_SECONDS
+    )
     settings = session.settings("", {"strict": strict, "workers": workers})
     ledger = Ledger(session.project, settings)
     commit = current_commit()
@@ -66,14 +85,20 @@ def again(
         root = store.folder.parent.resolve()
         chosen = [table.finding(store, number) for number in numbers or ()]
         chosen = chosen or [*table.findings(store)]
-        checks = [_Check(one, root, seconds, table.discovery_runs(store, one)) for one in chosen]
+        processes = worker_count(replace(settings, workers=AUTO))
+        if _is_given(context, "workers"):
+            processes = max(1, worker_count(settings) // max(1, len(chosen)))
+        checks = [
+            _Check(one, root, seconds, table.discovery_runs(store, one), processes)
+            for one in chosen
+        ]
         for finding, checked in _check_all(session, checks, worker_count(settings)):
             others = (
                 [other for other in table.findings(store, finding.target) if other.id != finding.id]
                 if checked.other
                 else []
             )
-            result = without_known_races(checked, others)
+            result = without_known_others(checked, others)
             try:
                 table.store_recheck_result(
                     store, finding.id, result.verdict, result.reason, commit, timestamp()
@@ -99,9 +124,9 @@ def again(
         if result.verdict == UNCLEAR
     }
     code = decide(failing, completed_runs(len(results), unclear)).exit_code
-    commands = (
-        [f"demi findings show {failing[0].id}"] if failing else ["demi findings"] * bool(results)
-    )
+    commands = [line for finding, result in results for line in _suggest(finding, result, root)][:2]
+    if results:
+        commands.append(f"demi findings show {failing[0].id}" if failing else "demi findings")
     commands += [
         command("replay", finding.id, "--lenient", *result.today)
         for finding, result in results
@@ -118,13 +143,31 @@ def again(
     return int(code)
 
 
+def _is_given(context: typer.Context, option: str) -> bool:
+    source = context.get_parameter_source(option)
+    return source is not None and source.name != "DEFAULT"
+
+
+def _suggest(finding: Finding, result: Reproduction, root: Path) -> list[str]:
+    """Return the command that shows a new failing run, settles an unclear answer, or looks further."""
+    options = finding_target_options(finding, root, Path.cwd())
+    if result.saved:
+        return [command("view", result.saved, *options)]
+    if result.remedy == MORE_TIME:
+        return [command("again", finding.id)]
+    if result.counts and result.verdict != STILL:
+        return [command("fuzz", options[-1] if options else finding.target, "--max-time", "10m")]
+    return []
+
+
 class _Check(NamedTuple):
-    """A finding with the arguments of `recheck_finding`."""
+    """A finding with the arguments of `recheck_stored`."""
 
     finding: Finding
     root: Path
     seconds: float
     discovery: int
+    workers: int
 
 
 def _check_all(
@@ -143,9 +186,7 @@ def _check_all(
 
     pool = ThreadPoolExecutor(workers)
     try:
-        futures = [
-            pool.submit(_recheck, check, lambda result: None, stop_if_asked) for check in checks
-        ]
+        futures = [pool.submit(_recheck, check, on_tick=stop_if_asked) for check in checks]
         for (finding, *_), future in zip(checks, futures, strict=True):
             with session.progress() as progress:
                 while not wait([future], LIVE_SECONDS).done:
@@ -156,30 +197,11 @@ def _check_all(
         pool.shutdown(cancel_futures=True)
 
 
-def _recheck(
-    check: _Check,
-    on_replay: Callable[[Reproduction], None],
-    on_tick: Callable[[], None],
-) -> Reproduction:
-    """Check one finding in a new process; see `recheck_finding` for the arguments."""
-    finding, root, seconds, discovery = check
-    if not finding.trace.is_file():
-        return Reproduction(UNCLEAR, TRACE_LOST)
-
-    def replay(trace: Path) -> Reproduction:
-        return recheck_finding(
-            trace,
-            finding.fingerprint,
-            finding_target_options(finding, root, root),
-            root,
-            os.environ,
-            seconds=seconds,
-            discovery=discovery,
-            on_replay=on_replay,
-            on_tick=on_tick,
-        )
-
-    return recheck_with_original(finding.trace.resolve(), replay)
+def _recheck(check: _Check, **callbacks: Callable[..., None]) -> Reproduction:
+    finding, root, seconds, discovery, workers = check
+    return recheck_stored(
+        finding, root, seconds=seconds, discovery=discovery, workers=workers, **callbacks
+    )
 
 
 def _check(session: CommandSession, check: _Check) -> Reproduction:
@@ -198,12 +220,22 @@ def _check(session: CommandSession, check: _Check) -> Reproduction:
             session.writer.note(notice("replayed", text, id=finding.id))
             progress = display.enter_context(session.progress())
             activity = "trying other orders"
-            limit = f" (none begins after {seconds:g} s)" if seconds else ""
+            limit = (
+                f" (none begins after {seconds:g} s)"
+                if seconds and seconds is not DEFAULT_SECONDS
+                else ""
+            )
+
+        def on_estimate(text: str) -> None:
+            nonlocal activity
+            activity = "varying its faults"
+            progress.remark(Line("checking", f"finding {finding.id}: {text}"))
 
         return _recheck(
             check,
-            on_replay,
-            lambda: progress.update(
+            on_replay=on_replay,
+            on_estimate=on_estimate,
+            on_tick=lambda: progress.update(
                 f"again  finding {finding.id}  {activity}  {progress.elapsed:.0f} s{limit}"
             ),
         )
@@ -227,8 +259,15 @@ def _result_message(finding: Finding, result: Reproduction, is_in_baseline: bool
         "known": finding.known or is_in_baseline,
         "settings": result.recorded,
         "severity": result.severity.value,
+        "saved": result.saved,
+        "counts": dict(result.counts),
+        "remarks": list(result.remarks),
     }
-    lines = [Line(word, text, style)]
+    lines = [Line(word, text, style), *(Line("note", remark) for remark in result.remarks)]
+    if result.is_gone and result.counts:
+        lines.append(Line("note", "a fix that only makes the bug rarer can pass this check"))
+    if result.saved:
+        lines.append(Line("saved", result.saved, wrap=False))
     if result.recorded:
         advice = (
             f"the finding was recorded with {result.recorded}; pass {' '.join(result.today)}"

@@ -7,26 +7,29 @@ happen, and so tells whether the same events still break changed code.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from demi.cli.options import Sets, Strict, TargetOption, TraceFile, parse_target_options
+from demi.cli.rechecking import Rechecker, Replayed
 from demi.console.messages import describe_rate, notice
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.branching import starting_cold
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
+from demi.core.identity import TESTS_PREFIX
 from demi.debugger.expressions import WatchSet
-from demi.engine.drivers import driver_for
+from demi.engine.drivers import driver_for, needs_fault_plan
 from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import matches_expected
-from demi.engine.project import changed_settings, setting_options
+from demi.engine.project import changed_settings, setting_options, target_options
+from demi.engine.recheck_request import TEST_VARIATIONS, RecheckRequest
 from demi.engine.settings import parse
 from demi.engine.verdict import exit_code_of
-from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
+from demi.fuzzer.driver import is_same_violation
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -86,7 +89,7 @@ def replay(
         int,
         typer.Option(
             help="With --lenient: if no violation appears, try this many random orders of the same inputs,"
-            " at most 20,000 events in all.",
+            " at most 20,000 events in all. For a cluster, make the runs of demi again.",
             min=0,
             max=1_000_000,
         ),
@@ -103,6 +106,7 @@ def replay(
         str | None, typer.Option(help="With --orders: stop trying after 30s, 2m or 1h [no limit].")
     ] = None,
     inexact_times: Annotated[int, typer.Option(hidden=True, min=1)] = 1,  # for `demi again`
+    recheck: Annotated[str, typer.Option(hidden=True)] = "",  # likewise
     set_: Sets = None,
     target: TargetOption = "",
     strict: Strict = None,
@@ -145,18 +149,28 @@ def replay(
     if any(subject.config.get(name) != value for name, value in loaded.target.defaults.items()):
         text = f"{recorded}; today's defaults: {' '.join(today)}" if recorded else "as recorded"
         session.writer.detail(notice("settings", text, recorded=recorded, today=today))
+    request = RecheckRequest(variations=0 if orders else TEST_VARIATIONS, saves=True)
+    request = RecheckRequest.decode(recheck) if recheck else request
+    rechecker = Rechecker(session, loaded, subject, run, request, seconds)
     if orders and driver_for(loaded.target).recheck_replaces_replay:
-        return int(_conclude(job, *_recheck(job, len(run), orders, seconds), expect, is_strict))
-    code, seen = (
-        _replay_leniently(job, stop, times, expect)
-        if lenient
-        else _replay_strictly(job, stop, times, watching)
-    )
-    whole = subject.target.profile(subject.config).again is not None  # its inputs come from `again`
-    if orders and (whole or seen is None):
-        code, seen = _recheck(job, stop, orders, seconds)
+        return int(
+            _conclude(job, rechecker.try_other_orders(len(run), orders, 0), expect, is_strict)
+        )
+    if not lenient:
+        replayed = Replayed(*_replay_strictly(job, stop, times, watching))
+    elif stop == len(run) and needs_fault_plan(subject, run):
+        replayed = rechecker.vary_faults()
+    else:
+        seen, is_whole = _replay_leniently(job, stop, times, expect)
+        replayed = Replayed(exit_code_of(seen is not None), seen)
+        places_inputs = subject.target.profile(subject.config).again is not None
+        if orders and (places_inputs or seen is None):
+            is_evidence = is_whole and not run.header.target.startswith(TESTS_PREFIX)
+            replayed = rechecker.try_other_orders(
+                stop, orders, 0 if is_evidence else request.least_runs
+            )
     subject.world.close()
-    return int(_conclude(job, code, seen, expect, is_strict))
+    return int(_conclude(job, replayed, expect, is_strict))
 
 
 def step_number(trace: Trace, until: str | None) -> int:
@@ -298,27 +312,10 @@ def _report_rate(job: ReplayJob, hits: int, times: int) -> None:
         )
 
 
-def _report_replayed_faults(job: ReplayJob, again: Trace) -> tuple[ExitCode, Violation | None]:
-    """Report a lenient replay that has repeated only the inputs and faults of a cluster's trace."""
-    used, seen = sum(entry.is_external for entry in again), again.violation
-    text = (
-        "most recorded messages are no longer sent, so only the inputs and faults were repeated at"
-        f" their recorded steps, in a run of {plural(len(again), 'event')}"
-    )
-    data = {
-        **{"lenient": True, "times": 1, "used": used, "absent": [], "alike": [], "left": 0},
-        **{"steps": len(again), "fingerprint": seen and seen.fingerprint, "only_faults": True},
-    }
-    job.session.writer.emit(Message("replay", data, (Line("replayed", text),)))
-    return exit_code_of(seen is not None), seen
-
-
 def _replay_leniently(
     job: ReplayJob, stop: int, times: int, expect: str
-) -> tuple[ExitCode, Violation | None]:
-    """Replay leniently, and return the exit code and the expected violation, or else the first."""
-    from demi.engine.recheck import MIN_EVENT_SHARE
-    from demi.fuzzer.clusters.fault_replay import replay_faults
+) -> tuple[Violation | None, bool]:
+    """Replay leniently. Return the expected violation or else the first, and whether no event was absent."""
     from demi.scheduler.candidate import trace_to_candidate
     from demi.scheduler.execute import execute
     from demi.scheduler.lenient import FollowRecorded
@@ -334,10 +331,6 @@ def _replay_leniently(
         found += [outcome.violation] if outcome.violation else []
         hits += is_same_violation(wanted, outcome.violation)
     absent = [plan[index].name for index in strategy.absent]
-    is_vacuous = not found and len(strategy.used) < MIN_EVENT_SHARE * len(job.trace)
-    again = replay_faults(job.subject, job.trace) if is_vacuous and stop == len(job.trace) else None
-    if again is not None:
-        return _report_replayed_faults(job, again)
     left = len(plan) - len(strategy.used) - len(absent)  # after the violation
     text = f"{count(len(strategy.used))} of {plural(len(plan), 'event')} used"
     text += f" ({len(strategy.alike)} matched by type only)" if strategy.alike else ""
@@ -367,54 +360,10 @@ def _replay_leniently(
     if expect and times > 1:
         message = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
         job.session.writer.emit(notice("expected", message, showed=len(met), times=times))
-    seen = next(iter([*met, *found]), None)
-    return exit_code_of(seen is not None), seen
+    return next(iter([*met, *found]), None), not absent
 
 
-def _recheck(
-    job: ReplayJob, stop: int, orders: int, seconds: float
-) -> tuple[ExitCode, Violation | None]:
-    """Run the inputs of the first `stop` steps in other orders, and report what appeared."""
-    driver = driver_for(job.loaded.target)
-    timed_out = False
-    with job.session.progress() as progress:
-
-        def keep_going(attempts: int) -> bool:
-            """Update the progress line, and return whether time remains for another order."""
-            nonlocal timed_out
-            progress.update(
-                f"replay  {attempts} of {orders} other orders  {progress.elapsed:.0f} s"
-            )
-            timed_out = attempts < orders and 0 < seconds <= progress.elapsed
-            return not timed_out
-
-        trace = replace(job.trace, entries=job.trace.entries[:stop])
-        result = driver.recheck(job.subject, trace, orders, keep_going)
-    seen, tried = result.violation, result.attempts
-    kind = "order" if driver.recheck_replaces_replay else "other order"
-    others = (
-        f"{plural(tried, kind)} of its {'requests' if driver.recheck_replaces_replay else 'inputs'}"
-    )
-    if seen is not None:
-        text = (
-            f"{seen.fingerprint} still occurs when the trace's inputs run in another order"
-            f" (attempt {tried})"
-        )
-    elif result.rejected:
-        text = f"{result.rejected}, so {others} can show nothing"
-    else:
-        text = f"no violation in {others}"
-        text += f"; the limit is {count(RECHECK_MAX_STEPS)} events" * result.hit_step_limit
-        text += "; the time ran out" * timed_out
-    data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
-    data["hit_step_limit"] = result.hit_step_limit
-    job.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
-    return exit_code_of(seen is not None), seen
-
-
-def _conclude(
-    job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str, strict: bool
-) -> ExitCode:
+def _conclude(job: ReplayJob, replayed: Replayed, expect: str, strict: bool) -> ExitCode:
     """Print the verdict and return the exit code. With `--expect`, only that fingerprint counts."""
     from demi.console.messages import (
         command,
@@ -424,10 +373,15 @@ def _conclude(
         violation_message,
     )
 
+    code, seen, shown = replayed.code, replayed.violation, replayed.run or job.trace
+    arguments = job.arguments
     commands = [command("view", *job.session.trace_arguments(job.loaded, job.trace))]
-    diverged = code is ExitCode.DIVERGED
+    if replayed.saved:
+        arguments = [replayed.saved, *target_options(job.loaded, shown)]
+        commands = [command("view", *arguments)]
+    diverged, is_untested = code is ExitCode.DIVERGED, code is ExitCode.NOTHING
     fails = seen is not None and seen.severity.fails(strict)
-    if not diverged:
+    if not (diverged or is_untested):
         code = exit_code_of(fails)
     lines = []
     if expect:
@@ -435,14 +389,16 @@ def _conclude(
         code = exit_code_of(not met)
         text = f"{expect} was {'reproduced' if met else 'not reproduced'}"
         lines.append(Line("expected", text, "good" if met else "bad"))
-    if seen is None and not diverged:
+    if is_untested:
+        lines.append(Line("result", "the trace's faults could not be tested", "warn"))
+    elif seen is None and not diverged:
         lines.append(Line("result", "no violation appeared. This is not a proof.", "good"))
         lines.extend(command_lines(commands))
     verdict = "diverged" if diverged else "violated" if fails else "not found"
     fingerprint = seen.fingerprint if seen else None
     job.session.writer.emit(
         summary(
-            verdict,
+            "inconclusive" if is_untested else verdict,
             code,
             lines,
             fingerprint=fingerprint,
@@ -450,8 +406,6 @@ def _conclude(
         )
     )
     if seen is not None and not diverged:
-        commands += debug_command(job.subject.world, *job.arguments)
-        job.session.writer.emit(
-            violation_message(job.trace, seen, next_commands=commands, fails=fails)
-        )
+        commands += debug_command(job.subject.world, *arguments)
+        job.session.writer.emit(violation_message(shown, seen, next_commands=commands, fails=fails))
     return code

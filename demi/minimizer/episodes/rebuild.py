@@ -11,7 +11,6 @@ tried a few times from one checkpoint.
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -115,7 +114,7 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     setting = setting_of(problem)
     # Deviations from the default order do not carry over to another run, so this one may pass.
     observed = CandidateRun([*exactly(injections), Recover(_seconds_to_fail(problem))], setting)
-    if (summary := problem.best.summary) is None:
+    if (summary := problem.best.course) is None:
         problem.experiment(observed)
         summary = observed.summarize()
     if summary.plan.episodes:
@@ -138,12 +137,7 @@ def _repeat_by_role(injections: Iterable[Injection], since: float) -> list[Order
     orders: list[Order] = []
     for injection in injections:
         trigger = injection.trigger
-        mode = os.environ.get("TRIG", "now")
-        if (
-            trigger is not None
-            and injection.seconds > since
-            and (mode == "all" or (mode == "now" and not trigger.delay.seconds))
-        ):
+        if trigger is not None and injection.seconds > since and not trigger.delay.seconds:
             orders.append(Until(After(injection.seconds - trigger.delay.seconds - WATCH_SECONDS)))
             orders.append(AwaitEvent(trigger, 2 * WATCH_SECONDS, injection.seconds))
         else:
@@ -314,8 +308,8 @@ class _Rebuilder:
             return False
         self._asked.update(takewhile(found.key.__ne__, plans))
         self._episodes, self._watch_seconds = (
-            found.run.summary.plan.episodes,
-            found.run.summary.watch_seconds,
+            found.run.course.plan.episodes,
+            found.run.course.watch_seconds,
         )
         return True
 

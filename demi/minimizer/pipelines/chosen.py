@@ -488,7 +488,7 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
         return ()
     groups = groups_of([one for one in events if not (one.external and one.external.label == REST)])
     ends: dict[int, End] = {}
-    summary = whole.trial.run.summary
+    summary = whole.trial.run.course
     if (
         direct and summary.plan.episodes
     ):  # A cluster never stops, but a script ends once it has recovered.

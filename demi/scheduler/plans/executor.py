@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -25,6 +25,7 @@ from demi.scheduler.plans.orders import (
     Orders,
     Proceed,
     Recover,
+    TakeSteps,
     Until,
 )
 from demi.scheduler.plans.roles import Cluster, Renaming, find_renamings, rename_nodes
@@ -142,6 +143,9 @@ class PlanExecutor:
                 # A shifted time is rounded, and counts other events.
                 moment = After(moment.seconds + self._shift - 1e-9) if self._shift else moment
                 yield from self._advance(moment, is_limit=is_limit)
+            case TakeSteps(count):
+                end = After(self.seconds, self.recorder.moment.events + count)
+                yield from self._advance(end, is_limit=True)
             case AwaitEvent():
                 return (yield from self._await_event(order))
             case Recover(seconds, patience):
@@ -227,8 +231,7 @@ class PlanExecutor:
         if has_come and delay.seconds:
             yield from self._advance(After(self.seconds + delay.seconds - 1e-9))
         elif has_come:
-            end = After(self.seconds, self.recorder.moment.events + delay.events)
-            yield from self._advance(end, is_limit=True)
+            yield from self._carry_out(TakeSteps(delay.events))
         self._shift = self.seconds - order.seconds
         return has_come
 
@@ -309,14 +312,15 @@ class PlanStrategy:
 
 
 class FixedOrders(PlanStrategy):
-    """Follows a list of orders, and keeps those that have failed in `failed`."""
+    """Follows a list of orders for one run, and keeps those that have `failed` or are `unfinished`."""
 
     def __init__(self, session: Session, cluster: Cluster, orders: Sequence[Order]) -> None:
         super().__init__(session, cluster)
-        self._orders = orders
+        self.unfinished = deque(orders)
         self.failed: list[Order] = []
 
     def orders(self) -> Orders[None]:
-        for order in self._orders:
-            if not (yield order):
-                self.failed.append(order)
+        while self.unfinished:
+            if not (yield self.unfinished[0]):
+                self.failed.append(self.unfinished[0])
+            self.unfinished.popleft()

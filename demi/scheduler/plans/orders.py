@@ -49,6 +49,13 @@ ONE_STEP = Proceed(until=lambda: True)
 
 
 @dataclass(frozen=True, slots=True)
+class TakeSteps:
+    """Go on for so many events, or for fewer if time would pass."""
+
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
 class AwaitEvent:
     """Go on until a trigger's event and its delay. It fails if the event does not come within `patience`.
 
@@ -93,7 +100,9 @@ class Branch:
     """No run will repeat what follows."""
 
 
-Order = Inject | Until | Proceed | AwaitEvent | Recover | AssignRoles | FollowItems | Branch
+Order = (
+    Inject | Until | Proceed | TakeSteps | AwaitEvent | Recover | AssignRoles | FollowItems | Branch
+)
 _Result = TypeVar("_Result")
 Orders = Generator[Order, bool, _Result]
 """A generator that reacts to its run. It is sent whether each order has succeeded."""

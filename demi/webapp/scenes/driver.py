@@ -34,7 +34,12 @@ class SceneDriver(DefaultDriver):
     recheck_replaces_replay = True
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Search the recorded operations wherever their test sends them now."""
         recorded = trace.violation

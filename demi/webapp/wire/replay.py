@@ -143,7 +143,12 @@ class CommandDriver(DefaultDriver):
     recheck_replaces_replay = True
 
     def recheck(
-        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+        self,
+        subject: Subject,
+        trace: Trace,
+        attempts: int,
+        keep_going: KeepGoing = always,
+        least: int = 0,
     ) -> RecheckResult:
         """Search the recorded request, and later ones of its operation, since a test may have been added."""
         recorded, results = trace.violation, []

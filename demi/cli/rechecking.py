@@ -1,0 +1,180 @@
+"""Make and report the new runs of `demi replay --lenient`, after the recorded events have passed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from demi.console.messages import notice
+from demi.console.writer import Line, Message
+from demi.core.errors import DemiError, ExitCode
+from demi.core.formatting import count, plural
+from demi.core.invariant import Violation
+from demi.engine.drivers import driver_for
+from demi.engine.recheck_request import RecheckRequest
+from demi.engine.verdict import exit_code_of
+from demi.fuzzer.driver import RECHECK_MAX_STEPS
+
+if TYPE_CHECKING:
+    from demi.console.session import CommandSession
+    from demi.engine.loader import LoadedTarget
+    from demi.scheduler.execute import Subject
+    from demi.trace.model import Trace
+
+ESTIMATE_AFTER_RUNS = 4
+"""After so many runs of a cluster, demi says how long the others will take."""
+
+
+class Replayed(NamedTuple):
+    """How a replay has ended. If a new run has shown the violation, `run` is that and `saved` its path."""
+
+    code: ExitCode
+    violation: Violation | None
+    run: Trace | None = None
+    saved: str = ""
+
+
+class _Heartbeat:
+    """Lets the process that has started this one tell a long check from one that hangs."""
+
+    INTERVAL_SECONDS = 60.0
+
+    def __init__(self, session: CommandSession) -> None:
+        self._writer, self._due = session.writer, self.INTERVAL_SECONDS
+
+    def send(self, runs: int, elapsed: float) -> None:
+        if elapsed >= self._due:
+            self._due = elapsed + self.INTERVAL_SECONDS
+            self._writer.detail(notice("runs", f"{count(runs)} so far", runs=runs))
+
+
+class Rechecker(NamedTuple):
+    """A trace with the world that replays it, and the limits of its new runs."""
+
+    session: CommandSession
+    loaded: LoadedTarget
+    subject: Subject
+    trace: Trace
+    request: RecheckRequest
+    seconds: float
+
+    def try_other_orders(self, stop: int, orders: int, least: int) -> Replayed:
+        """Run the inputs of the first `stop` steps in other orders, of which an answer needs `least`."""
+        driver, timed_out = driver_for(self.loaded.target), False
+        heartbeat = _Heartbeat(self.session)
+        with self.session.progress() as progress:
+
+            def keep_going(attempts: int) -> bool:
+                """Update the progress line, and return whether time remains for another order."""
+                nonlocal timed_out
+                progress.update(
+                    f"replay  {attempts} of {orders} other orders  {progress.elapsed:.0f} s"
+                )
+                heartbeat.send(attempts, progress.elapsed)
+                is_owed = self.request.is_patient and attempts < least
+                timed_out = (
+                    attempts < orders and not is_owed and 0 < self.seconds <= progress.elapsed
+                )
+                return not timed_out
+
+            trace = replace(self.trace, entries=self.trace.entries[:stop])
+            result = driver.recheck(self.subject, trace, orders, keep_going, least)
+        seen, tried = result.violation, result.attempts
+        others = f"{plural(tried, 'other order')} of its inputs"
+        if driver.recheck_replaces_replay:
+            others = f"{plural(tried, 'order')} of its requests"
+        if seen is not None:
+            text = (
+                f"{seen.fingerprint} still occurs when the trace's inputs run in another order"
+                f" (attempt {tried})"
+            )
+        elif result.rejected:
+            text = f"{result.rejected}, so {others} can show nothing"
+        else:
+            text = f"no violation in {others}"
+            text += (
+                f"; the limit is {count(RECHECK_MAX_STEPS)} events" if result.hit_step_limit else ""
+            )
+            text += "; the time ran out" if timed_out else ""
+        data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
+        data["hit_step_limit"] = result.hit_step_limit
+        self.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
+        return self._keep(seen, result.run)
+
+    def vary_faults(self) -> Replayed:
+        """Run variations of a cluster's fault plan."""
+        from demi.engine.cluster_recheck import recheck_cluster
+
+        writer, has_estimated = self.session.writer, False
+        heartbeat = _Heartbeat(self.session)
+        with self.session.progress() as progress:
+
+            def keep_going(runs: int, planned: int) -> bool:
+                nonlocal has_estimated
+                progress.update(f"replay  {runs} of {planned} runs  {progress.elapsed:.0f} s")
+                heartbeat.send(runs, progress.elapsed)
+                if runs >= ESTIMATE_AFTER_RUNS and not (has_estimated or self.request.variations):
+                    has_estimated, total = True, round(progress.elapsed * planned / runs)
+                    text = f"the check needs {planned} runs, which take about {total} s"
+                    writer.emit(notice("estimate", text, runs=planned, seconds=total))
+                return self.request.is_patient or not 0 < self.seconds <= progress.elapsed
+
+            result = recheck_cluster(self.subject, self.trace, self.request, keep_going)
+        seen = result.violation
+        data = {
+            **{
+                "lenient": True,
+                "times": 1,
+                "used": self.trace.externals,
+                "absent": [],
+                "alike": [],
+            },
+            **{"left": 0, "steps": result.steps, "fingerprint": seen and seen.fingerprint},
+            "only_faults": True,
+        }
+        text = "its inputs and faults, with today's messages and roles"
+        writer.emit(Message("replay", data, (Line("replayed", text),)))
+        counts = {
+            "variations": result.passes,
+            "other_runs": result.other_passes,
+            "variations_before": result.calibration.runs,
+            "failed_before": len(result.calibration.failed),
+        }
+        writer.emit(
+            notice(
+                "orders",
+                result.describe(),
+                "head",
+                tried=result.runs,
+                found=seen is not None,
+                refused=result.obstacle,
+                hit_step_limit=False,
+                timed_out=result.has_timed_out,
+                outcome=result.verdict,
+                complete=result.is_complete,
+                counts=counts,
+                remarks=result.list_remarks(),
+            )
+        )
+        for remark in result.list_remarks():
+            writer.emit(notice("note", remark))
+        if seen is None and result.obstacle:
+            return Replayed(ExitCode.NOTHING, None)
+        return self._keep(seen, result.run)
+
+    def _keep(self, seen: Violation | None, run: Trace | None) -> Replayed:
+        """Save a new run that has failed, if that is wanted."""
+        from demi.engine.findings import save_violation
+
+        code = exit_code_of(seen is not None)
+        if run is None or run.violation is None or not self.request.saves:
+            return Replayed(code, seen)
+        try:
+            path = str(save_violation(self.session.settings(self.loaded.spec, {}), run))
+        except DemiError as error:
+            self.session.writer.emit(
+                notice("note", f"the failing run is not saved: {error}", "warn")
+            )
+            return Replayed(code, seen, run)
+        self.session.writer.emit(notice("saved", path, saved=path))
+        return Replayed(code, seen, run, path)

@@ -1,0 +1,399 @@
+"""Decide whether the finding of a cluster is gone, by running variations of its fault plan.
+
+Any run with the finding's violation means *still*. *Gone* needs all of this:
+
+- `PASSES` variations that put the plan to the test, and passed;
+- a run with each other declared fault on the same victim;
+- the seeds of the finding's original runs, and some variations of those;
+- `FRESH_RUNS` runs of the default search.
+
+The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
+Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug. The numbers do
+not depend on the measured rate, since an edit can change that to anything.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field, replace
+from itertools import chain, count, islice
+from pathlib import Path
+
+from demi.core.branching import share_start
+from demi.core.errors import DemiError
+from demi.core.events import Event
+from demi.core.formatting import plural
+from demi.core.invariant import Violation, worst_first
+from demi.core.target import configure_recorded
+from demi.core.world import Step
+from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
+from demi.fuzzer.clusters.trials import (
+    FailingRun,
+    SearchRun,
+    Trial,
+    TrialResult,
+    Variation,
+    find_undeclared,
+    read_failing_run,
+    record_trial,
+    run_trial,
+)
+from demi.fuzzer.driver import is_same_violation
+from demi.fuzzer.record import expect_replays
+from demi.scheduler.candidate import trace_to_candidate
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.lenient import FollowRecorded
+from demi.scheduler.plans.variations import with_other_faults
+from demi.scheduler.strategies.long_faults import find_long_faults
+from demi.scheduler.workers import Killed, Workers
+from demi.store.findings import GONE, STILL, UNCLEAR
+from demi.trace.codec import load
+from demi.trace.model import VARIATIONS, Trace, stored_in_footer, with_footer_key
+
+PASSES = 30
+"""They miss a bug that shows in 15 % of the variations once in 130 checks."""
+FRESH_RUNS, DISCOVERY_FACTOR = 10, 5
+FRESH_SEED_OFFSET = 1_000
+EARLY_PASSES = 5
+"""After so many, the other kinds of runs have their turn, since those find a partial fix sooner."""
+ORIGINAL_VARIATIONS = 3
+ATTEMPTS_PER_PASS = 4
+MAX_FLAWS_IN_A_ROW = 10
+"""With either many attempts for too few passes, or so many in a row without one, a check gives up."""
+CALIBRATION_RUNS = 16
+TICK_STEPS, TICK_SECONDS = 100, 0.2
+_OWN = "a variation of its faults"
+
+Progress = Callable[[int, int], bool]
+"""Is given the number of runs that were made and that are planned, and says whether time remains."""
+
+
+@dataclass(frozen=True, slots=True)
+class Calibration:
+    """How many variations were run on the faulty program, and the numbers of those that failed."""
+
+    runs: int = 0
+    failed: tuple[int, ...] = ()
+
+    @property
+    def can_fail(self) -> bool:
+        return len(self.failed) >= CALIBRATION_FAILURES
+
+    def __str__(self) -> str:
+        if not self.runs:
+            return "No variation was tried before the change"
+        return f"Before the change, {len(self.failed)} of {self.runs} variations failed"
+
+
+def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) -> Trace:
+    """Vary the plan of a new finding until some runs fail, and return its trace with the counts."""
+    assert trace.violation is not None
+    source, failed = read_failing_run(subject, trace, subject.config), list[int]()
+    runs = 0
+    while runs < CALIBRATION_RUNS and len(failed) < CALIBRATION_FAILURES and keep_going():
+        runs += 1
+        seen = run_trial(subject, Variation(source, runs), follows=False).violation
+        if seen is not None and _is_same(trace.violation, seen):
+            failed.append(runs)
+    return with_footer_key(trace, VARIATIONS, Calibration(runs, tuple(failed)))
+
+
+def _is_milder(recorded: Violation | None, seen: Violation) -> bool:
+    """Return whether a violation needs an assumption that the recorded one did not."""
+    return recorded is not None and worst_first(seen)[0] > worst_first(recorded)[0]
+
+
+def _is_same(recorded: Violation | None, seen: Violation) -> bool:
+    return is_same_violation(recorded, seen) and not _is_milder(recorded, seen)
+
+
+@dataclass(slots=True)
+class ClusterRecheck:
+    """The evidence of one check.
+
+    Attributes:
+        runs: How many were made, whether they count or not.
+        passes: The variations of the finding's plan that count.
+        other_passes: All other runs that count.
+        violation: The recorded one if it has occurred, and else the first that may be another face of it.
+        where: The kind of run that has shown it.
+        run: The trace of that run, or of a passing one if that was asked for.
+        unrelated: The fingerprints of the failures that have nothing to do with the finding.
+        obstacle: Why the check could not be completed, other than for lack of time.
+        is_sample: Only a fixed number of variations was asked for.
+    """
+
+    calibration: Calibration
+    is_sample: bool
+    runs: int = 0
+    passes: int = 0
+    other_passes: int = 0
+    steps: int = 0
+    planned: int = 0
+    violation: Violation | None = None
+    is_still: bool = False
+    where: str = ""
+    run: Trace | None = None
+    missed_events: Counter[str] = field(default_factory=Counter)
+    unrelated: Counter[str] = field(default_factory=Counter)
+    obstacle: str = ""
+    has_timed_out: bool = False
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all runs that were asked for have been made and count."""
+        return not (self.is_still or self.obstacle or self.has_timed_out)
+
+    @property
+    def verdict(self) -> str:
+        if self.is_still:
+            return STILL
+        return GONE if self.is_complete and not (self.violation or self.is_sample) else UNCLEAR
+
+    def describe(self) -> str:
+        """Return the reason for the verdict, with its counts."""
+        if self.is_still:
+            return f"the violation occurs in {self.where} (run {self.runs})"
+        if self.violation is not None:
+            return f"{self.where} shows {self.violation.fingerprint}"
+        if self.obstacle:
+            return self.obstacle
+        text = f"it did not occur in {plural(self.passes, 'variation')} of its faults"
+        if not self.is_sample:
+            text += f", nor in {plural(self.other_passes, 'other run')}"
+        if self.has_timed_out:
+            return f"{text}, but the time ran out before all {self.planned} runs were made"
+        return f"{text}. {self.calibration}"
+
+    def list_remarks(self) -> list[str]:
+        missed = (
+            f"{event} did not come in {plural(runs, 'run')}, so its fault came by time"
+            for event, runs in self.missed_events.most_common(2)
+        )
+        others = (f"{plural(n, 'run')} showed {name} instead" for name, n in self.unrelated.items())
+        return [*missed, *others]
+
+
+class _UntilAbsent(FollowRecorded):
+    """Follows recorded events only while all of them happen.
+
+    Beyond that, it would starve the timers and messages that the trace does not know, and a correct cluster
+    could fail.
+    """
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        event = super().choose(enabled, last)
+        return None if self.absent else event
+
+
+def is_repeatable(subject: Subject, trace: Trace) -> bool:
+    """Return whether the recorded events of a cluster still lead to a violation or, for a trace without
+    one, to their end. Otherwise only its fault plan can test the program.
+    """
+    follower = _UntilAbsent(trace_to_candidate(trace, subject.world.names), subject.world)
+    share_start(subject.world, trace.header.shared_start)
+    # The replay that reports these events need not execute them again.
+    expect_replays(subject.world, trace)
+    try:
+        outcome = execute(subject, follower, trace.header.seed, observer=follower)
+    except DemiError:  # A variation meets the same error, unless the old order has caused it.
+        return False
+    if trace.violation is None:
+        return not follower.absent
+    return is_same_violation(trace.violation, outcome.violation)
+
+
+def recheck_cluster(
+    recorded: Subject,
+    trace: Trace,
+    request: RecheckRequest,
+    progress: Progress = lambda runs, planned: True,
+    *,
+    records_pass: bool = False,
+) -> ClusterRecheck:
+    """Check a trace whose replay has not shown its violation. `recorded` is the subject of that replay."""
+    # New runs follow today's rules of the machine, whichever release has recorded the trace.
+    target = replace(recorded.target, machine=0, shared_start=None)
+    with ExitStack() as resources:
+        subject = resources.enter_context(Subject(target, recorded.config))
+        check = _Check(subject, trace, request, progress, resources)
+        with suppress(_Ended):
+            check.gather_evidence()
+        result, shown = check.result, check.failing or (check.passing if records_pass else None)
+        if shown is not None:
+            with suppress(DemiError):  # The verdict stands without the trace.
+                result.run = record_trial(subject, shown)
+    return result
+
+
+class _Ended(BaseException):
+    """The check needs no further run, or cannot have one."""
+
+
+class _Check:
+    """Makes the runs of one check in a fixed order, with the same result for any number of workers."""
+
+    def __init__(
+        self,
+        subject: Subject,
+        trace: Trace,
+        request: RecheckRequest,
+        progress: Progress,
+        resources: ExitStack,
+    ) -> None:
+        self._subject, self._request, self._progress = subject, request, progress
+        self._recorded = trace.violation
+        self._source = read_failing_run(subject, trace, subject.config)
+        calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
+        self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
+        self.failing: Trial | None = None
+        self.passing: Trial | None = None
+        self._pool: Workers[tuple[int, Trial], TrialResult] | None = None
+        if request.workers > 1:
+            self._pool = resources.enter_context(Workers(request.workers, self._begin_worker))
+
+    def gather_evidence(self) -> None:
+        source, result = self._source, self.result
+        if undeclared := find_undeclared(self._subject, source.plan):
+            self._give_up(f"the target no longer has {undeclared}, which the finding needs")
+        # Those that have failed before are the likeliest to fail again.
+        first = [*dict.fromkeys((0, *result.calibration.failed))]
+        numbers = chain(first, (number for number in count(1) if number not in first))
+        variations = (Variation(source, number) for number in numbers)
+        if result.is_sample:
+            result.planned = self._request.variations
+            self._collect(variations, result.planned, _OWN)
+            return
+        others, fresh = self._list_other_runs(), FRESH_RUNS
+        if not result.calibration.can_fail:
+            fresh = max(
+                fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
+            )
+        result.planned = PASSES + len(others) + fresh
+        self._collect(variations, EARLY_PASSES, _OWN)
+        self._make_other_runs(others)
+        self._collect(variations, PASSES - EARLY_PASSES, _OWN)
+        seeds = count(source.seed + FRESH_SEED_OFFSET)
+        self._collect((SearchRun(seed, source.config) for seed in seeds), fresh, "a new search")
+
+    def _list_other_runs(self) -> list[tuple[str, Trial]]:
+        """Return the runs with the finding's seeds, its other faults and its originals, each described."""
+        subject, source = self._subject, self._source
+        originals = [*map(self._read_original, self._request.originals)]
+        seeds = {run.seed: run.config for run in (*originals, source)}
+        runs: list[tuple[str, Trial]] = [
+            (f"the run of the seed {seed}", SearchRun(seed, config))
+            for seed, config in seeds.items()
+        ]
+        declared = find_long_faults(
+            subject.target.profile(subject.config).choices, subject.world.names
+        )
+        for name, plan in with_other_faults(source.plan, declared):
+            varied = Variation(replace(source, plan=plan), 0)
+            runs.append((f"a run with {name} in the place of its fault", varied))
+        for original in originals:
+            if original.plan != source.plan and not find_undeclared(subject, original.plan):
+                varied_runs = (Variation(original, number) for number in range(ORIGINAL_VARIATIONS))
+                runs += (("a variation of its original run", run) for run in varied_runs)
+        return runs
+
+    def _read_original(self, path: str) -> FailingRun:
+        trace = load(Path(path))
+        config = configure_recorded(self._subject.target, trace.header.config)
+        return read_failing_run(self._subject, trace, config)
+
+    def _make_other_runs(self, runs: Sequence[tuple[str, Trial]]) -> None:
+        """Make each run, and once more with another start if it does not come to its end."""
+        for (where, trial), found in [*zip(runs, self._make(runs), strict=True)]:
+            if found.is_complete or found.violation or not isinstance(trial, Variation):
+                continue
+            (second,) = self._make([(where, trial._replace(number=trial.number + 1))])
+            if not (second.is_complete or second.violation):
+                self._give_up(f"{where} shows nothing: {second.flaw}")
+
+    def _collect(self, trials: Iterator[Trial], wanted: int, where: str) -> None:
+        """Make runs until so many of them count."""
+        passes, in_a_row, flaws = 0, 0, Counter[str]()
+        while passes < wanted:
+            for found in self._make([(where, trial) for trial in islice(trials, wanted - passes)]):
+                flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
+                if not flaw:
+                    passes, in_a_row = passes + 1, 0
+                    continue
+                flaws[flaw] += 1
+                in_a_row += 1
+                if in_a_row >= MAX_FLAWS_IN_A_ROW or flaws.total() > ATTEMPTS_PER_PASS * wanted:
+                    ((reason, runs),) = flaws.most_common(1)
+                    self._give_up(f"{runs} of {passes + flaws.total()} runs do not count: {reason}")
+
+    def _give_up(self, obstacle: str) -> None:
+        self.result.obstacle = obstacle
+        raise _Ended
+
+    def _make(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
+        """Yield the results of some runs in their order, after adding each to the evidence."""
+        done: dict[int, TrialResult] = {}
+        for position, (_, trial) in enumerate(runs if self._pool else ()):
+            assert self._pool is not None
+            self._pool.submit((position, trial))
+        for position, (where, trial) in enumerate(runs):
+            while position not in done:
+                self._tick()
+                if self._pool is None:
+                    done[position] = run_trial(self._subject, trial, _Ticker(self._tick))
+                    continue
+                for (at, _), answer in self._pool.answers(TICK_SECONDS):
+                    done[at] = (
+                        TrialResult(flaw=f"its process ended with {answer.text}")
+                        if isinstance(answer, Killed)
+                        else answer
+                    )
+            self._note(where, trial, done[position])
+            yield done[position]
+
+    def _begin_worker(self) -> Callable[[tuple[int, Trial]], TrialResult]:
+        subject = Subject(self._subject.target, self._subject.config)
+        return lambda task: run_trial(subject, task[1])
+
+    def _tick(self) -> None:
+        if not self._progress(self.result.passes + self.result.other_passes, self.result.planned):
+            self.result.has_timed_out = True
+            raise _Ended
+
+    def _note(self, where: str, trial: Trial, found: TrialResult) -> None:
+        result, seen, recorded = self.result, found.violation, self._recorded
+        result.runs, result.steps = result.runs + 1, result.steps + found.steps
+        if where == _OWN:
+            result.missed_events.update(dict.fromkeys(found.missed_events, 1))
+        if seen is None:
+            if where == _OWN and not found.flaw:
+                result.passes, self.passing = result.passes + 1, self.passing or trial
+            elif not found.flaw:
+                result.other_passes += 1
+            return
+        # One defect can show in several ways, such as a value that was lost before or after it was read.
+        is_related = where == _OWN or recorded is None or seen.invariant == recorded.invariant
+        result.is_still = _is_same(recorded, seen)
+        if _is_milder(recorded, seen) or not is_related:
+            result.unrelated[f"{seen.fingerprint} ({seen.severity.value})"] += 1
+        elif result.is_still or result.violation is None:
+            result.violation, result.where, self.failing = seen, where, trial
+        if result.is_still:
+            raise _Ended
+
+
+class _Ticker:
+    """An observer that calls a function every so many steps."""
+
+    def __init__(self, tick: Callable[[], None]) -> None:
+        self._tick, self._steps = tick, count(1)
+
+    def began(self, boot: Step) -> None: ...
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        if next(self._steps) % TICK_STEPS == 0:
+            self._tick()
+
+    def after(self, step: Step) -> None: ...

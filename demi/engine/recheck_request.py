@@ -1,0 +1,49 @@
+"""What `demi again` and the other checks of a fix ask of the `demi replay` that they start."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import msgspec
+
+from demi.core.errors import UsageError
+
+UNKNOWN_DISCOVERY_RUNS = 30
+"""Stands for the length of a discovery that was not recorded. It is a guess."""
+CALIBRATION_FAILURES = 2
+"""So many variations must have failed on the faulty program for later passes to be evidence."""
+TEST_VARIATIONS = 12
+"""So many variations of a cluster's plan make a regression test or a lenient replay."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecheckRequest:
+    """How thoroughly to check a trace whose replay has passed.
+
+    Attributes:
+        discovery: The runs that it took to find the violation, or 0 if that is unknown.
+        least_runs: So many other orders are needed if the replay proves nothing.
+        is_patient: The time limit gives way to the runs that an answer needs.
+        workers: The processes for the runs of a cluster.
+        originals: The paths of a cluster's runs before they were minimized.
+        variations: If not 0, make only so many variations of a cluster's plan, and no other run.
+        saves: Write a new run that fails into the project's folder of traces.
+    """
+
+    discovery: int = 0
+    least_runs: int = 0
+    is_patient: bool = False
+    workers: int = 1
+    originals: tuple[str, ...] = ()
+    variations: int = 0
+    saves: bool = False
+
+    def encode(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+    @classmethod
+    def decode(cls, text: str) -> RecheckRequest:
+        try:
+            return msgspec.json.decode(text, type=cls)
+        except msgspec.DecodeError as error:
+            raise UsageError(str(error), where="--recheck", remedy="use demi again") from None

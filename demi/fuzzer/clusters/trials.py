@@ -1,0 +1,262 @@
+"""Make single runs that test whether the failure of a cluster still occurs, and say which of them count."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from demi.core.branching import SharedStart, share_start
+from demi.core.errors import DemiError
+from demi.core.events import External, number
+from demi.core.invariant import HANG, Violation
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.target import EPISODES, Config, offer
+from demi.core.world import now_of
+from demi.faults import kinds
+from demi.faults.arguments import action_of
+from demi.faults.plan import FaultPlan
+from demi.faults.plan_recorder import read_plan
+from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
+from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
+from demi.fuzzer.instrumentation import drawn
+from demi.fuzzer.plan import FuzzPlan, make_plan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import execute_recipe
+from demi.fuzzer.survey import prepare_run
+from demi.fuzzer.warm_up import keeping_start_rule
+from demi.scheduler.execute import Recording, Subject, execute, with_config
+from demi.scheduler.outcome import Observer, Outcome
+from demi.scheduler.plans.executor import FixedOrders
+from demi.scheduler.plans.orders import AwaitEvent, FollowItems, Inject, Order, Proceed, Recover
+from demi.scheduler.plans.roles import Cluster, describe_cluster, list_fixed
+from demi.scheduler.plans.variations import vary
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+from demi.trace.model import Trace
+
+LEAST_WATCH_SECONDS = 5.0
+"""A run goes on for at least so long after its last injection, since damage may show late."""
+_SUCCESS = re.compile(r"\S+ (\w+)\(.*?\) ok\b")
+
+
+@dataclass(frozen=True, slots=True)
+class FailingRun:
+    """What is needed of a trace to run its faults again.
+
+    Attributes:
+        plan: Its fault plan, with the repairs that the run did not live to see.
+        watch_seconds: For how long a variation goes on after that.
+        successes: The operations and actions that succeeded in it.
+    """
+
+    plan: FaultPlan
+    watch_seconds: float
+    successes: frozenset[str]
+    seed: int
+    start: SharedStart | None
+    config: Config
+
+
+class Variation(NamedTuple):
+    """A run of a plan. All but number 0 have a seed and a start of their own."""
+
+    source: FailingRun
+    number: int
+
+
+class SearchRun(NamedTuple):
+    """The run that `demi fuzz` makes with a seed."""
+
+    seed: int
+    config: Config
+
+
+Trial = Variation | SearchRun
+
+
+class TrialResult(NamedTuple):
+    """How a trial has ended.
+
+    Attributes:
+        flaw: Why the run is no pass, although it has no violation.
+        is_complete: Whether it has at least come to its end, and recovered.
+        missed_events: The triggers that never came.
+    """
+
+    violation: Violation | None = None
+    flaw: str = ""
+    is_complete: bool = False
+    missed_events: tuple[str, ...] = ()
+    steps: int = 0
+
+
+def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingRun:
+    """Return the plan of a trace. For one without times, this makes a run to estimate them."""
+    has_times = any(entry.time is not None for entry in trace)
+    times = () if has_times else _estimate_times(subject, trace)
+    fixed = list_fixed(subject.target.profile(config))
+    plan = read_plan(trace.entries, trace.header.nodes, fixed, times)
+    late = plan.end - (plan.injections[-1].seconds if plan.episodes else 0.0)
+    if (found := trace.violation) is not None and found.detail.key.endswith(HANG):
+        checks = (check for check in subject.invariants if check.name == found.invariant)
+        late -= max((getattr(check, "limit_seconds", 0.0) for check in checks), default=0.0)
+    repaired = plan.with_repairs(LEAST_WATCH_SECONDS)
+    watch = max(LEAST_WATCH_SECONDS, 1.5 * late if repaired is plan else 0.0)
+    lines = (line for entry in trace if entry.name.node == WORKLOAD_CLIENT for line in entry.log)
+    header = trace.header
+    return FailingRun(
+        repaired, watch, _list_successes(lines), header.seed, header.shared_start, config
+    )
+
+
+def _estimate_times(subject: Subject, trace: Trace) -> list[float]:
+    """Return the times of a trace's steps at the pace of a healthy cluster. Early releases stored none."""
+    session, profile = (
+        Session(subject.world, (), trace.header.seed),
+        subject.target.profile(subject.config),
+    )
+    orders: list[Order] = [FollowItems(number(profile.prefix), subject.target), Proceed()]
+    strategy = FixedOrders(session, Cluster(), orders)
+    outcome = execute(subject, strategy, session.seed, steps=len(trace), session=session)
+    pace, now, times = now_of(subject.world) / max(1, outcome.steps), 0.0, []
+    for position, entry in enumerate(trace, 1):
+        now = position * pace if entry.is_timer else now
+        times.append(now)
+    return times
+
+
+def _list_successes(lines: Iterable[str]) -> frozenset[str]:
+    return frozenset(found[1] for line in lines if (found := _SUCCESS.match(line)))
+
+
+def find_undeclared(subject: Subject, plan: FaultPlan) -> str:
+    """Return a fault, action or input of a plan that the target no longer has, or ""."""
+    profile, below = subject.target.profile(subject.config), Draws(0).below
+    declared = {
+        _name_of(event)
+        for choice in profile.choices
+        for _ in range(SAMPLES_PER_CHOICE)
+        for event in offer(choice, below, subject.world.names, 0)
+    }
+    # The search adds these by itself, to time a power loss and to disturb a client.
+    own = kinds.SLOW_DISK, kinds.CONNECTION_FAULT
+    events = (one.external for one in plan.injections if kind_of(one.external) not in own)
+    needed = (_name_of(one) for one in events if is_fault(one) or is_request(one))
+    return next((name for name in needed if name not in declared), "")
+
+
+def _name_of(event: External) -> str:
+    if action := action_of(event):
+        return f"the action {action}"
+    kind = kind_of(event)
+    return f"the fault {kind.family.name}" if kind else f"the input {event.label}"
+
+
+def run_trial(
+    subject: Subject, trial: Trial, observer: Observer | None = None, *, follows: bool = True
+) -> TrialResult:
+    """Make a run. With `follows`, one that misses an assumed limit gets the time that the search gives it."""
+    try:
+        with with_config(subject, _config_of(trial)) as own, keeping_start_rule(own.world):
+            if isinstance(trial, Variation):
+                return _judge_variation(own, trial, observer, follows)
+            with drawn(own, _plan_search(own, trial), 0) as (variant, plan):
+                recipe, terrain = prepare_run(variant, plan, 0)
+                outcome = execute_recipe(variant, recipe, terrain, observer, follows=follows)
+            return TrialResult(outcome.violation, is_complete=True, steps=outcome.steps)
+    except DemiError as error:
+        return TrialResult(flaw=error.what)
+
+
+def record_trial(subject: Subject, trial: Trial) -> Trace:
+    """Make a run once more, and return its trace."""
+    with with_config(subject, _config_of(trial)) as own, keeping_start_rule(own.world):
+        if isinstance(trial, SearchRun):
+            return record_run(own, _plan_search(own, trial), 0, confirms=False, locate=False)
+        recording = Recording(own, locate=False)
+        session, _, outcome = _run_variation(own, trial, recording)
+        return recording.trace(outcome, session.seed, EPISODES)
+
+
+def _config_of(trial: Trial) -> Config:
+    return trial.config if isinstance(trial, SearchRun) else trial.source.config
+
+
+def _plan_search(subject: Subject, run: SearchRun) -> FuzzPlan:
+    return make_plan(subject.target, subject.config, subject.config, "", 3, 0, seed=run.seed)
+
+
+def _run_variation(
+    subject: Subject, variation: Variation, observer: Observer | None
+) -> tuple[Session, FixedOrders, Outcome]:
+    source, profile = variation.source, subject.target.profile(subject.config)
+    share_start(subject.world, None if variation.number else source.start)
+    session = subject.session(source.seed + variation.number)
+    patience, fixed = recovery_patience(session), number((*profile.prefix, *profile.postfix))
+    orders: list[Order] = [FollowItems(fixed[: len(profile.prefix)], subject.target)]
+    orders += vary(source.plan, variation.number, patience)
+    orders.append(Recover(source.watch_seconds + _seconds_still_held(source.plan), patience))
+    # An action that a fault has interrupted must be seen to work at all.
+    for name, action in _list_actions(source.plan).items():
+        if name not in source.successes:
+            orders += Inject(action, is_recorded=True), Recover(LEAST_WATCH_SECONDS, patience)
+    if profile.postfix:
+        orders.append(FollowItems(fixed[len(profile.prefix) :], subject.target))
+        orders.append(Recover(source.watch_seconds, patience))
+    strategy = FixedOrders(session, describe_cluster(profile, subject.world.names), orders)
+    outcome = execute(
+        subject, strategy, session.seed, steps=MAX_STEPS, observer=observer, session=session
+    )
+    return session, strategy, outcome
+
+
+def _seconds_still_held(plan: FaultPlan) -> float:
+    """Return for how long after the last injection a fault lasts that ends by itself."""
+    return max(0.0, plan.episodes[-1].end - plan.injections[-1].seconds) if plan.episodes else 0.0
+
+
+def _list_actions(plan: FaultPlan) -> dict[str, External]:
+    events = (injection.external for injection in plan.injections)
+    return {name: replace(event, group="") for event in events if (name := action_of(event))}
+
+
+def _judge_variation(
+    subject: Subject, variation: Variation, observer: Observer | None, follows: bool
+) -> TrialResult:
+    session, strategy, outcome = _run_variation(subject, variation, observer)
+    is_slow = outcome.violation is not None
+    if follows:
+        outcome = follow_recovery(subject, subject.target.profile(subject.config), session, outcome)
+    missed = tuple(str(one.trigger) for one in strategy.failed if isinstance(one, AwaitEvent))
+    result = TrialResult(outcome.violation, missed_events=missed, steps=outcome.steps)
+    if outcome.violation is not None:
+        return result
+    if any(isinstance(order, Inject | FollowItems) for order in strategy.unfinished):
+        return result._replace(flaw="the run ended before its last fault or repair")
+    if not ((is_slow or strategy.executor.is_finished) and strategy.executor.has_recovered()):
+        return result._replace(flaw="the cluster did not recover")
+    return result._replace(flaw=_find_flaw(variation.source, session, strategy), is_complete=True)
+
+
+def _find_flaw(source: FailingRun, session: Session, strategy: FixedOrders) -> str:
+    """Return why a run that has recovered did not put its plan to the test, or ""."""
+    for event in (order.external for order in strategy.failed if isinstance(order, Inject)):
+        # A repair is impossible if something else has ended its fault, and the recovery shows that.
+        if is_request(event) or (is_disturbance(event) and not is_repair(event)):
+            return f"{_name_of(event)} of {', '.join(event.nodes)} was impossible"
+    for event in strategy.executor.missed_leader:
+        return f"{_name_of(event)} was meant for the leader, but none was recognized"
+    for name, reason in session.stopped_checks():
+        return f"the check {name} gave up: {reason}"
+    lines: Sequence[str] = ()
+    if WORKLOAD_CLIENT in session.world.names:
+        lines = session.log.printed(session.world.names.index(WORKLOAD_CLIENT))
+    needed = {*source.successes, *_list_actions(source.plan)} - {"setup"}
+    for name in sorted(needed - _list_successes(lines)):
+        errors = [line.partition(": ")[2] for line in lines if f" {name}(" in line]
+        return f"{name} never succeeded" + "".join(f" ({one})" for one in errors[-1:] if one)
+    return ""

@@ -1,0 +1,137 @@
+"""Vary a fault plan, so that it meets its bug again in a program whose timing has changed.
+
+Variation 0 keeps the recorded times. The others draw every delay anew, and most of them let each injection
+wait for its trigger, since a rare bug depends on an event such as an election, whose time varies by seconds.
+Some hold a fault for much longer, which shows a limit that an edit has merely raised.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from demi.faults.plan import After, Episode, FaultPlan, Injection
+from demi.faults.recognize import is_fault, is_repair, kind_of
+from demi.scheduler.plans.orders import (
+    AssignRoles,
+    AwaitEvent,
+    Inject,
+    Order,
+    Proceed,
+    Recover,
+    TakeSteps,
+    Until,
+)
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
+
+DELAY_FACTORS = 0.25, 2.0
+FIRST_TRIGGER_SECONDS = 6.0
+"""For so long, the first injection of an episode waits for its message."""
+TIMED_INTERVAL, STRETCH_INTERVAL = 4, 5
+"""One variation in so many ignores the triggers, and one in so many stretches a fault."""
+STRETCH_SECONDS = 30.0, 10.0, 120.0, 20.0, 60.0, 15.0
+"""What those add, in turn. The longest is that of the search's outages."""
+ROUNDING_SECONDS = 2e-6
+"""A trace rounds its times, and a wait must not miss its timer by that."""
+TOGETHER_SECONDS = 0.001
+"""Injections that were so close stay together."""
+
+
+def vary(plan: FaultPlan, number: int, patience: float) -> list[Order]:
+    """Return the orders of a variation up to its last injection. `patience` limits each recovery."""
+    draws, orders = Draws(number), list[Order]()
+    is_timed = number % TIMED_INTERVAL == 0
+    stretch = _choose_stretch(plan, number)
+    previous: Injection | None = None
+    for episode in plan.episodes:
+        first = episode.injections[0]
+        if previous is None:
+            orders += Until(After(first.seconds - ROUNDING_SECONDS)), TakeSteps(first.moment.events)
+        else:
+            gap = (first.seconds - previous.seconds) * _draw_factor(number, draws)
+            # The recorded episode may have begun before the cluster had recovered.
+            orders.append(Proceed(gap - ROUNDING_SECONDS) if is_timed else Recover(gap, patience))
+            orders.append(TakeSteps(first.moment.events))
+        # Programs that work from their start may be done after any delay.
+        orders.append(AssignRoles(episode, 0 if is_timed else number))
+        for injection in episode.injections:
+            if injection is not first and previous is not None:
+                orders += _wait_between(previous, injection, _draw_factor(number, draws), is_timed)
+            elif first.trigger is not None and not is_timed:
+                orders.append(AwaitEvent(first.trigger, FIRST_TRIGGER_SECONDS, first.seconds))
+            if injection.name in stretch:
+                orders.append(Proceed(stretch[injection.name]))
+            orders.append(Inject(injection.external, is_recorded=True, leader=injection.leader))
+            previous = injection
+    return orders
+
+
+def _draw_factor(number: int, draws: Draws) -> float:
+    least, most = DELAY_FACTORS
+    return float(least * (most / least) ** draws.unit()) if number else 1.0
+
+
+def _wait_between(
+    previous: Injection, later: Injection, factor: float, is_timed: bool
+) -> list[Order]:
+    gap, trigger = later.seconds - previous.seconds, later.trigger
+    if not gap:
+        return [TakeSteps(later.moment.events - previous.moment.events - 1)]
+    if trigger is None or is_timed or gap < TOGETHER_SECONDS:
+        return [Proceed(gap * factor - ROUNDING_SECONDS), TakeSteps(later.moment.events)]
+    delay = trigger.delay._replace(seconds=trigger.delay.seconds * factor)
+    return [AwaitEvent(trigger._replace(delay=delay), 3 * gap + 1, later.seconds)]
+
+
+def _choose_stretch(plan: FaultPlan, number: int) -> dict[str, float]:
+    """Return the repair that a variation puts off, if any, with the seconds."""
+    firsts: dict[str, str] = {}
+    for injection in plan.injections:
+        if is_repair(injection.external):
+            firsts.setdefault(injection.external.group, injection.name)
+    turn, rest = divmod(number, STRETCH_INTERVAL)
+    if rest or not (turn and firsts):
+        return {}
+    repair = [*firsts.values()][(turn - 1) % len(firsts)]
+    return {repair: STRETCH_SECONDS[(turn - 1) % len(STRETCH_SECONDS)]}
+
+
+def with_other_faults(
+    plan: FaultPlan, declared: Mapping[str, Sequence[LongFault]]
+) -> Iterator[tuple[str, FaultPlan]]:
+    """Yield the plan with each other declared fault in the place of its first fault, and of its last.
+
+    A fix often covers only the fault with which its bug was found. Each plan comes with that fault's name.
+    """
+    repaired = [one.external.group for one in plan.injections if is_repair(one.external)]
+    for group in filter(None, dict.fromkeys(repaired[:1] + repaired[-1:])):
+        own = [one for one in plan.injections if one.external.group == group]
+        faults = [one.external for one in own if is_fault(one.external)]
+        hits = Counter(node for fault in faults for node in fault.nodes)
+        victim = max(hits, key=lambda node: (hits[node], node == own[0].leader), default="")
+        for other in declared.get(victim, ()):
+            if [*map(kind_of, other.begin)] != [*map(kind_of, faults)]:
+                episodes = (_substitute(episode, own, other) for episode in plan.episodes)
+                yield other.kind, replace(plan, episodes=tuple(episodes))
+
+
+def _substitute(episode: Episode, own: Sequence[Injection], other: LongFault) -> Episode:
+    """Return an episode with another fault in the place of a group, held until timeouts have expired."""
+    first, last = own[0], own[-1]
+    if first not in episode.injections:
+        return episode
+    added = max(0.0, LONG_SECONDS[1] - (last.seconds - first.seconds))
+    injections: list[Injection] = []
+    for injection in episode.injections:
+        moment = injection.moment
+        if moment >= last.moment:
+            moment = After(moment.seconds + added, moment.events)
+        if injection in own:
+            events = {first.name: other.begin, last.name: other.repair}.get(injection.name, ())
+            grouped = (replace(event, group=first.external.group) for event in events)
+            injections += (Injection(event, moment, injection.leader) for event in grouped)
+        else:
+            injections.append(replace(injection, moment=moment))
+    return replace(episode, injections=tuple(injections))
