@@ -41,6 +41,7 @@ from demi.core.errors import (
     reports_full_disk,
     suggest_keyword,
 )
+from demi.core.orphans import orphans
 from demi.core.secrets import mask_arguments, secret_arguments
 from demi.engine.settings import renamed_option
 
@@ -242,11 +243,13 @@ def run() -> None:
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores it on purpose
             signal.signal(number, signal.default_int_handler)
     own_process()
+    orphans.allow_adoption()
     try:
         code = perform(sys.argv[1:], own_process=True)
     except KeyboardInterrupt:
         code = INTERRUPTED
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C must not interrupt the cleanup
+    orphans.reap()
     sys.exit(code)
 
 

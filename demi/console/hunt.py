@@ -21,6 +21,7 @@ from demi.console.progress import FIRST_SECONDS, ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
     MinimizeReporter,
+    changed_cause_message,
     finding_message,
     next_commands,
     raise_minimizer_error,
@@ -81,6 +82,8 @@ class HuntReporter:
         self._announced: set[str] = set()
         self._has_shown_first_run = False
         self._confirming: ProgressLine | None = None
+        self._is_showing_search = False
+        self._search_began = self._began
 
     def __enter__(self) -> HuntReporter:
         return self
@@ -93,8 +96,7 @@ class HuntReporter:
 
     def __call__(self, event: HuntEvent) -> None:
         """Print one event of the search, or update the progress display for it."""
-        if not isinstance(event, ConfirmProgress):
-            self._close_confirmation()
+        self._close_other_displays(event)
         self._minimizing(event)  # which also prints notices
         session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
         match event:
@@ -102,6 +104,7 @@ class HuntReporter:
                 self._show_start(event.prepared)
             case SearchStarted():
                 self._earlier_runs = event.earlier_runs
+                self._search_began = time.monotonic()
                 self._open_progress(event.job)
             case HuntProgress():
                 self._show_progress(event)
@@ -122,7 +125,18 @@ class HuntReporter:
             case AdvisoryReported():
                 write_advisory(session.writer, loaded, subject, event.advisory, event.finding)
             case KnownFindingSkipped():
-                session.writer.detail(finding_message(event.match))
+                self._show_known(event)
+
+    def _close_other_displays(self, event: HuntEvent) -> None:
+        if not isinstance(event, ConfirmProgress):
+            self._close_confirmation()
+        if self._is_showing_search and not isinstance(event, HuntProgress):
+            self._close_progress()  # A violation is dealt with while the search goes on.
+
+    def _show_known(self, event: KnownFindingSkipped) -> None:
+        self._session.writer.detail(finding_message(event.match))
+        if event.finding.may_be_another_bug:
+            self._session.writer.emit(changed_cause_message(event.finding))
 
     def _show_start(self, prepared: PreparedHunt) -> None:
         """Announce the search with its target, strategy and seed."""
@@ -150,13 +164,24 @@ class HuntReporter:
         )
         display = self._session.search_progress(title, self._full_screen)
         self._progress, self._job = self._display.enter_context(display), job
+        self._is_showing_search = True
+
+    def _close_progress(self) -> None:
+        self._display.close()
+        self._progress = self._session.progress()  # for remarks, now that the live line has gone
+        self._is_showing_search = False
 
     def _show_progress(self, progress: HuntProgress) -> None:
         """Update the progress line and the dashboard with the search's latest counts."""
-        job, line = self._job, self._progress
+        job = self._job
         assert job is not None  # `SearchStarted` comes first
+        if not self._is_showing_search:
+            self._open_progress(job)
+        line = self._progress
         self._session.show_notices(progress.start_notices)
-        stats = progress_stats(progress, job, line.elapsed, self._earlier_runs)
+        stats = progress_stats(
+            progress, job, time.monotonic() - self._search_began, self._earlier_runs
+        )
         line.publish(stats)
         seed = job.plan.seed if self._uses_seed else None
         name = self._prepared.loaded.target.name
@@ -202,8 +227,6 @@ class HuntReporter:
 
     def _show_stop(self, event: SearchStopped) -> None:
         """Close the progress display, and print the search's notices and new kinds of errors."""
-        self._display.close()
-        self._progress = self._session.progress()  # for remarks, now that the live line has gone
         session, result = self._session, event.result
         session.show_notices(result.notices)
         for group in result.refused[:MAX_ERROR_KINDS_SHOWN]:

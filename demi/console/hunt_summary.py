@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 
 from demi.console.activity import (
@@ -17,18 +18,18 @@ from demi.console.activity import (
     unused_weight_lines,
     was_cut_off,
 )
-from demi.console.messages import command, summary
-from demi.console.violation import MAY_DIFFER, next_commands
+from demi.console.messages import command, list_seeds, summary
+from demi.console.reach import reach_data, reach_lines
+from demi.console.violation import MAY_DIFFER, finding_message, next_commands
 from demi.console.writer import Line, Message
 from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Exercise, Gap
-from demi.core.formatting import count, plural
+from demi.core.formatting import clock, count, plural
 from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import CRASH, Severity
 from demi.core.target import EPISODES
 from demi.core.world import CALLS, LOOP, Capabilities
 from demi.engine.budget import Limit
 from demi.engine.drivers import driver_for
-from demi.engine.events import FindingMatch
 from demi.engine.findings import FREE_TIMERS
 from demi.engine.hunt import (
     HuntVerdict,
@@ -40,6 +41,7 @@ from demi.engine.hunt import (
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
 from demi.engine.settings import format_runs
+from demi.engine.unreached import summarize_reach
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
@@ -66,6 +68,10 @@ KNOWN_IS_APPROXIMATE = (
     "a different bug is also treated as known if it violates the same invariant with the same"
     " types of events"
 )
+KNOWN_BY_LINES = (
+    "a different bug is also treated as known if its runs have the same symptom and"
+    " execute nearly the same code"
+)
 _SHARED_CLOCK = ("processes", "black box")
 """The runtimes whose timers cannot be free."""
 
@@ -81,8 +87,10 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
     inconclusive = decide_result(result).gap
     lines = [
-        *_known_lines(finished.known, finished.too_many_known and not result.interrupted),
-        *verdict_lines(plan, result, uses_seed),
+        *_known_lines(finished),
+        *verdict_lines(
+            plan, result, uses_seed, has_known=bool(finished.known or finished.uncompared)
+        ),
     ]
     can = prepared.subject.world.capabilities
     if not can.exact and not result.found:
@@ -90,6 +98,12 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     if verdict is HuntVerdict.NOT_FOUND:
         lines += _coverage_lines(prepared, finished)
         lines += _time_left_lines(prepared, finished)
+    reach = summarize_reach(result.reach, result.runs, prepared.source_folder)
+    if verdict is HuntVerdict.NOT_FOUND or plan.streams_failures:
+        lines += reach_lines(reach, result.runs) if reach else []
+        lines += [Line("coverage", text) for text in sorted(result.reach.limits)]
+    if plan.streams_failures and prepared.settings.max_time:
+        lines.append(_describe_time(prepared, finished))
     lines += advisory_lines(result.advisories, plan.known)
     notes = list(driver_for(prepared.loaded.target).closing_notes(prepared.config, result))
     lines += [Line("note", text) for text in notes]
@@ -124,7 +138,22 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
             for advisory in result.advisories
         ],
         notes=notes,
+        reach=reach and reach_data(reach),
+        unmeasured=sorted(result.reach.limits),
+        uncompared=[found.seed for found in finished.uncompared],
+        unsorted=[match.finding.id for match in finished.unsorted],
     )
+
+
+def _describe_time(prepared: PreparedHunt, finished: HuntFinished) -> Line:
+    total = finished.seconds + prepared.mode.recheck_seconds
+    parts = {
+        "searching": total - finished.known_seconds - finished.new_seconds,
+        "on new findings": finished.new_seconds,
+        "on known ones": finished.known_seconds,
+    }
+    shares = ", ".join(f"{100 * seconds / total:.0f} % {name}" for name, seconds in parts.items())
+    return Line("time", f"{clock(total)}: {shares}")
 
 
 def _time_left_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line]:
@@ -139,7 +168,9 @@ def _time_left_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Lin
     return [Line("limit", text, "warn")]
 
 
-def verdict_lines(plan: FuzzPlan, result: HuntResult, uses_seed: bool = True) -> list[Line]:
+def verdict_lines(
+    plan: FuzzPlan, result: HuntResult, uses_seed: bool = True, *, has_known: bool = False
+) -> list[Line]:
     """Explain the verdict of a search. Without `uses_seed`, the runs do not depend on seeds."""
     verdict, inconclusive = decide_result(result)
     runs = _describe_runs(plan, result, uses_seed)
@@ -157,19 +188,23 @@ def verdict_lines(plan: FuzzPlan, result: HuntResult, uses_seed: bool = True) ->
     text = f"{plan.wanted} not found in {runs}".lstrip()
     if result.advisories and not plan.wanted:
         text = f"no certain failure found in {runs}"
+    if has_known and plan.streams_failures:
+        text = f"nothing new found in {runs}"
     text += " before the time ran out" if result.timed_out else ""
     if verdict is HuntVerdict.ERRORS:
         text += f", {count(result.lost)} of which ended in an error of the program"
         text += f"; stopped, because the last {REFUSED_MAX} runs all did" if result.gave_up else ""
         lines = [Line("result", f"{text}.", "bad")]
     elif verdict is HuntVerdict.NOTHING_RAN and eligible_runs(result) <= 0:
-        name = plan.wanted or ", ".join(plan.only)
+        name = plan.wanted or ", ".join(plan.only) or "other violations"
         text = f"{name} could not be tested, because every run ended in another violation first"
         lines = [Line("result", text, "bad")]
     elif inconclusive is not None:
         text = f"inconclusive after {runs}: {inconclusive.why}."
         lines = [Line("result", text, "bad"), Line("remedy", inconclusive.remedy)]
     else:
+        if result.lost:
+            text += f", {count(result.lost)} of which ended in an error and tested nothing"
         lines = [Line("result", f"{text}. This is not a proof.", "good")]
     return [
         *lines,
@@ -226,16 +261,33 @@ def _other_violation_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
     ]
 
 
-def _known_lines(known: Sequence[FindingMatch], stopped: bool) -> list[Line]:
+def _known_lines(finished: HuntFinished) -> list[Line]:
     """Count the runs that showed stored findings, which `--new-only` skips."""
+    known, plan = finished.known, finished.job.plan
     sightings = Counter((match.finding.id, match.finding.fingerprint) for match in known)
     lines = [
         Line("known", f"{plural(runs, 'run')} showed finding {number} ({name})")
         for (number, name), runs in sorted(sightings.items())
     ]
     if known:
-        lines.append(Line("given", KNOWN_IS_APPROXIMATE))
-    if stopped:
+        is_cluster = plan.strategy == EPISODES
+        lines.append(Line("given", KNOWN_BY_LINES if is_cluster else KNOWN_IS_APPROXIMATE))
+    for match in finished.unsorted:
+        number = match.finding.id
+        text = f"finding {number} may be new; {command('minimize', number)} shows what it needs"
+        lines.append(Line("unsorted", text, "warn"))
+    if seeds := [found.seed for found in finished.uncompared]:
+        text = (
+            f"{plural(len(seeds), 'run')} with a known symptom, which may hide another bug:"
+            f" {list_seeds(seeds, len(seeds))}"
+        )
+        lines.append(Line("skipped", text, "warn"))
+    if plan.streams_failures:
+        for new in finished.findings:
+            if new.match is not None:
+                (line,) = finding_message(new.match).lines
+                lines.append(replace(line, text=f"{line.text} ({new.violation.fingerprint})"))
+    if finished.too_many_known and not finished.result.interrupted:
         text = f"after {plural(len(known), 'run')} with known findings; --max-time lets it continue"
         lines.append(Line("stopped", text, "warn"))
     return lines
@@ -342,7 +394,7 @@ def _suggest_follow_ups(
     if result.refused:
         seed = plan.seed + result.refused[0].number
         yield [*base, "--strategy", plan.strategy, "--seed", seed, "-n", 1]
-    elif _ignore_options(result):
+    elif _ignore_options(result) and not plan.each:
         yield [*base, *same, *_ignore_options(result), "-n", format_runs(runs)]
     elif finished.too_many_known and not result.interrupted:
         yield [*base, *same, "-n", format_runs(runs), "--max-time", "10m"]
@@ -391,7 +443,11 @@ def _wider_searches(
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", format_runs(runs)]
     if was_cut_off(result):
         yield [*_with_steps(base, STEPS_FACTOR * plan.steps), *same, "-n", format_runs(runs)]
-    if not missing:
+    reach = summarize_reach(result.reach, result.runs, prepared.source_folder)
+    if reach is not None and reach.unreached and not reach.is_growing:
+        same_runs = ["-n", result.runs, "--seed", plan.seed]
+        yield [*base, *same, *same_runs, "--lcov", "coverage.lcov"]
+    elif not missing:
         yield [*base, *same, "-n", format_runs(10 * runs), "--seed", plan.seed + result.runs]
 
 

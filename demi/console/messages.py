@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 
+MAX_SEEDS_NAMED = 4
 TEXT_MAX = 400  # characters of a violation's text on the screen: five rows
 
 
@@ -494,6 +495,13 @@ def _divergence_row(row: str) -> Line:
     return Line(head.removeprefix("usual ") if text else "", (text or head).strip(), "warn")
 
 
+def list_seeds(seeds: Sequence[int], total: int) -> str:
+    """Name the first few of `total` seeds."""
+    shown = seeds[:MAX_SEEDS_NAMED]
+    more = f" and {count(total - len(shown))} more" if total > len(shown) else ""
+    return f"{'seed' if total == 1 else 'seeds'} {', '.join(map(str, shown))}{more}"
+
+
 def refused_runs_message(group: RefusedRuns, runs: int, seed: int) -> Message:
     """Report an error that ended some runs of a search. `seed` is that of the first such run."""
     error = group.error
@@ -504,13 +512,16 @@ def refused_runs_message(group: RefusedRuns, runs: int, seed: int) -> Message:
     ]
     lines += [Line("where", error.where)] if error.where else []
     lines += [Line("remedy", error.remedy)] if error.remedy else []
+    later = [seed - group.number + number for number in group.later_numbers]
     lines += [Line("first", f"seed {seed}")]
+    lines += [Line("later", list_seeds(later, group.count - 1))] if later else []
     data = {
         "error": error.kind,
         "what": error.what,
         "where": error.where,
         "remedy": error.remedy,
         "count": group.count,
+        "seeds": [seed, *later],
         "seed": seed,
     }
     return Message("refused", data, tuple(lines))

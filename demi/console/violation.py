@@ -55,6 +55,15 @@ def finding_message(match: FindingMatch) -> Message:
     return Message("finding", data, (line,))
 
 
+def changed_cause_message(finding: MinimizedViolation) -> Message:
+    """Warn that a minimized run may fail for another reason than its original."""
+    text = (
+        "the minimized run executes code that the original does not, so it may fail for another"
+        f" reason; the original is kept as {finding.original_path}"
+    )
+    return notice("caution", text, "warn", saved=str(finding.original_path))
+
+
 def baseline_lines(ledger: Ledger, added: int | None) -> list[Line]:
     """Say how many entries a command has added to the baseline, or else how many it has seen again."""
     file = os.path.relpath(ledger.baseline.path)
@@ -139,6 +148,8 @@ def write_finding(
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())
         writer.emit(notice("with", f"{text}, chosen at random for this run", settings=varied))
+    if finding.may_be_another_bug:
+        writer.emit(changed_cause_message(finding))
     writer.emit(
         violation_message(
             original,

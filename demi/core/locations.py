@@ -96,6 +96,17 @@ class LineQuery(NamedTuple):
         return line not in self.skipped if self.only is None else line in self.only
 
 
+class FunctionShape(NamedTuple):
+    """Where a function begins, and a checksum of its lines that does not depend on that."""
+
+    first_line: int
+    checksum: int
+
+
+FunctionShapes = dict[tuple[str, str], FunctionShape]
+"""The shapes of functions, by their paths and names."""
+
+
 class CodeWatch(Protocol):
     """Reports what code the servers of a run execute, without changing the run."""
 
@@ -107,6 +118,9 @@ class CodeWatch(Protocol):
 
     def read_waits(self) -> list[Suspension]:
         """Return where the threads, goroutines and tasks of the servers wait."""
+
+    def list_functions(self) -> FunctionShapes:
+        """Return the functions of all programs that have been watched."""
 
     def list_limits(self) -> list[str]:
         """Return a sentence for each program whose code is not fully visible."""

@@ -82,6 +82,10 @@ class MinimizedViolation:
     """Whether the violation also occurs with real services in place of their models."""
     is_known: bool = False
     """Whether the baseline lists the violation."""
+    is_unsorted: bool = False
+    """Whether it has a known symptom, and minimizing has ended before it could be told from that finding."""
+    may_be_another_bug: bool = False
+    """Whether the minimized run executes code that the original does not."""
 
     @property
     def violation(self) -> Violation:

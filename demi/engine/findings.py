@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.core.errors import DemiError, DivergenceError
+from demi.core.errors import DemiError, DivergenceError, TraceError
 from demi.core.identity import identify
 from demi.core.invariant import CRASH
 from demi.core.locations import RAISED
+from demi.core.run_code import FindingCode
 from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
-from demi.engine.events import Listener, MinimizedViolation, Notice, ignore_event
+from demi.engine.events import FindingMatch, Listener, MinimizedViolation, Notice, ignore_event
 from demi.engine.hunt_store import HuntStore
 from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.project import Project
 from demi.engine.settings import Settings
+from demi.engine.triage import Triage
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
-from demi.trace.codec import digest, save, sibling_path
+from demi.scheduler.run_code import watch_trace
+from demi.trace.codec import digest, load, save, sibling_path
 from demi.trace.locations import locations_in
 from demi.trace.sequence import sequence_of
 
@@ -54,6 +58,14 @@ def save_violation(settings: Settings, trace: Trace) -> Path:
     return path
 
 
+def save_and_enter(prepared: PreparedHunt, store: HuntStore, trace: Trace) -> Path:
+    """Write a violating trace, and enter it as a finding before anything else is done with it."""
+    path = save_violation(prepared.settings, trace)
+    if not driver_for(prepared.loaded.target).minimizes_findings:
+        store.enter(trace)
+    return path
+
+
 def keep_violation(
     project: Project,
     loaded: LoadedTarget,
@@ -77,7 +89,7 @@ def keep_violation(
     plan = FuzzPlan(loaded.target.profile(subject.config), trace.header.strategy)
     prepared = PreparedHunt(project, loaded, settings, subject, plan)
     store = HuntStore(prepared, command, listener)
-    path = save_violation(settings, trace)
+    path = save_and_enter(prepared, store, trace)
     minimize = settings.minimize and not driver_for(loaded.target).minimizes_findings
     return process_violation(prepared, store, listener, path, trace, minimize)
 
@@ -89,6 +101,7 @@ def process_violation(
     path: Path,
     trace: Trace,
     minimize: bool,
+    triage: Triage | None = None,
 ) -> MinimizedViolation:
     """Minimize a saved trace if asked to, match it with the stored findings, and explain it.
 
@@ -98,26 +111,43 @@ def process_violation(
     already_minimal = driver_for(prepared.loaded.target).minimizes_findings
     is_deadly = ends_process(trace.violation)  # replaying it would end this process, too
     in_memory = prepared.mode.in_memory
+    violation, seed = finding.violation, trace.header.seed
+    seconds, lines = prepared.settings.max_time, None
+    may_be_known = False
+    if triage is not None and not is_deadly:
+        if recorded := store.find_recorded(seed):
+            return _as_recorded(finding, recorded)
+        may_be_known = bool(triage.list_known(violation))
+    if triage is not None and may_be_known and minimize:
+        try:
+            with with_config(prepared.subject, trace.header.config) as subject:
+                lines = watch_trace(subject, trace)
+        except KeyboardInterrupt:
+            finding = replace(finding, interrupted=True)
+        if lines and (known := triage.find_explanation(violation, lines)):
+            finding = replace(finding, match=store.add_sighting(known, seed, violation))
+            _keep_original(store, finding)
+            return finding
+        seconds = min(seconds, triage.minimizing_seconds)
+        minimize = triage.minimizing_seconds > 0 and not finding.interrupted
     if minimize and not is_deadly and (prepared.subject.world.capabilities.exact or not in_memory):
-        with store.pending(path):
-            finding = _minimize(prepared, listener, finding)
+        finding = _minimize(prepared, listener, finding, seconds)
         is_final = finding.report is not None and not finding.interrupted
     else:
         is_final = minimize or already_minimal
     # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
     retry = not already_minimal and finding.violation.severity.fails()
-    match = store.record(finding.trace, trace.header.seed if retry else None, is_final)
-    if match is not None and finding.trace.has_replaced_faults:
-        from demi.engine.originals import keep_original
-
-        keep_original(match.finding.trace, trace)
-    elif match is not None and trace.header.strategy == EPISODES and finding.report is not None:
-        from demi.store.originals import add_original
-
-        store.ledger.use_store(lambda _: add_original(match.finding, trace))
+    is_minimal = is_final and _has_minimal_faults(finding)
+    code = None
+    if is_minimal and trace.header.strategy == EPISODES and not in_memory:
+        finding, code = _compare_lines(prepared.subject, finding)
+    if may_be_known and not is_minimal and finding.violation.severity.fails():
+        return replace(finding, match=store.leave_provisional(seed), is_unsorted=True)
+    match = store.record(finding.trace, seed if retry else None, is_final, code)
     identity = identify(finding.violation)
     store.ledger.enter(identity)
     finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))
+    _keep_original(store, finding)
     if in_memory or is_deadly or finding.error is not None:
         return finding
     try:
@@ -131,15 +161,61 @@ def process_violation(
         return replace(finding, interrupted=True)
 
 
+def _has_minimal_faults(finding: MinimizedViolation) -> bool:
+    if finding.report is None:
+        return False
+    sequence = sequence_of(finding.trace)
+    is_tested = sequence is not None and all(row.evidence != "untested" for row in sequence.rows)
+    return is_tested or not finding.report.exhausted
+
+
+def _compare_lines(
+    subject: Subject, finding: MinimizedViolation
+) -> tuple[MinimizedViolation, FindingCode | None]:
+    """Note whether minimizing may have changed the cause, and return the lines of both runs."""
+    try:
+        with with_config(subject, finding.original.header.config) as own:
+            minimized = watch_trace(own, finding.trace)
+            original = minimized and watch_trace(own, finding.original)
+    except KeyboardInterrupt:
+        return replace(finding, interrupted=True), None
+    if minimized is None or original is None:
+        return finding, None
+    if not original.covers(minimized):  # Then its lines say nothing about this bug.
+        return replace(finding, may_be_another_bug=True), FindingCode((minimized,))
+    return finding, FindingCode((minimized,), original.reaction)
+
+
+def _as_recorded(finding: MinimizedViolation, match: FindingMatch) -> MinimizedViolation:
+    """Return a run as a resumed search had left it, without minimizing it once more."""
+    if match.holds_trace:
+        with suppress(TraceError):
+            path, trace = match.finding.trace, load(match.finding.trace)
+            return MinimizedViolation(path, trace, path, trace, match=match)
+    return replace(finding, match=match)
+
+
+def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
+    """Keep a cluster's run with its finding, unless it is that finding's own trace."""
+    from demi.engine.originals import is_worth_keeping
+    from demi.store.originals import add_original
+
+    match, original = finding.match, finding.original
+    if match is None or (match.holds_trace and finding.trace is original):
+        return
+    if is_worth_keeping(original, finding.trace):
+        store.ledger.use_store(lambda _: add_original(match.finding, original))
+
+
 def _minimize(
-    prepared: PreparedHunt, listener: Listener, finding: MinimizedViolation
+    prepared: PreparedHunt, listener: Listener, finding: MinimizedViolation, seconds: float
 ) -> MinimizedViolation:
     """Minimize a saved violation within the budget, and return it with the result or the error."""
     from demi.engine.minimize import OutOfTime, minimize_trace
     from demi.minimizer.model import Budget
 
     settings, in_memory = prepared.settings, prepared.mode.in_memory
-    budget = Budget(settings.max_replays, 0.0 if in_memory else settings.max_time)
+    budget = Budget(settings.max_replays, 0.0 if in_memory else seconds)
     destination = None if in_memory else sibling_path(finding.original_path, "min")
     # Each worker must start the system anew, which pays only for the long runs of a cluster.
     is_cluster = prepared.plan.strategy == EPISODES and not in_memory

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
-from demi.core.errors import DemiError
-from demi.core.exercise import Exercise
+from demi.core.errors import ContractError, DemiError
+from demi.core.exercise import Exercise, Gap, Inconclusive
 from demi.core.formatting import plural
+from demi.core.target import EPISODES
 from demi.engine.budget import Budget, Limit
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -26,12 +27,13 @@ from demi.engine.events import (
     Notice,
     ignore_event,
 )
-from demi.engine.findings import process_violation, save_violation
+from demi.engine.findings import process_violation, save_and_enter, save_violation
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
 from demi.engine.project import load_entry_point
 from demi.engine.search import HuntFinished, hunt
 from demi.engine.settings import RANDOM
+from demi.engine.triage import Triage
 from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.fuzzer.completion import lacks_invariant
 from demi.fuzzer.plan import covering_seed
@@ -55,6 +57,8 @@ __all__ = [
 
 MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
+MAX_ODD_SHARE = 0.1
+"""If more of the runs end in an error, the others may be no fair sample."""
 NO_INVARIANT = (
     "the target has no invariant, so only a crash can be detected: add an invariant with"
     " @target.invariant, or look only for crashes with --expect crash"
@@ -84,9 +88,16 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     """Make one attempt of `run_hunt`."""
     mode, settings = prepared.mode, prepared.settings
     store = HuntStore(prepared, "fuzz", listener)
-    prepared = replace(
-        prepared, plan=replace(prepared.plan, known=store.ledger.baseline.identities)
+    is_cluster = prepared.plan.strategy == EPISODES
+    can_compare = is_cluster and store.ledger.folder is not None and not mode.in_memory
+    plan = replace(
+        prepared.plan,
+        known=store.ledger.baseline.identities,
+        measures_reach=mode.measures_reach and can_measure(prepared),
+        streams_failures=can_compare and prepared.plan.each,
     )
+    prepared = replace(prepared, plan=plan)
+    triage = Triage(prepared, store) if can_compare and (mode.new_only or plan.each) else None
     before = None
     if mode.resume:
         seed, before = store.load_checkpoint(None if settings.seed == RANDOM else settings.seed)
@@ -101,19 +112,22 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     if before is not None:
         text = f"continuing after {plural(before.runs, 'run')}"
         listener(Notice(text, "resumed", data={"runs": before.runs}))
-    existing_files = set(Path(settings.out).glob("*")) if mode.new_only else set()
+    existing_files = set(Path(settings.out).glob("*")) if mode.new_only or triage else set()
 
     def handle(event: HuntEvent) -> None:
         """Pass an event to the listener, and delete the new trace files of an already known finding."""
         listener(event)
-        if isinstance(event, KnownFindingSkipped):  # the store already has a trace of it
+        if isinstance(event, KnownFindingSkipped) and not event.finding.may_be_another_bug:
             for file in {event.finding.original_path, event.finding.path} - existing_files:
-                remove(file)
+                if file != event.match.finding.trace:
+                    remove(file)
 
     events = hunt(
         replace(make_job(prepared), may_change_seeds=may_change_seeds),
-        partial(process_violation, prepared, store, listener),
-        save=(lambda trace: Path()) if mode.in_memory else partial(save_violation, settings),
+        partial(process_violation, prepared, store, listener, triage=triage),
+        save=(lambda trace: Path()) if mode.in_memory else partial(save_and_enter, prepared, store),
+        save_unconfirmed=None if mode.in_memory else partial(save_violation, settings),
+        triage=triage,
         memory=store,
         retry=mode.retry_old_failures,
         before=before,
@@ -125,6 +139,12 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
+
+
+def can_measure(prepared: PreparedHunt) -> bool:
+    """Return whether a search is that of a cluster of processes, whose lines can be measured."""
+    is_of_processes = prepared.subject.world.capabilities.how == "processes"
+    return is_of_processes and prepared.plan.strategy == EPISODES
 
 
 def settings_beyond(prepared: PreparedHunt, finished: HuntFinished) -> Mapping[str, object]:
@@ -199,12 +219,19 @@ def decide_result(result: HuntResult) -> Decision:
     """Return the verdict for the runs of a search."""
     # The record counts a sample of all runs, also of those that could not have shown what was sought.
     runs = eligible_runs(result)
-    return decide(
+    breaks_rules = any(isinstance(group.error, ContractError) for group in result.refused)
+    decision = decide(
         result.found,
         result.activity if runs > 0 else Exercise(),
         is_interrupted=result.interrupted,
-        has_errors=bool(result.runs and result.refused),
+        has_errors=result.runs > 0 and breaks_rules and not result.excuses_refusals,
     )
+    has_many_odd_runs = result.gave_up or result.lost > max(1, MAX_ODD_SHARE * result.runs)
+    if decision.verdict is HuntVerdict.NOT_FOUND and has_many_odd_runs:
+        why = f"{result.lost} of them ended in an error"
+        gap = Inconclusive(why, "repeat one by its seed, and remove its cause", Gap.UNCHECKED)
+        return Decision(HuntVerdict.NOTHING_TESTED, gap)
+    return decision
 
 
 def limit_of(finished: HuntFinished) -> Limit:

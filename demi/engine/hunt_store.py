@@ -8,29 +8,31 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from demi.core.atomic_write import remove, write
 from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.references import rebase_target_path
 
 if TYPE_CHECKING:
+    from demi.core.invariant import Violation
+    from demi.core.run_code import FindingCode
     from demi.engine.prepare import PreparedHunt
     from demi.fuzzer.results import HuntResult
     from demi.store.database import Purpose, Store, Unfinished
+    from demi.store.findings import Finding
     from demi.trace.model import Trace
 
 __all__ = ["HuntStore", "PendingTrace", "current_commit", "pending_traces", "timestamp"]
 
 PENDING_SUFFIX = ".pending.json"
-"""Ends the name of the file that marks a trace as being minimized, in case the process is killed."""
+"""Ends the name of the file that marked a trace as being minimized, in releases up to 0.6.0."""
 
 _RUN_SELECTORS = ("strategy", "depth", "steps")
 """The fields of a plan that, together with a seed, select a run."""
@@ -44,7 +46,7 @@ class PendingTrace(NamedTuple):
 
 
 def pending_traces(folder: Path | None) -> list[PendingTrace]:
-    """List the saved violations of searches that were killed, or still run, while minimizing."""
+    """List the saved violations that an earlier release has left when it was killed while minimizing."""
     if folder is None:
         return []
     found = []
@@ -82,6 +84,10 @@ class HuntStore:
         self._use = self.ledger.use_store
         self._hunt_id = 0
         self._is_resumed = False
+        self._programs = tuple(prepared.loaded.target.programs)
+        self._entered: dict[int, int] = {}
+        """The provisional sighting of each seed."""
+        self._is_certain: dict[Path, bool] = {}
 
     @cached_property
     def _purpose(self) -> Purpose:
@@ -122,31 +128,33 @@ class HuntStore:
             self._hunt_id = begin(store, purpose, self._prepared.plan.seed, timestamp())
         return self._hunt_id
 
-    @contextmanager
-    def pending(self, path: Path) -> Iterator[None]:
-        """Mark a saved trace as being minimized, so that `demi findings` lists it after a kill."""
-        marker = None
-        if self._folder is not None:
-            from demi.store.database import make_folder
+    def enter(self, trace: Trace) -> None:
+        """Make a violation a provisional finding, so that it outlasts a search that is killed."""
 
-            root = self._folder.parent
-            data = {
-                "trace": os.path.relpath(path, root),
-                "target": rebase_target_path(self._prepared.loaded.spec, Path(), root),
-            }
-            with suppress(OSError, DemiError):  # `record` will say what is wrong with the store
-                folder = self._folder if self._exists else make_folder(self._folder)
-                marker = folder / f"{path.stem}{PENDING_SUFFIX}"
-                write(marker, json.dumps(data))
-        try:
-            yield
-        finally:
-            if marker is not None:
-                with suppress(OSError):
-                    remove(marker)
+        def add(store: Store) -> None:
+            from demi.store.findings import enter
+
+            sighting = enter(store, trace, self._ensure_hunt(store), timestamp(), self._programs)
+            self._entered[trace.header.seed] = sighting
+
+        if self.find_recorded(trace.header.seed) is None:
+            self._use(add)
+
+    def find_recorded(self, seed: int) -> FindingMatch | None:
+        """Return the finding under which a resumed search had filed a run before it was killed."""
+        if not self._is_resumed:
+            return None
+        from demi.store.findings import find_recorded
+
+        stored = self._use(lambda store: find_recorded(store, self._hunt_id, seed))
+        return stored and FindingMatch(*stored, holds_trace=stored[1] is None)
 
     def record(
-        self, trace: Trace, seed: int | None, is_reduced: bool = True
+        self,
+        trace: Trace,
+        seed: int | None,
+        is_reduced: bool = True,
+        code: FindingCode | None = None,
     ) -> FindingMatch | None:
         """Add a trace to the finding that it matches, or to a new one.
 
@@ -154,22 +162,61 @@ class HuntStore:
             trace: The smallest trace that is known.
             seed: The seed that later searches should try first, or None for none.
             is_reduced: Whether the minimizer has finished with it.
+            code: Its lines, if they are known.
         """
-        programs = tuple(self._prepared.loaded.target.programs)
+        entered = self._entered.pop(trace.header.seed, 0)
 
         def add(store: Store) -> FindingMatch:
-            """Store the trace, unless the resumed search has already stored this seed's finding."""
-            from demi.store.findings import find_recorded
-
             hunt_id = self._ensure_hunt(store)
-            # A resumed search may have stored this run just before it was killed.
-            if self._is_resumed and seed is not None:
-                stored = find_recorded(store, hunt_id, seed)
-                if stored is not None:
-                    return FindingMatch(*stored, holds_trace=stored[1] is None)
-            return store_finding(store, trace, hunt_id, seed, programs, is_reduced=is_reduced)
+            return store_finding(
+                store,
+                trace,
+                hunt_id,
+                seed,
+                self._programs,
+                is_reduced=is_reduced,
+                entered=entered,
+                code=code,
+            )
+
+        return (None if seed is None else self.find_recorded(seed)) or self._use(add)
+
+    def leave_provisional(self, seed: int) -> FindingMatch | None:
+        """Return the provisional finding of a run that the search could not sort."""
+        from demi.store.findings import finding_of_sighting
+
+        found = self._use(lambda store: finding_of_sighting(store, self._entered.pop(seed, 0)))
+        return FindingMatch(found, None) if found else None
+
+    def add_sighting(self, known: Finding, seed: int, violation: Violation) -> FindingMatch | None:
+        """Count a run for a finding."""
+        from demi.store.findings import add_sighting
+
+        def add(store: Store) -> FindingMatch:
+            retried = seed if violation.severity.fails() else None
+            hunt_id, entered = self._ensure_hunt(store), self._entered.pop(seed, 0)
+            found = add_sighting(store, known.id, hunt_id, retried, timestamp(), entered)
+            return FindingMatch(found, known)
 
         return self._use(add)
+
+    def list_findings(self, violation: Violation) -> list[Finding]:
+        """Return the findings that are not gone, have a violation's fingerprint, and are as certain."""
+        if not self._exists:
+            return []
+        from demi.store.findings import GONE, findings_of_symptom
+
+        def read(store: Store) -> list[Finding]:
+            hunt_id, target = self._ensure_hunt(store), self._purpose.target
+            return findings_of_symptom(
+                store, hunt_id, target, violation.fingerprint, self._programs
+            )
+
+        found = [finding for finding in self._use(read) or () if finding.verdict != GONE]
+        for finding in found:
+            if finding.trace not in self._is_certain:  # Its severity is only in its long trace.
+                self._is_certain[finding.trace] = finding.severity.fails()
+        return [one for one in found if self._is_certain[one.trace] == violation.severity.fails()]
 
     def failing_seeds(self) -> list[tuple[int, Mapping[str, object]]]:
         """Return the seeds that failed with this target and configuration, with their plans."""

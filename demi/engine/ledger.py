@@ -22,6 +22,7 @@ from demi.engine.settings import Settings
 from demi.store.baseline import Baseline, KnownFinding
 
 if TYPE_CHECKING:
+    from demi.core.run_code import FindingCode
     from demi.store.database import Store
     from demi.trace.model import Trace
 
@@ -211,6 +212,8 @@ def store_finding(
     choosing: tuple[str, ...] = (),
     *,
     is_reduced: bool = True,
+    entered: int = 0,
+    code: FindingCode | None = None,
 ) -> FindingMatch:
     """Add a trace to its finding, or to a new one. `store.findings.record` explains the arguments."""
     from demi.render.cause import with_deciding_step
@@ -219,6 +222,14 @@ def store_finding(
 
     trace = with_deciding_step(trace)
     found, before = record(
-        store, trace, search_id, seed, timestamp(), choosing, is_reduced=is_reduced
+        store,
+        trace,
+        search_id,
+        seed,
+        timestamp(),
+        choosing,
+        is_reduced=is_reduced,
+        entered=entered,
+        code=code,
     )
     return FindingMatch(found, before, holds_trace=found.trace.stem == digest(trace))

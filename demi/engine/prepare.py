@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import UsageError
@@ -77,6 +78,10 @@ class HuntMode:
     """Behave as a library function: write no file, make all runs, and minimize without a limit."""
     began: float | None = None
     """The `time.monotonic()` before the target was loaded, if the caller has noted it."""
+    measures_reach: bool = False
+    """Measure which lines the servers of a cluster execute."""
+    recheck_seconds: float = 0.0
+    """The time that the command has spent on its known findings before the search."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +102,11 @@ class PreparedHunt:
     def config(self) -> dict[str, Any]:
         """The configuration of the target."""
         return self.subject.config
+
+    @property
+    def source_folder(self) -> Path:
+        """The folder from which the nodes get their files."""
+        return Path(self.loaded.file).parent if self.loaded.file else Path()
 
 
 @dataclass(frozen=True, slots=True)

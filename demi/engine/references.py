@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.core.errors import DemiError, UsageError
+from demi.core.errors import DemiError, StoreError, UsageError
 from demi.engine.applications import COMPOSE_SUFFIXES, is_server_command
 
 if TYPE_CHECKING:
     from demi.store.database import Store
     from demi.store.findings import Finding
-    from demi.trace.model import RunHeader
+    from demi.trace.model import RunHeader, Trace
 
 NO_STORE = "findings are not stored, because the setting 'store' is \"none\""
 NO_STORE_REMEDY = "name a directory, for example with DEMI_STORE=.demi"
@@ -110,3 +110,17 @@ def rebase_target_path(spec: str, source: Path, destination: Path) -> str:
     if is_server_command(spec) and not (source / path).exists():  # such as `python server.py`
         return spec
     return os.path.relpath(source / path, destination) + colon + attribute
+
+
+def find_finding_of(folder: Path | None, trace: Trace) -> Finding | None:
+    """Return the finding under which the store in a folder has filed a run, if that is certain."""
+    from demi.store.database import exists, open_store
+    from demi.store.findings import finding_of_trace
+
+    if folder is None or not exists(folder):
+        return None
+    try:
+        with open_store(folder) as store:
+            return finding_of_trace(store, trace)
+    except StoreError:  # The trace can be exported all the same.
+        return None

@@ -11,41 +11,41 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Severity, worst_first
-from demi.core.target import EPISODES
+from demi.core.invariant import worst_first
+from demi.engine.collector import FindingCollector, Minimize
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
-    AdvisoryReported,
-    ConfirmProgress,
     FindingMatch,
-    FindingNotSaved,
-    FindingReported,
     HuntEvent,
-    KnownFindingSkipped,
     Listener,
     MinimizedViolation,
-    Notice,
     OldFailuresRetried,
     SearchStarted,
-    SearchStopped,
-    ViolationSeen,
     ignore_event,
 )
 from demi.engine.prepare import HuntJob
 from demi.fuzzer.completion import complete_record
 from demi.fuzzer.plan import counts
-from demi.fuzzer.results import NOTHING, Advisory, Block, FoundRun, HuntResult, merge_advisories
+from demi.fuzzer.results import (
+    NOTHING,
+    Block,
+    FoundRun,
+    HuntProgress,
+    HuntResult,
+)
 from demi.fuzzer.run import RunSpan, ends_process, search
 from demi.fuzzer.warm_up import offering_other_seeds
 from demi.scheduler.execute import Subject, with_config
 
 if TYPE_CHECKING:
+    from demi.engine.triage import Triage
     from demi.scheduler.workers import TaskEngine
     from demi.trace.model import Trace
 
@@ -54,20 +54,6 @@ MAX_KNOWN_FINDINGS = 20
 
 MIN_SECONDS = 0.001
 """Stands for a time limit that has run out, since 0 means that there is none."""
-
-MAX_SAVED_ADVISORIES = 10
-MAX_MINIMIZED_ADVISORIES = 3
-"""Limits for the advisories at the end of a search. The others are listed without a trace."""
-
-POSTPONED_EVENTS = 2000
-"""A possible violation in so long a run of a cluster is minimized only after the search. That can take
-minutes, in which the runs could have found a certain one. The number is a guess."""
-
-STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
-NOT_CONFIRMED = (
-    "the following violation is saved, but Ctrl-C came before a cold start had confirmed it;"
-    " demi replay does that"
-)
 
 
 class HuntMemory(Protocol):
@@ -102,6 +88,14 @@ class HuntFinished:
     too_many_known: bool = False
     """Whether the search stopped after `MAX_KNOWN_FINDINGS` known findings."""
     is_resumable: bool = False
+    uncompared: tuple[FoundRun, ...] = ()
+    """The runs with a known symptom that were only counted."""
+    unsorted: tuple[FindingMatch, ...] = ()
+    """The provisional findings with a known symptom, which may or may not be new."""
+    known_seconds: float = 0.0
+    """The time spent on rechecks and on runs that showed known findings."""
+    new_seconds: float = 0.0
+    """The time spent on recording and minimizing the other violations."""
 
     def raise_error(self) -> None:
         """Raise the first error, if there was one. Everything else has been saved by now."""
@@ -109,15 +103,13 @@ class HuntFinished:
             raise self.errors[0]
 
 
-Minimize = Callable[[Path, "Trace", bool], MinimizedViolation]
-"""Processes a saved trace. The last argument says whether to run the minimizer on it."""
-
-
 def hunt(
     job: HuntJob,
     minimize: Minimize,
     *,
     save: Callable[[Trace], Path] = lambda trace: Path(),
+    save_unconfirmed: Callable[[Trace], Path] | None = None,
+    triage: Triage | None = None,
     memory: HuntMemory | None = None,
     retry: bool = False,
     before: HuntResult | None = None,
@@ -131,6 +123,8 @@ def hunt(
         job: What to search.
         minimize: See `Minimize`.
         save: Writes a trace and returns its path.
+        save_unconfirmed: The same for a run that may yet recover.
+        triage: Decides about failures whose symptom is known.
         memory: The results of earlier searches.
         retry: Try what failed in earlier searches first.
         before: The result of the runs that an interrupted search has already made.
@@ -138,12 +132,19 @@ def hunt(
     """
     started = time.monotonic() if job.began is None else job.began
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
-    with offering_other_seeds(job.may_change_seeds):
-        job, result = old_failure or (job, (yield from _make_runs(job, memory, before)))
-    collector = _FindingCollector(job, minimize, save, listener)
+    job = old_failure[0] if old_failure else job
+    collector = FindingCollector(job, minimize, save, listener, triage)
+    result = (
+        old_failure[1] if old_failure else (yield from _begin_runs(job, memory, before, collector))
+    )
     while True:
         skipped_before = collector.skipped
         result = yield from collector.collect(result)
+        if save_unconfirmed is not None:
+            collector.keep_followed(result.followed, save_unconfirmed)
+        too_many_known = False
+        if job.plan.streams_failures:
+            break
         too_many_known = not job.seconds and len(collector.known) >= MAX_KNOWN_FINDINGS
         # The runs pause at each violation. If that one did not count, they have to go on.
         was_paused = collector.skipped > skipped_before and len(result.found) < job.keep
@@ -159,7 +160,7 @@ def hunt(
         plan = replace(job.plan, reported=frozenset(collector.reported))
         rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0, began=None)
         try:
-            result = yield from _make_runs(rest, memory, result)
+            result = yield from _make_runs(rest, memory, result, collector)
         except DemiError:
             yield from collector.process_postponed(result, minimize=False)
             raise
@@ -174,229 +175,42 @@ def hunt(
             collector.interrupted = True
     return HuntFinished(
         job,
-        replace(result, interrupted=collector.interrupted),
+        replace(
+            result,
+            interrupted=collector.interrupted,
+            excuses_refusals=job.new_only and job.plan.streams_failures,
+        ),
         time.monotonic() - started,
         tuple(sorted(collector.findings, key=lambda finding: worst_first(finding.violation))),
         tuple(collector.advisories),
         tuple(collector.known),
         tuple(collector.errors),
         too_many_known and not result.found,
+        uncompared=tuple(collector.uncompared),
+        unsorted=tuple(collector.unsorted),
+        known_seconds=triage.seconds if triage else 0.0,
+        new_seconds=collector.new_seconds,
     )
 
 
-class _FindingCollector:
-    """Records, saves and minimizes the violations of one search, and sorts out those that count."""
-
-    def __init__(
-        self, job: HuntJob, minimize: Minimize, save: Callable[[Trace], Path], listener: Listener
-    ) -> None:
-        """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
-        reduce it.
-        """
-        self._job = job
-        self._minimize = minimize
-        self._save = save
-        self._listener = listener
-        self._already_minimal = driver_for(job.subject.target).minimizes_findings
-        self._counted: list[FoundRun] = []
-        self._postponed: list[tuple[FoundRun, Path, Trace]] = []
-        self.findings: list[MinimizedViolation] = []
-        self.advisories: list[MinimizedViolation] = []
-        self.known: list[FindingMatch] = []
-        self.errors: list[DemiError] = []
-        self.reported: set[str] = set()  # fingerprints of the possible violations shown so far
-        self.skipped = 0  # violations that paused the runs, but do not count
-        self.interrupted = False
-
-    def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
-        """Process the new violations of a result, and return it with only those that count."""
-        self.interrupted |= result.interrupted
-        self.errors += [result.error] if result.error else []
-        yield from self._emit(SearchStopped(self._job, result))
-        new = result.found[len(self._counted) :]
-        if any(self._job.plan.fails(found.violation) for found in new):
-            # The failure comes last, on the screen and as the finding that `demi view` opens.
-            result = yield from self.process_postponed(result, minimize=False)
-        advisories = list(result.advisories)
-        saved = []
-        for found in sorted(new, key=lambda found: worst_first(found.violation)):
-            if not self._job.plan.fails(found.violation):
-                is_repeat = found.violation.fingerprint in self.reported
-                self.reported.add(found.violation.fingerprint)
-                if is_repeat:
-                    advisories.append(Advisory(found))
-                    self.skipped += 1
-                    continue
-            try:
-                saved.append((found, *self._record(found)))
-            except DemiError as error:
-                if self._job.plan.fails(found.violation):
-                    self.errors.append(error)
-                    yield from self._emit(FindingNotSaved(self._job, found, error))
-                else:  # what is merely possible must not turn a passing search into an error
-                    advisories.append(Advisory(found))
-                    self.skipped += 1
-                    yield from self._emit(AdvisoryReported(self._job, Advisory(found), None))
-        for found, path, trace in saved:
-            if self._postpone(found, path, trace):
-                advisories.append(Advisory(found))
-                continue
-            event = self._classify(found, self._process(path, trace, minimize=True))
-            advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
-            yield from self._emit(event)
-        return self._update(result, advisories)
-
-    def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
-        """Postpone a possible violation that is costly to minimize, and return whether this is one."""
-        job, violation = self._job, found.violation
-        is_costly = (
-            job.minimize and job.plan.strategy == EPISODES and len(trace) >= POSTPONED_EVENTS
-        )
-        if (
-            not is_costly
-            or violation.severity is not Severity.POSSIBLE
-            or job.plan.fails(violation)
-        ):
-            return False
-        self._postponed.append((found, path, trace))
-        self.skipped += 1
-        text = (
-            f"{path}; it is only possible, so the search goes on, and minimizes it if no run fails"
-        )
-        self._listener(Notice(text, "postponed", data={"saved": str(path)}))
-        return True
-
-    def process_postponed(
-        self, result: HuntResult, *, minimize: bool
-    ) -> Generator[HuntEvent, None, HuntResult]:
-        """Report the postponed violations. One becomes a failure if it does not need its assumption."""
-        advisories = list(result.advisories)
-        while self._postponed:
-            found, path, trace = self._postponed.pop(0)
-            event = self._classify(found, self._process(path, trace, minimize=minimize))
-            if not isinstance(event, AdvisoryReported):
-                advisories = [one for one in advisories if one.first.kind != found.kind]
-            yield from self._emit(event)
-        return self._update(result, advisories)
-
-    def _update(self, result: HuntResult, advisories: Sequence[Advisory]) -> HuntResult:
-        return replace(
-            result,
-            found=tuple(sorted(self._counted, key=lambda found: found.number)),
-            advisories=merge_advisories(advisories),
-            interrupted=self.interrupted,
-        )
-
-    def _classify(self, found: FoundRun, finding: MinimizedViolation) -> HuntEvent:
-        """File a processed violation as known, as an advisory or as a failure."""
-        if self._job.new_only and finding.match is not None and not finding.match.is_new:
-            self.known.append(finding.match)
-            self.skipped += 1
-            return KnownFindingSkipped(finding, finding.match)
-        if not self._job.plan.fails(finding.violation):
-            self.advisories.append(finding)
-            self.skipped += 1
-            return AdvisoryReported(self._job, Advisory(found), finding)
-        self._counted.append(found)
-        self.findings.append(finding)
-        return FindingReported(self._job, finding)
-
-    def report_advisories(self, result: HuntResult) -> Generator[HuntEvent]:
-        """Report the advisories that were not shown during the search. Accepted ones never are."""
-        pending = [
-            advisory
-            for advisory in result.advisories
-            if advisory.first.violation.severity is Severity.NOTE
-            or (
-                advisory.first.violation.severity is not Severity.ACCEPTED
-                and advisory.first.violation.fingerprint not in self.reported
-            )
-        ]
-        for index, advisory in enumerate(pending):
-            finding = None
-            # Workers that minimize their findings are also the only ones that can record them.
-            can_record = advisory.first.trace is not None or not self._already_minimal
-            if can_record and index < MAX_SAVED_ADVISORIES and not self.interrupted:
-                worth_it = index < MAX_MINIMIZED_ADVISORIES and not self.findings
-                try:
-                    path, trace = self._record(advisory.first, minimize=worth_it)
-                except DemiError:
-                    pass  # it is reported all the same, without a trace
-                else:
-                    finding = self._process(path, trace, minimize=worth_it)
-                    self.advisories.append(finding)
-            yield from self._emit(AdvisoryReported(self._job, advisory, finding))
-
-    def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
-        """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
-        from demi.fuzzer.record import (
-            draft_found,
-            record_found,
-            record_schedule,
-            records_in_workers,
-        )
-
-        subject, plan, trace = self._job.subject, self._job.plan, found.draft
-        has_draft = records_in_workers(subject) and not (
-            found.trace or ends_process(found.violation)
-        )
-        is_minimized = minimize and self._job.minimize and not self._already_minimal
-        record = partial(draft_found, is_minimized=is_minimized) if has_draft else record_found
-        try:
-            if found.trace is None:
-                self._listener(ViolationSeen(found))
-            if has_draft and is_minimized and trace is None:
-                trace = record_schedule(
-                    subject,
-                    plan,
-                    found,
-                    lambda step: self._listener(ConfirmProgress(step, found.steps)),
-                )
-                has_draft = trace is None
-            trace = trace or record(subject, plan, found)
-        except KeyboardInterrupt:
-            self.interrupted = True
-            if trace is None:
-                self._listener(Notice(STILL_RECORDING, is_warning=True))
-                trace = record(subject, plan, found)
-        if has_draft:
-            self._confirm(trace, is_minimized)
-        return self._save(trace), trace
-
-    def _confirm(self, draft: Trace, is_minimized: bool) -> None:
-        """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""
-        from demi.fuzzer.record import confirm_draft
-
-        def report(step: int) -> None:
-            """Tell the listener how far the replay has come."""
-            self._listener(ConfirmProgress(step, len(draft)))
-
-        try:
-            if not self.interrupted:
-                report(0)
-                confirm_draft(self._job.subject, draft, report, is_minimized=is_minimized)
-                return
-        except KeyboardInterrupt:
-            self.interrupted = True
-        self._listener(Notice(NOT_CONFIRMED, "unconfirmed", is_warning=True))
-
-    def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
-        """Process a saved violation, minimizing it if that is wanted and still possible."""
-        wanted = minimize and self._job.minimize and not (self.interrupted or self._already_minimal)
-        finding = self._minimize(path, trace, wanted)
-        self.interrupted |= finding.interrupted
-        return finding
-
-    def _emit(self, event: HuntEvent) -> Generator[HuntEvent]:
-        """Yield an event, and note if Ctrl-C arrives while it is being shown."""
-        try:
-            yield event
-        except KeyboardInterrupt:
-            self.interrupted = True
+def _begin_runs(
+    job: HuntJob, memory: HuntMemory | None, before: HuntResult | None, collector: FindingCollector
+) -> Generator[HuntEvent, None, HuntResult]:
+    """Make the runs up to the first pause."""
+    if job.plan.streams_failures and before is not None:
+        yield from collector.receive(before.found)
+        before = replace(before, found=())
+    elif job.plan.streams_failures and memory is not None and job.saves_checkpoints:
+        memory.save_checkpoint(NOTHING)  # It may be killed in its first minimization.
+    with offering_other_seeds(job.may_change_seeds):
+        return (yield from _make_runs(job, memory, before, collector))
 
 
 def _make_runs(
-    job: HuntJob, memory: HuntMemory | None, before: HuntResult | None
+    job: HuntJob,
+    memory: HuntMemory | None,
+    before: HuntResult | None,
+    collector: FindingCollector | None = None,
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make runs until enough violations are found or the budget is spent."""
     from demi.fuzzer.record import draft_in_worker, records_in_workers
@@ -411,7 +225,14 @@ def _make_runs(
         workers = driver_for(subject.target).make_workers(
             subject, job.plan, job.workers, keep=job.keep, single_pass=job.is_budget_open
         )
-    result: HuntResult = yield from search(
+
+    def save_checkpoint(state: HuntResult) -> None:
+        assert memory is not None
+        if collector is not None and job.plan.streams_failures:
+            state = replace(state, found=tuple(collector.counted))
+        memory.save_checkpoint(state)
+
+    runs = search(
         lambda: Subject(subject.target, dict(subject.config)),
         job.plan,
         runs=job.runs,
@@ -426,9 +247,30 @@ def _make_runs(
         else None,
         engine=workers,
         before=before or NOTHING,
-        settled=memory.save_checkpoint if memory is not None and job.saves_checkpoints else None,
+        settled=save_checkpoint if memory is not None and job.saves_checkpoints else None,
     )
-    return result
+    if collector is None or job.inline:
+        return (yield from runs)
+    with closing(runs):
+        return (yield from _hand_over(runs, collector))
+
+
+def _hand_over(
+    runs: Generator[HuntProgress, None, HuntResult], collector: FindingCollector
+) -> Generator[HuntEvent, None, HuntResult]:
+    """Pass the progress of runs on, and give their violations to the collector while the workers live."""
+    try:
+        progress = next(runs)
+        while True:
+            try:
+                yield progress
+            except KeyboardInterrupt:
+                collector.interrupted = True
+            yield from collector.receive(progress.settled)
+            progress = runs.throw(KeyboardInterrupt) if collector.interrupted else next(runs)
+    except StopIteration as ended:
+        result: HuntResult = ended.value
+        return result
 
 
 def _retry_old_failures(

@@ -24,7 +24,12 @@ def _suite(source: Source) -> str:
     if source.is_known:
         skipped = 1
         body = f"    <skipped message={_xml(f'{violation_line(trace)}. {KNOWN_TEXT}')}/>\n"
-    elif trace.violation is not None:
+    elif source.state == "known":
+        skipped = 1
+        body = (
+            f"    <skipped message={_xml(f'{violation_line(trace)}. It is marked as known.')}/>\n"
+        )
+    elif trace.violation is not None and source.state != "gone":
         failed = 1
         again = f"demi replay {shlex.quote(safe(source.name))}"
         body = (
@@ -40,10 +45,13 @@ def _suite(source: Source) -> str:
         for frame, _ in project_lines(trace)[:1]
     )
     suite = _xml(f"demi {trace.header.target}")
+    name = source.name
+    if source.finding and trace.violation is not None:
+        name = f"finding {source.finding}: {trace.violation.fingerprint}"
     return (
         f'<testsuite name={suite} tests="1" failures="{failed}" errors="0" '
         f'skipped="{skipped}">\n'
-        f"  <testcase classname={suite} name={_xml(source.name)}{place}>\n"
+        f"  <testcase classname={suite} name={_xml(name)}{place}>\n"
         f"{body}  </testcase>\n</testsuite>\n"
     )
 

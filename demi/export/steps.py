@@ -65,6 +65,10 @@ class Source:
     original: Trace | None = None
     path: str = ""
     is_known: bool = False
+    finding: int = 0
+    """The number of its finding, if the store knows it."""
+    state: str = ""
+    """That finding's state: open, known or gone."""
     masker: Masker = field(init=False, repr=False, compare=False)
     """Knows the trace's secrets, for masking the source that a page quotes."""
 

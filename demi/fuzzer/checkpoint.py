@@ -5,15 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from demi.core.errors import ContractError, UsageError
+import msgspec
+
+from demi.core.errors import ContractError, DivergenceError, TargetError, UsageError
 from demi.core.exercise import FAULT, INPUT, Exercise
 from demi.core.invariant import violation_from_json, violation_to_json
+from demi.core.reach import Reach
 from demi.core.world import Reply
 from demi.faults.kinds import BY_LABEL, Role
 from demi.fuzzer.results import Advisory, FoundRun, HuntResult, RefusedRuns
 from demi.interpose.python.call_sites import EscapeError, MissingError
 
-_ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingError)}
+_ERRORS = {
+    kind.__name__: kind
+    for kind in (ContractError, EscapeError, MissingError, TargetError, DivergenceError)
+}
 
 
 def to_data(result: HuntResult) -> dict[str, object]:
@@ -31,16 +37,18 @@ def to_data(result: HuntResult) -> dict[str, object]:
         ],
         "refused": [
             {
-                "kind": type(refused.error).__name__,
+                "kind": refused.error.kind,
                 "what": refused.error.what,
                 "where": refused.error.where,
                 "remedy": refused.error.remedy,
                 "count": refused.count,
                 "number": refused.number,
+                "later": list(refused.later_numbers),
             }
             for refused in result.refused
         ],
         "exercise": result.activity.to_saved(),
+        "reach": msgspec.json.encode(result.reach).decode(),
     }
 
 
@@ -53,6 +61,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
             tuple(map(_read_found_run, data["found"])),
             dict(data["others"]),
             refused=tuple(map(_read_refused_runs, data["refused"])),
+            reach=msgspec.json.decode(data.get("reach", "{}"), type=Reach),
             notices=tuple(data["notices"]),
             ends=dict(data["ends"]),
             advisories=tuple(
@@ -63,7 +72,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
             if "exercise" in data
             else _read_former_activity(data["activity"]),
         )
-    except (KeyError, TypeError, ValueError) as error:
+    except (KeyError, TypeError, ValueError, msgspec.DecodeError) as error:
         raise UsageError(
             f"the saved state of the search is damaged: {type(error).__name__}",
             remedy="start it anew",
@@ -121,4 +130,4 @@ def _read_refused_runs(data: Mapping[str, Any]) -> RefusedRuns:
     """Rebuild a group of runs that ended in the same error from its JSON data."""
     kind = _ERRORS.get(data["kind"], ContractError)
     error = kind(data["what"], where=data["where"], remedy=data["remedy"])
-    return RefusedRuns(error, int(data["count"]), int(data["number"]))
+    return RefusedRuns(error, int(data["count"]), int(data["number"]), tuple(data.get("later", ())))

@@ -155,6 +155,10 @@ class FuzzPlan:
     """The words of `TACTICS_VARIABLE`."""
     full_length: bool = False
     known: tuple[Identity, ...] = ()
+    measures_reach: bool = False
+    """Measure which lines the servers execute."""
+    streams_failures: bool = False
+    """Hand every failing run over in `HuntProgress.settled`, and keep none in the result."""
 
     def fails(self, violation: Violation) -> bool:
         """Return whether a violation ends the search and makes it fail."""

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from demi.core.branching import SharedStart
-from demi.core.errors import ContractError, DemiError
+from demi.core.errors import DemiError
 from demi.core.events import Event, External
 from demi.core.exercise import FIRST_LOOK_RUNS, LOOK_RUNS, Exercise, Inconclusive, merge_exercises
 from demi.core.invariant import Severity, Violation, worst_first
+from demi.core.reach import Reach
 from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
 
@@ -106,6 +107,8 @@ class Block:
         unfinished: The statistics of run `done`, if it was abandoned for lack of time.
         advisories: By fingerprint and severity, the first run that showed it and the numbers of all.
         tactics: The number of a run with the name of a tactic, for each tactic of each run.
+        failures: The violating runs, if the plan streams them.
+        reach: The lines that are new to this process.
     """
 
     first: int
@@ -116,7 +119,7 @@ class Block:
     activity: list[tuple[int, Exercise]] = field(default_factory=list)
     found: list[FoundRun] = field(default_factory=list)
     others: list[tuple[int, str]] = field(default_factory=list)
-    refused: list[tuple[int, ContractError]] = field(default_factory=list)
+    refused: list[tuple[int, DemiError]] = field(default_factory=list)
     error: DemiError | None = None
     notices: list[tuple[int, str]] = field(default_factory=list)
     classes: list[int] = field(default_factory=list)
@@ -126,6 +129,8 @@ class Block:
     unfinished: Exercise | None = None
     advisories: dict[tuple[str, Severity], tuple[FoundRun, list[int]]] = field(default_factory=dict)
     tactics: list[tuple[int, str]] = field(default_factory=list)
+    failures: list[FoundRun] = field(default_factory=list)
+    reach: list[Reach] = field(default_factory=list)
 
     def add_advisory(self, found: FoundRun) -> None:
         """Count a run whose violation does not stop the search."""
@@ -156,15 +161,24 @@ class HuntProgress:
     """What the first run has exercised, once it has ended."""
     phase: str = ""
     """What the search is doing, or "" if it is making its runs."""
+    settled: tuple[FoundRun, ...] = ()
+    """The violating runs below which all runs have now been made. Each is reported once."""
 
 
 @dataclass(frozen=True, slots=True)
 class RefusedRuns:
     """Runs that ended in one error of the program: how many, and the first of them."""
 
-    error: ContractError
+    error: DemiError
     count: int
     number: int
+    later_numbers: tuple[int, ...] = ()
+    """Those of the next such runs, up to `REFUSED_MAX`."""
+
+    def joined(self, later: RefusedRuns) -> RefusedRuns:
+        """Return these runs together with later ones."""
+        numbers = (*self.later_numbers, later.number, *later.later_numbers)[:REFUSED_MAX]
+        return replace(self, count=self.count + later.count, later_numbers=numbers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +214,13 @@ class HuntResult:
     ends: dict[str, int] = field(default_factory=dict, compare=False)
     activity: Exercise = field(default_factory=Exercise, compare=False)
     advisories: tuple[Advisory, ...] = ()
+    reach: Reach = field(default_factory=Reach, compare=False, repr=False)
+    unsettled: tuple[FoundRun, ...] = field(default=(), compare=False)
+    """The streamed failures that an early end has kept from being handed over."""
+    followed: tuple[FoundRun, ...] = field(default=(), compare=False)
+    """The runs that had missed a limit, and were still being followed when the search ended."""
+    excuses_refusals: bool = False
+    """Whether a few runs that break the runtime's rules count as odd, and not as an error."""
 
     @property
     def blind(self) -> Inconclusive | None:
@@ -255,11 +276,20 @@ class BlockTally:
         self._start_notices: tuple[str, ...] = ()
         self._states: set[int] = set()
         self._limit = runs
+        self._made = before.runs
+        self._beyond_gap: dict[int, int] = {}
+        self._blocks_with_found: list[Block] = []
+        self._failures: list[FoundRun] = []
+        self._first_failure = runs
+        self._handed_over = before.runs
+        self._reach = Reach()
+        self._reach.merge(before.reach)
         self._row = 0  # where too many refused runs in a row end; 0 for nowhere
 
     def add(self, block: Block) -> None:
         """Add a finished block, and lower the run limit if its results make later runs unnecessary."""
         self.blocks.append(block)
+        self._take_contents(block)
         self.steps += sum(block.sizes)
         self.ran += block.done - block.first
         if block.done == block.first and not self._start_notices:
@@ -270,11 +300,12 @@ class BlockTally:
         self._states.update(block.states)
         if block.first == 0 < block.done and self._first_run is None:
             self._first_run = self._activity(1)
-        while self._looks and self._end() >= self._looks[0]:
+        while self._looks and self._made >= self._looks[0]:
             runs = self._looks.pop(0)
             gap = self._activity(runs).inconclusive
             # A run that ends in a violation stops short of its goals.
             has_violation = any(found.number < runs for found in self._found())
+            has_violation |= self._first_failure < runs
             if gap and not has_violation and (gap.hopeless_after or runs + 1) <= runs:
                 self._looks, self._hopeless_after = [], [runs]
                 self._limit = min(self._limit, runs)
@@ -285,6 +316,38 @@ class BlockTally:
             self._row = row_end([number for number, _ in self._refused()])
             row = [self._row] if self._row else []
             self._limit = min([self.runs, *self._hopeless_after, *enough, *failed, *row])
+
+    def _take_contents(self, block: Block) -> None:
+        """Index a block, and take from it what is too large to keep for each."""
+        if block.done > block.first:
+            self._beyond_gap[block.first] = max(block.done, self._beyond_gap.get(block.first, 0))
+        for first in sorted(self._beyond_gap):
+            if first <= self._made:
+                self._made = max(self._made, self._beyond_gap.pop(first))
+        if block.found:
+            self._blocks_with_found.append(block)
+        self._failures = sorted([*self._failures, *block.failures], key=lambda run: run.number)
+        self._first_failure = min([self._first_failure, *(run.number for run in block.failures)])
+        for part in block.reach:
+            self._reach.merge(part)
+        block.failures, block.reach = [], []
+
+    def take_settled(self) -> tuple[FoundRun, ...]:
+        """Return the violating runs that have become certain to count since the last call."""
+        numbers = range(self._handed_over, min(self._made, self._limit))
+        if not numbers:
+            return ()
+        self._handed_over = numbers.stop
+        # At the end of the search, its result has them.
+        kept = self._found()[: self.keep - 1] if numbers.stop < self._limit else []
+        settled = tuple(run for run in (*kept, *self._failures) if run.number in numbers)
+        self._failures = [run for run in self._failures if run.number not in numbers]
+        return settled
+
+    def is_made(self, number: int) -> bool:
+        """Return whether a run has ended."""
+        spans = self._beyond_gap.items()
+        return number < self._made or any(first <= number < done for first, done in spans)
 
     def so_far(self) -> HuntProgress:
         """Return the progress so far."""
@@ -308,7 +371,8 @@ class BlockTally:
 
     def result(self, *, interrupted: bool, timed_out: bool) -> HuntResult:
         """Return the result of the runs up to the first gap, which an interrupt may have left."""
-        return self._up_to(self._counted_runs(), interrupted, timed_out)
+        result = self._up_to(self._counted_runs(), interrupted, timed_out)
+        return replace(result, unsettled=tuple(self._failures))
 
     def settled(self) -> HuntResult:
         """Return the result of the runs up to the first gap, in a form from which a search can resume."""
@@ -321,16 +385,7 @@ class BlockTally:
     def _counted_runs(self) -> int:
         """Return the number of runs in the result. Further runs that have changed nothing are left out."""
         found = self._found()[self.keep - 1 : self.keep]
-        return min(self._end(), self.limit(), *(run.number + 1 for run in found))
-
-    def _end(self) -> int:
-        """Return the number of the first run that has not been made."""
-        end = self._before.runs
-        for block in sorted(self.blocks, key=lambda block: block.first):
-            if block.first > end:
-                break
-            end = max(end, block.done)
-        return end
+        return min(self._made, self.limit(), *(run.number + 1 for run in found))
 
     def _up_to(self, limit: int, interrupted: bool, timed_out: bool) -> HuntResult:
         """Return the result of the runs below `limit`, all of which have been made."""
@@ -368,6 +423,7 @@ class BlockTally:
             ends=dict(sorted(ends.items())),
             activity=activity,
             advisories=self._advisories(limit),
+            reach=self._reach.up_to(limit),
         )
         return join_results(self._before, later) if self._before.runs else later
 
@@ -390,13 +446,15 @@ class BlockTally:
         record.step_limit = self._step_limit if ends == {ExitReason.STEPS} else 0
         return record
 
-    def _refused(self) -> list[tuple[int, ContractError]]:
+    def _refused(self) -> list[tuple[int, DemiError]]:
         """Return the number and error of each run that broke the runtime's rules, in order."""
         return sorted((r for b in self.blocks for r in b.refused), key=lambda pair: pair[0])
 
     def _found(self) -> list[FoundRun]:
         """Return the violating runs in order; only the first of each group if one of each is wanted."""
-        found = sorted((f for b in self.blocks for f in b.found), key=lambda f: f.number)
+        found = sorted(
+            (f for b in self._blocks_with_found for f in b.found), key=lambda f: f.number
+        )
         found = [replace(run, draft=self.drafts.get(run.number)) for run in found]
         found = [*self._before.found, *found]
         if self.further_runs and found:
@@ -432,11 +490,6 @@ def join_results(before: HuntResult, later: HuntResult) -> HuntResult:
         """Return the sum of two dictionaries of counts, sorted by key."""
         return dict(sorted((Counter(counts) + Counter(other)).items()))
 
-    refused = {(type(runs.error).__name__, runs.error.where): runs for runs in before.refused}
-    for group in later.refused:
-        key = type(group.error).__name__, group.error.where
-        first = refused.get(key, replace(group, count=0))
-        refused[key] = replace(first, count=first.count + group.count)
     activity = merge_exercises([before.activity, later.activity])
     if {*before.ends, *later.ends} != {ExitReason.STEPS.value}:
         activity.step_limit = 0
@@ -444,7 +497,7 @@ def join_results(before: HuntResult, later: HuntResult) -> HuntResult:
         later,
         steps=before.steps + later.steps,
         others=add_counts(before.others, later.others),
-        refused=tuple(refused.values()),
+        refused=merge_refused([*before.refused, *later.refused]),
         notices=tuple(sorted({*before.notices, *later.notices})),
         ends=add_counts(before.ends, later.ends),
         advisories=merge_advisories([*before.advisories, *later.advisories]),
@@ -452,15 +505,15 @@ def join_results(before: HuntResult, later: HuntResult) -> HuntResult:
     )
 
 
-def group_by_error(refused: list[tuple[int, ContractError]]) -> tuple[RefusedRuns, ...]:
+def group_by_error(refused: list[tuple[int, DemiError]]) -> tuple[RefusedRuns, ...]:
     """Group failed runs by the type and location of their error, in the order of first occurrence."""
+    return merge_refused(RefusedRuns(error, 1, number) for number, error in refused)
+
+
+def merge_refused(parts: Iterable[RefusedRuns]) -> tuple[RefusedRuns, ...]:
+    """Combine the groups whose errors have the same type and location."""
     groups: dict[tuple[str, str], RefusedRuns] = {}
-    for number, error in refused:
-        key = type(error).__name__, error.where
-        known = groups.get(key)
-        groups[key] = (
-            RefusedRuns(error, 1, number)
-            if known is None
-            else RefusedRuns(known.error, known.count + 1, known.number)
-        )
+    for part in parts:
+        key = part.error.kind, part.error.where
+        groups[key] = groups[key].joined(part) if key in groups else part
     return tuple(groups.values())

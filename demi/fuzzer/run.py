@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
@@ -26,6 +26,7 @@ from demi.core.events import Event
 from demi.core.exercise import END, WHOLE_CHECK, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.phase import current_phase, in_phase, set_phase
+from demi.core.target import EPISODES
 from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.clusters.slow_recovery import follow_recovery
 from demi.fuzzer.coverage import Coverage
@@ -41,6 +42,7 @@ from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.overtime import overtime_for
 from demi.fuzzer.patience import draw_patience, ends_repetitive_runs
 from demi.fuzzer.plan import FuzzPlan, has_loop_tactics, matches
+from demi.fuzzer.reach import FaultNotifier, measuring_run
 from demi.fuzzer.recipe import RunRecipe, strategy_of
 from demi.fuzzer.results import (
     NOTHING,
@@ -152,6 +154,7 @@ def search(
     Ctrl-C ends the search with what was found. So does the DemiError of the lowest run that ends in
     one; it is raised if nothing was found before. A run that ends in a ContractError is counted in
     `refused` and the search continues, but if every run ends so, the first of these errors is raised.
+    In a cluster, so is any run after the first that ends in a TargetError.
 
     Args:
         seconds: The wall-clock limit; 0 for none.
@@ -172,15 +175,17 @@ def search(
     interrupted = False
     died: DemiError | None = None
     saved = time.monotonic()
+    following: list[tuple[int, Violation]] = []
     if engine is None and workers <= 1 and inline:
         working = _run_in_process(make, plan, campaign, seconds, cover)
     else:
         here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover, draft))
+        following = here.interim if isinstance(here, Workers) else []
         working = _run_in_workers(here, plan, campaign, seconds, bool(draft) and engine is None)
     try:
         with closing(working):
             for now in working:
-                yield replace(now, phase=current_phase())
+                yield replace(now, phase=current_phase(), settled=campaign.take_settled())
                 if settled and time.monotonic() - saved >= SETTLED_SECONDS:
                     settled(campaign.settled())
                     saved = time.monotonic()
@@ -194,9 +199,15 @@ def search(
     result = campaign.result(interrupted=interrupted, timed_out=campaign.late or died is not None)
     if ended_by is None and result.runs and result.lost == result.runs:
         ended_by = result.refused[0].error
-    if ended_by is not None and not result.found:
+    has_streamed = plan.streams_failures and bool(result.others)
+    if ended_by is not None and not (result.found or has_streamed):
         raise ended_by
-    return replace(result, error=ended_by)
+    followed = tuple(
+        FoundRun(seed - plan.seed, seed, violation, violation.step + 1)
+        for seed, violation in following
+        if (interrupted or campaign.late) and not campaign.is_made(seed - plan.seed)
+    )
+    return replace(result, error=ended_by, followed=followed)
 
 
 def _further_runs(plan: FuzzPlan, keep: int) -> int:
@@ -245,7 +256,10 @@ def _run_in_workers(
     """Distribute the blocks of a search over workers, yielding progress as results arrive."""
     deadline = time.monotonic() + seconds if seconds else math.inf
     todo: list[tuple[int, int]] = []  # what slow blocks gave back, lowest first
-    runs = BLOCK_RUNS
+    # The long runs of a cluster are dealt out in order. A failure then never waits for many lower
+    # runs, and the run in which a worker first reaches a line is its lowest with that line.
+    is_in_order = plan.strategy == EPISODES
+    runs = least_runs = 1 if is_in_order else BLOCK_RUNS
     with engine as pool:
         while True:
             late = time.monotonic() - deadline
@@ -254,7 +268,8 @@ def _run_in_workers(
                 if following is None:
                     break
                 longest = LATE_SECONDS - late - TOLD_SECONDS
-                pool.submit(RunSpan(*following, min(pool.task_seconds, -late), longest))
+                span_seconds = -late if is_in_order else min(pool.task_seconds, -late)
+                pool.submit(RunSpan(*following, span_seconds, longest))
             if late > LATE_SECONDS or all(task.first >= campaign.limit() for task in pool.tasks):
                 campaign.late = late >= 0
                 if records:
@@ -267,7 +282,7 @@ def _run_in_workers(
                     set_phase("")
                 if block.seconds:
                     fitting = int((block.done - block.first) / block.seconds * pool.task_seconds)
-                    runs = max(BLOCK_RUNS, min(fitting, GROWTH * runs))
+                    runs = max(least_runs, min(fitting, GROWTH * runs))
                 if not (block.settled or _is_enough(block, campaign.keep, campaign.further_runs)):
                     todo += _remaining_spans(block, alone=isinstance(answer, Killed))
                     todo.sort()
@@ -360,7 +375,8 @@ def fill_block(
                 break
             if number > block.first and time.monotonic() - started > seconds:
                 break
-            with drawn(subject, plan, number, deadline) as (own, its):
+            measuring = measuring_run(block, number) if plan.measures_reach else nullcontext()
+            with measuring, drawn(subject, plan, number, deadline) as (own, its):
                 was_made = _add_run_to_block(own, its, block, number, coverage, deadline, goals)
                 row = 0 if was_made else row + 1
                 block.notices += [(number, text) for text in take_notices(own.world)]
@@ -430,8 +446,13 @@ def _add_run_to_block(
     try:
         observer = _combine_observers(deadline, _combine_observers(coverage, watch))
         observer = _combine_observers(observer, choices)
+        if plan.measures_reach:
+            observer = _combine_observers(observer, FaultNotifier(subject.world))
         outcome = execute_recipe(subject, recipe, terrain, observer, follows=True)
-    except ContractError as error:
+    except (ContractError, TargetError) as error:
+        # A target that cannot work at all shows that in its first run.
+        if isinstance(error, TargetError) and not (number and plan.strategy == EPISODES):
+            raise
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         block.refused.append((number, error))
         block.sizes.append(0)
@@ -453,9 +474,10 @@ def _add_run_to_block(
     if outcome.violation is None:
         _add_checks(subject, block, number, dict(outcome.stopped_checks), goals)
     note(block, plan, number, outcome)
-    if choices is not None and block.found and block.found[-1].number == number:
+    found = block.failures if plan.streams_failures else block.found
+    if choices is not None and found and found[-1].number == number:
         schedule = FoundSchedule(choices.taken, subject.config, shared_start_of(subject.world))
-        block.found[-1] = replace(block.found[-1], schedule=schedule)
+        found[-1] = replace(found[-1], schedule=schedule)
     block.sizes.append(outcome.steps)
     block.tactics += [(number, name) for name in recipe.tactics]
     late = (
@@ -614,11 +636,15 @@ def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:
 def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool) -> None:
     """File a violating run in its block as found, as an advisory, or as one that was not wanted."""
     name = found.violation.fingerprint
+    if wanted and plan.streams_failures and _is_serious(plan, found.violation):
+        block.failures.append(found)
     if wanted and not stops_search(plan, found.violation):
         block.add_advisory(found)
         return
     if plan.each or not wanted:
         block.others.append((found.number, name))
+    if plan.streams_failures:
+        return
     group = found.violation.group
     if wanted and not (plan.each and any(f.violation.group == group for f in block.found)):
         block.found.append(found)
@@ -631,8 +657,11 @@ def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
     if plan.fails(violation):
         return True
     is_new = violation.fingerprint not in plan.reported
-    is_serious = violation.severity in (Severity.FAILURE, Severity.POSSIBLE)
-    return is_serious and is_new and not plan.each
+    return _is_serious(plan, violation) and is_new and not plan.each
+
+
+def _is_serious(plan: FuzzPlan, violation: Violation) -> bool:
+    return plan.fails(violation) or violation.severity in (Severity.FAILURE, Severity.POSSIBLE)
 
 
 def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:

@@ -22,6 +22,7 @@ from multiprocessing.process import BaseProcess
 from typing import Any, Generic, Protocol, Self, TypeVar
 
 from demi.core.errors import DemiError
+from demi.core.orphans import orphans
 from demi.interpose.python.process_setup import begin_worker
 
 Task = TypeVar("Task")
@@ -43,6 +44,22 @@ class Killed:
             return f"exit code {self.code}"
         known = {int(signal): signal.name for signal in signal.Signals}
         return f"signal {known.get(-self.code, -self.code)}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Interim:
+    """What a worker reports before its task has ended."""
+
+    value: object
+
+
+_to_coordinator: list[Connection] = []
+
+
+def send_interim(value: object) -> None:
+    """In a worker, add a value to `Workers.interim`, which outlasts the task. Elsewhere, do nothing."""
+    for pipe in _to_coordinator:
+        pipe.send((None, _Interim(value)))
 
 
 class RemoteError(Exception):
@@ -112,6 +129,7 @@ class Workers(Generic[Task, Answer]):
     ) -> None:
         """Start `count` worker processes, each of which calls `begin` to get its task function."""
         self.slots = count
+        self.interim: list[Any] = []
         self._begin = begin
         self._method = method
         self._waiting: deque[tuple[Task, int]] = deque()
@@ -122,11 +140,12 @@ class Workers(Generic[Task, Answer]):
 
     def __exit__(self, *error: object) -> None:
         """Kill the workers, even if they are busy."""
-        for worker in self._workers:
-            worker.process.kill()
-        for worker in self._workers:
-            worker.process.join()
-            worker.pipe.close()
+        with orphans.outliving(filter(None, (worker.process.pid for worker in self._workers))):
+            for worker in self._workers:
+                worker.process.kill()
+            for worker in self._workers:
+                worker.process.join()
+                worker.pipe.close()
 
     @property
     def tasks(self) -> list[Task]:
@@ -163,6 +182,9 @@ class Workers(Generic[Task, Answer]):
             error, answer = worker.pipe.recv()
         except (EOFError, OSError):
             return self._replace_dead_worker(worker)
+        if isinstance(answer, _Interim):
+            self.interim.append(answer.value)
+            return []
         assert worker.task is not None
         (task, _), worker.task = worker.task, None
         if error is not None:
@@ -207,6 +229,7 @@ def _serve(
 ) -> None:
     """Perform tasks in a worker until it is killed."""
     begin_worker(coordinator)
+    _to_coordinator[:] = [pipe]
     work: Callable[[Any], object] | None = None
     while True:
         task = pipe.recv()

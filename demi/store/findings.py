@@ -8,6 +8,11 @@ program with the same types of inputs and faults, and the message types of one a
 other's. (Minimization ends in a local minimum, so one bug may leave an extra message in some
 traces.) Which nodes took part, and how long they waited, does not matter.
 
+For the servers of a cluster, the lines that the runs execute decide instead (`core/run_code.py`).
+
+A violation is entered as soon as it is saved, as a *provisional* finding to which no other is added. Once it
+is minimized, it becomes a regular one or joins the finding that it matches.
+
 Two different bugs can agree in all of this, so the grouping is only a proposal. Each finding keeps
 its own row and trace, and can be merged with others and split again.
 """
@@ -30,10 +35,13 @@ from demi.core.errors import StoreError, TraceError, UsageError
 from demi.core.events import REST, Kind
 from demi.core.identity import TESTS_PREFIX, Identity, identify
 from demi.core.invariant import Severity, worst_first
+from demi.core.run_code import FindingCode
+from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.store.database import SEEDS_MAX, Purpose, Store
+from demi.store.finding_code import load_code, save_code
 from demi.store.originals import delete_files
 from demi.trace.codec import digest, load, save
 from demi.trace.masking import masker_for
@@ -41,6 +49,7 @@ from demi.trace.model import Trace
 
 _NUMBER = re.compile(r"\d+")
 _UNREDUCED = "unreduced"  # in place of the classes of a trace that was not minimized
+_PROVISIONAL = f"{_UNREDUCED}-"  # begins the classes of a provisional finding
 _NO_PROGRAM = '[""]'  # what `_program` returns for a target without a file or a choice of programs
 TRACES = "traces"  # in the folder of the database
 GONE, STILL, UNCLEAR = "gone", "still there", "cannot be said"
@@ -168,6 +177,34 @@ def _stored_trace(store: Store, row: sqlite3.Row) -> Trace | None:
     return None
 
 
+def _rows_of_symptom(
+    change: sqlite3.Connection, target: str, fingerprint: str, program: str, choosing: Sequence[str]
+) -> list[sqlite3.Row]:
+    """Return the regular findings of one program that have a fingerprint."""
+    query = "SELECT * FROM findings WHERE target = ? AND fingerprint = ? ORDER BY id"
+    rows = []
+    for row in change.execute(query, (target, fingerprint)).fetchall():
+        # The first release stored no program, which is then taken from the finding's first search.
+        ran = str(row["classes"]).partition(" ")[2] or _first_program(change, row["id"], choosing)
+        if ran == program and not _is_provisional(row):
+            rows.append(row)
+    return rows
+
+
+def _is_provisional(row: sqlite3.Row) -> bool:
+    return str(row["classes"]).startswith(_PROVISIONAL)
+
+
+def _may_show(unreduced: Trace, known: Trace) -> bool:
+    """Return whether a run that was not minimized may be filed under a minimized one.
+
+    A cluster's run that needs an assumption, such as a power loss, is no sighting of one that needs none.
+    """
+    if unreduced.header.strategy != EPISODES or not (unreduced.violation and known.violation):
+        return True
+    return unreduced.violation.severity is known.violation.severity
+
+
 def _matching_row(
     store: Store,
     change: sqlite3.Connection,
@@ -175,24 +212,34 @@ def _matching_row(
     key: tuple[str, str, str],
     program: str,
     choosing: Sequence[str],
+    code: FindingCode | None,
 ) -> sqlite3.Row | None:
     """Return the row of the finding that the violation of a target belongs to, or None if it is new.
 
     Earlier releases computed `classes` differently, so they are recomputed from the stored trace.
-    The first release stored no program, which is then taken from the finding's first search.
     """
-    query = "SELECT * FROM findings WHERE target = ? AND fingerprint = ?"
     alike: sqlite3.Row | None = None
-    for row in change.execute(query, key[:2]).fetchall():
-        classes, _, ran = str(row["classes"]).partition(" ")
-        if ran != program and (ran or _first_program(change, row["id"], choosing) != program):
-            continue
+    rows = _rows_of_symptom(change, key[0], key[1], program, choosing)
+    if code is not None:
+        stored = {row["id"]: load_code(store.folder / TRACES, row["id"]) for row in rows}
+        same = [
+            (own.distance_to(code.minimized[0]), row)
+            for row in rows
+            if (own := stored[row["id"]]) and own.is_same_bug(code)
+        ]
+        if same:
+            return min(same, key=lambda pair: pair[0])[1]
+        rows = [row for row in rows if stored[row["id"]] is None]
+    for row in rows:
+        classes = str(row["classes"]).partition(" ")[0]
         known = None if classes == key[2] else _stored_trace(store, row)
         if classes == key[2] or (known is not None and event_classes(known) == key[2]):
             found: sqlite3.Row = row
             return found
         # The events of a run that was not minimized say nothing about its bug.
         is_vague = _UNREDUCED in (classes, key[2])
+        if is_vague and known is not None and classes != _UNREDUCED:
+            is_vague = _may_show(trace, known)
         if alike is None and (is_vague or (known is not None and _is_same_bug(known, trace))):
             alike = row
     return alike
@@ -217,6 +264,7 @@ def _identical_row(
         "SELECT * FROM findings WHERE fingerprint = ? OR instr(classes, ?) = 1 ORDER BY id",
         (identity.fingerprint, classes),
     ).fetchall()
+    rows = [row for row in rows if not _is_provisional(row)]
     own_rows = [row for row in rows if row["target"] == target]
     for row in own_rows:
         if row["classes"] == f"{classes} {program}":
@@ -250,6 +298,145 @@ def _first_program(change: sqlite3.Connection, number: int, choosing: Sequence[s
     return None if first is None else _program(first, choosing)
 
 
+def _program_of_search(store: Store, campaign: int, target: str, choosing: Sequence[str]) -> str:
+    # The name of a test command may well end in `.py`, but it is not the file of a target.
+    if target.startswith(TESTS_PREFIX):
+        return _NO_PROGRAM
+    (row,) = store.rows("SELECT spec, config FROM campaigns WHERE id = ?", campaign)
+    return _program(row, choosing)
+
+
+def findings_of_symptom(
+    store: Store, campaign: int, target: str, fingerprint: str, choosing: Sequence[str]
+) -> list[Finding]:
+    """Return the regular findings that have a fingerprint, in the program of a search."""
+    program = _program_of_search(store, campaign, target, choosing)
+    with store.change() as change:
+        rows = _rows_of_symptom(change, target, fingerprint, program, choosing)
+    numbers = dict.fromkeys(row["same_as"] or row["id"] for row in rows)
+    return [finding(store, number) for number in numbers]
+
+
+def enter(
+    store: Store, trace: Trace, campaign: int, timestamp: int, choosing: Sequence[str] = ()
+) -> int:
+    """Enter a violation as a provisional finding, and return the id of its sighting."""
+    assert trace.violation is not None
+    target, name = trace.header.target, digest(trace)
+    program = _program_of_search(store, campaign, target, choosing)
+    key = target, trace.violation.fingerprint, f"{_PROVISIONAL}{name} {program}"
+    with store.change() as change:
+        # Another search may have entered this very run, or this one before it was killed.
+        query = "SELECT id FROM findings WHERE target = ? AND fingerprint = ? AND classes = ?"
+        row = change.execute(query, key).fetchone()
+        save(trace, _trace_file(store, name))
+        values = (*key, name, _stored_text(trace), len(trace))
+        number = row["id"] if row else _insert_finding(store, change, values)
+        change.execute(
+            "DELETE FROM sightings WHERE finding = ? AND campaign = ?", (number, campaign)
+        )
+        return _insert_sighting(change, number, campaign, trace.header.seed, timestamp)
+
+
+def finding_of_sighting(store: Store, sighting: int) -> Finding | None:
+    """Return the finding that has a sighting, unless that has been forgotten."""
+    rows = store.rows(
+        "SELECT COALESCE(same_as, findings.id) FROM sightings JOIN findings ON findings.id = finding"
+        " WHERE sightings.id = ?",
+        sighting,
+    )
+    return finding(store, rows[0][0]) if rows else None
+
+
+def finding_of_trace(store: Store, trace: Trace) -> Finding | None:
+    """Return the one finding that has this trace, or else a sighting with its seed and settings."""
+    if trace.violation is None:
+        return None
+    header = trace.header
+    rows = store.rows("SELECT COALESCE(same_as, id) FROM findings WHERE trace = ?", digest(trace))
+    if not rows and header.seed < 2**63:
+        sighted = store.rows(
+            "SELECT COALESCE(same_as, findings.id), config FROM sightings"
+            " JOIN findings ON findings.id = finding JOIN campaigns ON campaigns.id = campaign"
+            " WHERE findings.target = ? AND fingerprint = ? AND sightings.seed = ?",
+            header.target,
+            trace.violation.fingerprint,
+            header.seed,
+        )
+        rows = [
+            row
+            for row in sighted
+            if msgspec.json.decode(row["config"]).items() <= header.config.items()
+        ]
+    numbers = {row[0] for row in rows}
+    return finding(store, numbers.pop()) if len(numbers) == 1 else None
+
+
+def add_sighting(
+    store: Store, number: int, campaign: int, seed: int | None, timestamp: int, entered: int = 0
+) -> Finding:
+    """Count a run for a finding, in place of the provisional sighting `entered`."""
+    with store.change() as change:
+        _dissolve(store, change, _withdraw(change, entered), number)
+        # A resumed search repeats its last runs.
+        change.execute(
+            "DELETE FROM sightings WHERE finding = ? AND campaign = ? AND seed = ?",
+            (number, campaign, seed),
+        )
+        _insert_sighting(change, number, campaign, seed, timestamp)
+    return finding(store, number)
+
+
+def _insert_finding(store: Store, change: sqlite3.Connection, values: Sequence[object]) -> int:
+    number = change.execute(
+        "INSERT INTO findings (target, fingerprint, classes, trace, text, events)"
+        " VALUES (?, ?, ?, ?, ?, ?)",
+        values,
+    ).lastrowid
+    assert number is not None  # SQLite gives each row a number
+    delete_files(store.folder / TRACES, number)  # A database that was moved away has left them.
+    return number
+
+
+def _insert_sighting(
+    change: sqlite3.Connection, number: int, campaign: int, seed: int | None, timestamp: int
+) -> int:
+    sighting = change.execute(
+        "INSERT INTO sightings (finding, campaign, seed, at) VALUES (?, ?, ?, ?)",
+        (number, campaign, seed, timestamp),
+    ).lastrowid
+    assert sighting is not None
+    return sighting
+
+
+def _withdraw(change: sqlite3.Connection, sighting: int) -> sqlite3.Row | None:
+    """Delete a sighting that `enter` has made, and return its finding if that is still provisional."""
+    row: sqlite3.Row | None = change.execute(
+        "SELECT findings.* FROM sightings JOIN findings ON findings.id = finding"
+        " WHERE sightings.id = ?",
+        (sighting,),
+    ).fetchone()
+    change.execute("DELETE FROM sightings WHERE id = ?", (sighting,))
+    return row if row is not None and _is_provisional(row) and not row["same_as"] else None
+
+
+def _dissolve(
+    store: Store, change: sqlite3.Connection, provisional: sqlite3.Row | None, heir: int
+) -> None:
+    """Delete a provisional finding, and give what refers to it to another one."""
+    if provisional is None:
+        return
+    number = provisional["id"]
+    for table in ("sightings", "notes"):
+        change.execute(f"UPDATE {table} SET finding = ? WHERE finding = ?", (heir, number))
+    change.execute("DELETE FROM findings WHERE id = ?", (number,))
+    # No report has named its number, so the next finding can have that.
+    change.execute(
+        "UPDATE sqlite_sequence SET seq = seq - 1 WHERE name = 'findings' AND seq = ?", (number,)
+    )
+    _delete_unused(change, _trace_file(store, provisional["trace"]))
+
+
 def record(
     store: Store,
     minimized: Trace,
@@ -259,6 +446,8 @@ def record(
     choosing: Sequence[str] = (),
     *,
     is_reduced: bool = True,
+    entered: int = 0,
+    code: FindingCode | None = None,
 ) -> tuple[Finding, Finding | None]:
     """Add a sighting, and return its finding together with its earlier state, or None if it is new.
 
@@ -266,6 +455,8 @@ def record(
     timestamp: the time, in seconds since 1970.
     choosing: the names of the settings that select which program runs.
     is_reduced: False if the minimizer has not finished with the trace.
+    entered: the provisional sighting of its original, which this one replaces.
+    code: the lines of the run, if they are known.
     """
     violation = minimized.violation
     assert violation is not None  # only violations are stored
@@ -277,23 +468,27 @@ def record(
         classes = event_classes(minimized) if is_reduced else _UNREDUCED
     key = target, violation.fingerprint, classes
     name = digest(minimized)
-    (search_row,) = store.rows("SELECT spec, config FROM campaigns WHERE id = ?", campaign)
-    # The name of a test command may well end in `.py`, but it is not the file of a target.
-    program = _NO_PROGRAM if target.startswith(TESTS_PREFIX) else _program(search_row, choosing)
+    program = _program_of_search(store, campaign, target, choosing)
+    if code is not None:  # Two bugs may have the same events.
+        classes = name
     with store.change() as change:
+        provisional = _withdraw(change, entered)
         if has_identity:
             row = _identical_row(store, change, minimized, program, is_reduced)
         else:
-            row = _matching_row(store, change, minimized, key, program, choosing)
+            row = _matching_row(store, change, minimized, key, program, choosing, code)
         text = _stored_text(minimized)
         values = (*key[:2], f"{classes} {program}", name, text, len(minimized))
         if row is None:
             save(minimized, _trace_file(store, name))
-            row_id = change.execute(
-                "INSERT INTO findings (target, fingerprint, classes, trace, text, events)"
-                " VALUES (?, ?, ?, ?, ?, ?)",
-                values,
-            ).lastrowid
+            row_id = provisional["id"] if provisional else _insert_finding(store, change, values)
+            if provisional is not None:
+                change.execute(
+                    "UPDATE findings SET target = ?, fingerprint = ?, classes = ?, trace = ?,"
+                    " text = ?, events = ? WHERE id = ?",
+                    (*values, row_id),
+                )
+                _delete_unused(change, _trace_file(store, provisional["trace"]))
             before = None
         else:
             row_id = row["id"]
@@ -317,15 +512,15 @@ def record(
                         (*values[:3], before.id),
                     )
                 _delete_unused(change, before.trace)
-        change.execute(
-            "INSERT INTO sightings (finding, campaign, seed, at) VALUES (?, ?, ?, ?)",
-            (row_id, campaign, seed, timestamp),
-        )
+            _dissolve(store, change, provisional, row_id)
+        _insert_sighting(change, row_id, campaign, seed, timestamp)
+        if code is not None:
+            earlier = load_code(store.folder / TRACES, row_id)
+            save_code(store.folder / TRACES, row_id, earlier.joined(code) if earlier else code)
         if before is not None and before.verdict == GONE:
             _insert_verdict(
                 change, before.id, STILL, "it was found again", before.checked, timestamp
             )
-        assert row_id is not None  # SQLite gives each row a number
         return finding(store, before.id if before else row_id), before
 
 
@@ -337,7 +532,7 @@ def replace_trace(store: Store, found: Finding, trace: Trace) -> Path | None:
     name = digest(trace)
     path = _trace_file(store, name)
     with store.change() as change:
-        row = change.execute("SELECT trace FROM findings WHERE id = ?", (found.id,)).fetchone()
+        row = change.execute("SELECT * FROM findings WHERE id = ?", (found.id,)).fetchone()
         if row is None or row["trace"] != found.trace.stem:
             return None
         save(trace, path)
@@ -345,6 +540,11 @@ def replace_trace(store: Store, found: Finding, trace: Trace) -> Path | None:
             "UPDATE findings SET trace = ?, text = ?, events = ? WHERE id = ?",
             (name, _stored_text(trace), len(trace), found.id),
         )
+        if _is_provisional(row):
+            classes = f"{name} {str(row['classes']).partition(' ')[2]}"
+            change.execute(
+                "UPDATE OR IGNORE findings SET classes = ? WHERE id = ?", (classes, found.id)
+            )
         _delete_unused(change, found.trace)
     return path
 
@@ -361,9 +561,11 @@ def find_recorded(store: Store, campaign: int, seed: int) -> tuple[Finding, Find
     rows = store.rows(
         "SELECT COALESCE(same_as, findings.id) AS whole, sightings.id,"
         " (SELECT MIN(id) FROM sightings AS all_of_it WHERE all_of_it.finding = findings.id) AS first"
-        " FROM sightings JOIN findings ON findings.id = finding WHERE campaign = ? AND seed = ?",
+        " FROM sightings JOIN findings ON findings.id = finding WHERE campaign = ? AND seed = ?"
+        " AND instr(classes, ?) != 1",
         campaign,
         seed,
+        _PROVISIONAL,
     )
     for row in rows:
         found = finding(store, int(row["whole"]))
@@ -557,9 +759,9 @@ def discovery_runs(store: Store, found: Finding) -> int:
     """Return the most runs that a search has needed to see a finding, or 0 if its seeds do not tell."""
     ids = ", ".join(map(str, (found.id, *found.members)))
     ((runs,),) = store.rows(
-        "SELECT MAX(sightings.seed - campaigns.seed + 1) FROM sightings"
+        "SELECT MAX(needed) FROM (SELECT MIN(sightings.seed - campaigns.seed + 1) AS needed FROM sightings"
         f" JOIN campaigns ON campaigns.id = campaign WHERE finding IN ({ids})"
-        " AND sightings.seed - campaigns.seed BETWEEN 0 AND campaigns.runs"
+        " AND sightings.seed - campaigns.seed BETWEEN 0 AND campaigns.runs GROUP BY campaign)"
     )
     return int(runs or 0)
 

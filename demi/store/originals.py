@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from demi.core.atomic_write import remove
 from demi.trace.codec import digest, save
 from demi.trace.model import Trace
-
-if TYPE_CHECKING:
-    from demi.store.findings import Finding
 
 MAX_ORIGINALS = 4
 MAX_ORIGINAL_BYTES = 20 << 20
@@ -23,15 +20,33 @@ MAX_ORIGINAL_BYTES = 20 << 20
 _PATTERN = "*.jsonl.gz"
 
 
+class Finding(Protocol):
+    """What locates the files of a finding."""
+
+    @property
+    def id(self) -> int: ...
+
+    @property
+    def members(self) -> tuple[int, ...]: ...
+
+    @property
+    def trace(self) -> Path: ...
+
+
 def folder_of(traces: Path, number: int) -> Path:
     """Return the folder for the further files of a finding, given that of the store's traces."""
     return traces / "originals" / str(number)
 
 
+def legacy_original(finding: Finding) -> Path:
+    """Return where releases up to 0.6.0 kept the only original of a finding's present trace."""
+    return finding.trace.parent / "originals" / finding.trace.name
+
+
 def list_originals(finding: Finding) -> list[Path]:
     """Return the original runs of a finding and of those merged into it, the oldest first."""
     traces = finding.trace.parent
-    legacy = traces / "originals" / finding.trace.name  # Releases up to 0.6.0 kept only this one.
+    legacy = legacy_original(finding)
     found = [legacy] if legacy.is_file() else []
     for number in (finding.id, *finding.members):
         found += sorted(folder_of(traces, number).glob(_PATTERN))

@@ -3,7 +3,7 @@
 import pytest
 
 from demi.core.errors import TargetError
-from demi.engine import search
+from demi.engine import collector, search
 
 from .front_ends import run_json
 
@@ -31,7 +31,7 @@ def graded(view):
 
 @pytest.fixture
 def fuzz(project_folder, monkeypatch):
-    monkeypatch.setattr(search, "POSTPONED_EVENTS", 1)
+    monkeypatch.setattr(collector, "POSTPONED_EVENTS", 1)
 
     def run(is_possible, runs):
         text = TARGET.format(words=["late"] * 7 + ["wrong"], is_possible=is_possible)
@@ -66,10 +66,10 @@ def test_it_fails_the_search_if_its_minimized_run_needs_no_assumption(fuzz):
 def test_it_is_stored_if_a_later_run_ends_the_search_with_an_error(fuzz, monkeypatch):
     make_runs = search._make_runs
 
-    def fail_on_resuming(job, memory, before):
+    def fail_on_resuming(job, memory, before, collector):
         if before is not None:
             raise TargetError("the program is gone")
-        return make_runs(job, memory, before)
+        return make_runs(job, memory, before, collector)
 
     monkeypatch.setattr(search, "_make_runs", fail_on_resuming)
     done = fuzz("True", 5)

@@ -63,7 +63,7 @@ def export(
 ) -> int:
     """Write a trace in the format of another tool. Except for native, the target is not run.
 
-    junit and sarif also take a directory of traces.
+    junit and sarif also take a directory of traces, or .demi for all findings.
 
     \b
     shiviz   a log for ShiViz; its first two lines are the expressions to enter
@@ -99,7 +99,10 @@ def export(
                 where=str(trace),
                 remedy=f"name one of its files, or export it as {' or '.join(JOINING)}",
             )
-        text = visible_lines(JOINING[to](*_read_findings(session, _traces_in(trace, True))))
+        sources = _read_findings(session, _traces_in(trace, True), trace)
+        if to != "junit":  # Only a test can pass.
+            sources = [source for source in sources if source.state != "gone"]
+        text = visible_lines(JOINING[to](*sources))
     else:
         run = session.read(trace)
         beside = original or original_of(trace, run.header.parent)
@@ -207,7 +210,9 @@ def report(
     paths = [session.resolve(path) for path in traces or ()] or [session.resolve(None)]
     files = [file for path in paths for file in _traces_in(path, brief)]
     target = session.stored_target(target) if len(files) == 1 else target
-    sources = _read_findings(session, files)
+    sources = [
+        source for source in _read_findings(session, files, paths[0]) if source.state != "gone"
+    ]
     text = summary(sources, target) if brief else written(sources, target)
     if out == "-":
         print_document(session, "report", "md", text)
@@ -223,13 +228,17 @@ def _is_known(baseline: Baseline, trace: Trace) -> bool:
     return trace.violation is not None and baseline.covers(identify(trace.violation))
 
 
-def _read_findings(session: CommandSession, files: Sequence[Path]) -> list[Source]:
-    """Read traces, and keep one of each race and flaky test."""
+def _read_findings(session: CommandSession, files: Sequence[Path], place: Path) -> list[Source]:
+    """Read the traces that were found in a place, and keep one of each finding."""
+    from demi.engine.references import find_finding_of
     from demi.export.steps import Source
+    from demi.store.database import exists
 
     baseline = Baseline.load(Path.cwd())
     seen: list[Identity] = []
-    sources = []
+    sources: list[Source] = []
+    is_store = exists(place)
+    store = place if is_store else session.project.store_folder()
     for path in files:
         trace = session.read(path)
         violation = trace.violation
@@ -241,14 +250,24 @@ def _read_findings(session: CommandSession, files: Sequence[Path]) -> list[Sourc
                 continue
             seen.append(identify(violation))
         is_known = _is_known(baseline, trace)
-        sources.append(Source(trace, str(path), path=os.path.relpath(path), is_known=is_known))
+        source = Source(trace, str(path), path=os.path.relpath(path), is_known=is_known)
+        found = find_finding_of(store, trace) if place.is_dir() else None
+        if found is None:
+            sources.append(source)
+        elif all(other.finding != found.id for other in sources):
+            sources.append(replace(source, finding=found.id, state=found.state if is_store else ""))
     return sources
 
 
 def _traces_in(path: Path, may_lack: bool) -> list[Path]:
     """Return a trace file, or those of a directory, which may be empty only if `may_lack`."""
+    from demi.store.database import exists, open_store
+    from demi.store.findings import findings
     from demi.trace.codec import trace_files
 
+    if exists(path):
+        with open_store(path) as store:
+            return [found.trace for found in findings(store)]
     if path.is_file() or (not path.is_dir() and not may_lack):
         return [path]
     if may_lack and not any(path.glob("*.jsonl*")):

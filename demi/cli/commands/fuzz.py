@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -24,7 +26,8 @@ from demi.cli.options import (
     parse_target_options,
 )
 from demi.console.messages import notice
-from demi.console.session import CommandSession
+from demi.console.session import CommandSession, write_file
+from demi.core.errors import UsageError
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
 from demi.engine.project import format_set, parse_sets, setting_options
 from demi.engine.settings import DEFAULTS, RANDOM
@@ -85,7 +88,7 @@ def fuzz(
     ignore: Ignored = None,
     each: Annotated[
         bool,
-        typer.Option("--each", help="Make all runs, and keep one violation of each fingerprint."),
+        typer.Option("--each", help="Make all runs, and keep one violation of each kind."),
     ] = False,
     on: On = None,
     new_only: Annotated[
@@ -95,6 +98,19 @@ def fuzz(
         bool,
         typer.Option("--resume", help="Continue the last interrupted search with these options."),
     ] = False,
+    nightly: Annotated[
+        bool,
+        typer.Option(
+            "--nightly",
+            help="Recheck the open findings, search until --max-time, and fail only for what is new.",
+        ),
+    ] = False,
+    coverage: Annotated[
+        bool, typer.Option(help="Measure which lines a cluster's servers execute.")
+    ] = True,
+    lcov: Annotated[
+        str, typer.Option(help="Write those lines to this file, for genhtml.", metavar="FILE")
+    ] = "",
     strict: Strict = None,
     ui: FullScreen = False,
 ) -> int:
@@ -109,6 +125,7 @@ def fuzz(
       demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
       demi fuzz 'node server.js' --with postgres --api openapi.json
       demi fuzz my_target.py -n unlimited --max-time 10m --strategy pct
+      demi fuzz my_cluster.py --nightly --max-time 6h
       demi fuzz raft --bug 45 --seed 1
 
     A target's settings, which `demi targets TARGET` lists, can follow it as options.
@@ -128,10 +145,16 @@ def fuzz(
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
     from demi.console.progress import report_slow_start
+    from demi.console.violation import write_notice
     from demi.engine.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
+    from demi.engine.nightly import recheck_open_findings
+    from demi.engine.unreached import format_lcov
     from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
+    if nightly:
+        each = new_only = True
+        runs = runs or "unlimited"
     given = {
         "runs": runs,
         "max_time": max_time,
@@ -149,6 +172,10 @@ def fuzz(
     }
     # A given seed means its runs and no others.
     settings = session.settings(target, given)
+    if nightly and not settings.max_time:
+        raise UsageError(
+            "a nightly search needs a time limit", where="--nightly", remedy="add --max-time 6h"
+        )
     seed_is_open = settings.seed == RANDOM
     mode = HuntMode(
         new_only=new_only,
@@ -157,11 +184,16 @@ def fuzz(
         saves_checkpoints=True,
         counts_coverage=ui or session.is_watched,
         began=time.monotonic(),
+        measures_reach=coverage,
     )
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
     with report_slow_start(target, session.quiet or ui), limiting_starts(settings.max_time):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
         with prepared.subject:
+            if lcov:
+                _check_lcov(prepared, Path(lcov))
+            if nightly and not resume:
+                prepared = recheck_open_findings(prepared, partial(write_notice, session))
             with HuntReporter(session, prepared, ui) as reporter:
                 finished = run_hunt(prepared, reporter)
             beyond = settings_beyond(prepared, finished)
@@ -180,9 +212,26 @@ def fuzz(
                 second = prepare_from_options(context, target, given, bug, sets, wanted, anew)
                 with second.subject, HuntReporter(session, second, ui) as reporter:
                     finished = run_beyond(second, finished, reporter)
+            if lcov:
+                write_file(Path(lcov), format_lcov(finished.result.reach, prepared.source_folder))
+                session.writer.note(notice("saved", lcov, saved=lcov))
             finished.raise_error()
             session.writer.emit(summarize(prepared, finished))
             return int(verdict_of(finished).exit_code)
+
+
+def _check_lcov(prepared: PreparedHunt, path: Path) -> None:
+    """Raise UsageError now, and not after the search, if it could write no coverage."""
+    from demi.engine.hunt import can_measure
+
+    if not (prepared.mode.measures_reach and can_measure(prepared)):
+        raise UsageError(
+            "lines are measured only for a cluster of processes, and not with --no-coverage",
+            where="--lcov",
+            remedy="leave out --lcov",
+        )
+    if path.is_dir():
+        raise UsageError("this is a directory", where=str(path), remedy="name a file for --lcov")
 
 
 def prepare_from_options(

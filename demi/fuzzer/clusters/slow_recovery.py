@@ -20,6 +20,7 @@ from demi.scheduler.plans.orders import (
 )
 from demi.scheduler.plans.roles import Cluster
 from demi.scheduler.session import Session
+from demi.scheduler.workers import send_interim
 
 FOLLOW_SECONDS = 300.0
 MAX_STEPS = 200_000
@@ -36,6 +37,7 @@ def follow_recovery(
         return outcome
     if clients and violation.detail.key.startswith(clients.final_keys):
         return outcome
+    send_interim((session.seed, violation))  # Ctrl-C must not lose it.
     checks: Sequence[Any] = session.invariants
     (limit,) = {check.limit_seconds for check in checks if check.name == violation.invariant}
     session.invariants = [

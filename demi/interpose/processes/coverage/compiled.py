@@ -5,8 +5,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
+from zlib import crc32
 
-from demi.core.locations import CodePoint, LineQuery
+from demi.core.locations import CodePoint, FunctionShape, FunctionShapes, LineQuery
 from demi.interpose.processes.coverage.traps import LineTraps
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.elf import ElfFile
@@ -39,6 +40,19 @@ class MachineCode:
         for address, line in self.lines.items():
             found.setdefault(line, []).append(address)
         return found
+
+    @cached_property
+    def shapes(self) -> FunctionShapes:
+        """The functions that have lines."""
+        numbers: dict[tuple[str, str], set[int]] = {}
+        for line in self.lines.values():
+            numbers.setdefault((line.path, line.function), set()).add(line.line)
+        shapes = {}
+        for function, own in numbers.items():
+            first = min(own)
+            offsets = sorted(number - first for number in own)
+            shapes[function] = FunctionShape(first, crc32(repr(offsets).encode()))
+        return shapes
 
     def read(self, address: int, size: int) -> bytes:
         """Return the code as it is without breakpoints."""
@@ -86,6 +100,9 @@ class CompiledTraps(LineTraps):
                         image[at : at + _SIZE] = instructions.BREAKPOINT
                 process.write(first, bytes(image))
                 begin = end
+
+    def list_functions(self) -> FunctionShapes:
+        return {name: shape for code in self._code.values() for name, shape in code.shapes.items()}
 
     def find_site(self, thread: Thread) -> int | None:
         address = thread.tracee.breakpoint_address

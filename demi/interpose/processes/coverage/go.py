@@ -33,6 +33,16 @@ _GOROUTINE = struct.Struct("<2Q56xQ16x2Q")
 MAX_GOROUTINES = 100_000
 
 
+def is_own_function(name: str) -> bool:
+    """Return whether a function is neither in the standard library nor in a common utility."""
+    return not (_STANDARD.match(name) or _UTILITIES.match(name))
+
+
+def is_own_file(path: str) -> bool:
+    """Return whether a file is Go source that somebody has written."""
+    return path.endswith(".go") and ".pb." not in path
+
+
 class _GoCode(MachineCode):
     """The lines of a program's own functions."""
 
@@ -40,15 +50,11 @@ class _GoCode(MachineCode):
         table = line_table(elf)
         assert table is not None
         self._table, self.spans = table, table.spans()
-        names = (
-            name for name in self.spans if not (_STANDARD.match(name) or _UTILITIES.match(name))
-        )
+        names = filter(is_own_function, self.spans)
         self._functions = {
             name: first
             for name in names
-            if (first := table.point_at(self.spans[name][0]))
-            and first.path.endswith(".go")
-            and ".pb." not in first.path
+            if (first := table.point_at(self.spans[name][0])) and is_own_file(first.path)
         }
         code = MachineCode(elf, {})
         self._landmarks: dict[str, Landmark] = {

@@ -28,7 +28,7 @@ _RUNTIME = re.compile(
 """The functions of the languages' own libraries, and those whose names cannot be read."""
 
 
-class _NativeCode(MachineCode):
+class NativeCode(MachineCode):
     """The lines or functions of one file."""
 
     def __init__(self, module: Module) -> None:
@@ -69,7 +69,19 @@ class _NativeCode(MachineCode):
         return self._line_at(frame.address) or self._functions.get(frame.entry)
 
 
-_files: dict[tuple[int, int], _NativeCode] = {}
+_files: dict[tuple[int, int], NativeCode] = {}
+
+
+def read_native_code(module: Module) -> NativeCode:
+    """Return the lines or functions of a file, which is read only once."""
+    if module.elf.checksum not in _files:
+        _files[module.elf.checksum] = NativeCode(module)
+    return _files[module.elf.checksum]
+
+
+def has_own_code(library: Module) -> bool:
+    """Return whether a shared library was built with the program."""
+    return is_users_program(library.path) and library.elf.has_debug_information()
 
 
 class NativeTraps(CompiledTraps):
@@ -77,7 +89,7 @@ class NativeTraps(CompiledTraps):
 
     def __init__(self, modules: Sequence[Module], query: LineQuery) -> None:
         super().__init__({}, query)
-        self._own: dict[Module, _NativeCode] = {}
+        self._own: dict[Module, NativeCode] = {}
         self._add_modules(modules)
         program, name = self._own[modules[0]], os.path.basename(modules[0].path)
         if not program.lines:
@@ -93,14 +105,8 @@ class NativeTraps(CompiledTraps):
         self._modules = modules
         added: list[int] = []
         for module in modules:
-            elf = module.elf
-            if module not in self._own and (
-                module is modules[0]
-                or (is_users_program(module.path) and elf.has_debug_information())
-            ):
-                if elf.checksum not in _files:
-                    _files[elf.checksum] = _NativeCode(module)
-                self._own[module] = _files[elf.checksum]
+            if module not in self._own and (module is modules[0] or has_own_code(module)):
+                self._own[module] = read_native_code(module)
                 added += self._add_module(module, self._own[module])
         return added
 

@@ -13,8 +13,9 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import groupby
 from typing import NamedTuple
+from zlib import crc32
 
-from demi.core.locations import CodePoint, LineQuery
+from demi.core.locations import CodePoint, FunctionShape, FunctionShapes, LineQuery
 from demi.interpose.processes.coverage.traps import LineTraps, Stack
 from demi.interpose.processes.kernel.clock import spare_instruction
 from demi.interpose.processes.kernel.process import Process, Thread, mapped
@@ -25,9 +26,9 @@ from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 from demi.interpose.processes.tracer.processor import instructions
 
-_UNIT, _OPCODES = 2, 256
-_TYPE, _BYTES_DATA = 8, 32
-_OTHER_BUILD = "this build of Python does not reveal its lines; try an optimized one"
+UNIT, _OPCODES = 2, 256
+_TYPE, _CONSTANTS, _BYTES_DATA = 8, 24, 32
+OTHER_BUILD = "this build of Python does not reveal its lines; try an optimized one"
 _MAX_REFERENCES = 1 << 20
 """In place of its reference count, a freed object has zero or an address."""
 
@@ -41,6 +42,10 @@ class Opcodes(NamedTuple):
     """Instructions that can be replaced: they have no cache, and no specialized instruction skips them."""
     prefixes: tuple[int, ...]
     """Instructions that take part in the argument of the next one."""
+
+    def can_replace(self, pair: bytes) -> bool:
+        """Return whether the second of two instructions can become a breakpoint."""
+        return pair[0] not in self.prefixes and pair[UNIT] in self.loads
 
 
 OPCODES = {
@@ -56,7 +61,7 @@ OPCODES = {
 }
 
 
-class _CodeObject(NamedTuple):
+class CodeObject(NamedTuple):
     """A code object in a process."""
 
     address: int
@@ -65,18 +70,30 @@ class _CodeObject(NamedTuple):
     line_table: bytes
 
 
-class _CodeReader(PythonInterpreter):
+class CodeReader(PythonInterpreter):
     """Reads the code objects of a process."""
 
     @property
     def opcodes(self) -> Opcodes | None:
         return OPCODES.get(self._minor) if self._layout() else None
 
-    def list_code(self) -> Iterator[_CodeObject]:
+    @property
+    def arguments(self) -> tuple[int, int, int]:
+        """What makes an equal reader for a fork of the process."""
+        return self._minor, self._runtime, self._code_type
+
+    def read_constants(self, code: int) -> tuple[int, ...]:
+        """Return the addresses of a code object's constants."""
+        constants = self._pointer(code + _CONSTANTS)
+        size = self._size(constants)
+        items = constants + (32 if self._minor >= 14 else 24)  # A newer tuple caches its hash.
+        return struct.unpack(f"<{size}Q", self._process.read(items, 8 * size))
+
+    def list_code(self) -> Iterator[CodeObject]:
         found = find_in_heap(self._process, self._code_type.to_bytes(8, "little"))
         return filter(None, (self.read_code(address - _TYPE) for address in found))
 
-    def read_code(self, address: int) -> _CodeObject | None:
+    def read_code(self, address: int) -> CodeObject | None:
         """Return the living code object at an address, unless it is one of the standard library."""
         layout = self._layout()
         with suppress(OSError, ValueError, OverflowError):  # Other objects refer to the type, too.
@@ -88,10 +105,10 @@ class _CodeReader(PythonInterpreter):
                 return None
             name = self._string(layout, self._pointer(address + layout.name))
             table, start = self._pointer(address + layout.line_table), address + layout.bytecode
-            return _CodeObject(
+            return CodeObject(
                 address,
                 CodePoint(path, self._process.word(address + layout.first_line), name),
-                range(start, start + _UNIT * self._size(address), _UNIT),
+                range(start, start + UNIT * self._size(address), UNIT),
                 self._process.read(table + _BYTES_DATA, self._size(table)),
             )
         return None
@@ -105,7 +122,16 @@ def _find_instructions(table: bytes, first_line: int, units: int) -> list[tuple[
         return []
     code = (lambda: None).__code__.replace(co_linetable=table, co_firstlineno=first_line)
     groups = groupby(enumerate(code.co_positions()), lambda unit: unit[1])
-    return [(_UNIT * next(same)[0], line) for (line, *_), same in groups if line]
+    return [(UNIT * next(same)[0], line) for (line, *_), same in groups if line]
+
+
+def find_line_offsets(code: CodeObject, data: bytes, opcodes: Opcodes) -> Iterator[tuple[int, int]]:
+    """Yield each line that can have a breakpoint, with the offset for it in the instructions `data`."""
+    found = _find_instructions(code.line_table, code.first.line, len(code.instructions))
+    for number, same in groupby(found, lambda instruction: instruction[1]):
+        usable = (at for at, _ in same if at and opcodes.can_replace(data[at - UNIT : at + 1]))
+        if offset := next(usable, 0):
+            yield number, offset
 
 
 def _find_jump_table(process: Process, module: Module, unused: range) -> int | None:
@@ -131,6 +157,51 @@ def _find_jump_table(process: Process, module: Module, unused: range) -> int | N
     return None
 
 
+class OpcodeTrap(NamedTuple):
+    """An unused opcode that leads to a breakpoint, and the handler from which a thread goes on."""
+
+    opcodes: Opcodes
+    marker: bytes
+    breakpoint: int
+    jump_back: int
+
+
+_places: dict[tuple[int, int], tuple[int, int]] = {}
+"""For each interpreter: the link-time address of its jump table, and the distance of a breakpoint
+instruction from the handler of `jump_back`, or -1."""
+
+
+def install_opcode_trap(
+    process: Process, module: Module, reader: CodeReader | None
+) -> OpcodeTrap | str:
+    """Make an unused opcode trap. If that is impossible, return a sentence that says why."""
+    opcodes = reader and reader.opcodes
+    if not opcodes:
+        return f"watching lines needs CPython 3.{min(OPCODES)} to 3.{max(OPCODES)}"
+
+    def read_handler(table: int) -> int:
+        return int.from_bytes(process.read(table + 8 * opcodes.jump_back, 8), "little")
+
+    if module.elf.checksum not in _places:
+        if (table := _find_jump_table(process, module, opcodes.unused)) is None:
+            return OTHER_BUILD
+        # Any such byte will do, even one within another instruction.
+        behind = process.read(read_handler(table), module.addresses.stop - read_handler(table))
+        distance = behind.find(instructions.BREAKPOINT)
+        _places[module.elf.checksum] = table - module.load_bias, distance
+    table, distance = _places[module.elf.checksum]
+    table += module.load_bias
+    if distance >= 0:
+        address = read_handler(table) + distance
+    elif process.clocks:
+        address = spare_instruction(process.clocks)
+        process.write(address, instructions.BREAKPOINT)
+    else:
+        return "watching the lines of Python needs a kernel with a vDSO"
+    process.put(table + 8 * opcodes.unused.start, address, 8)
+    return OpcodeTrap(opcodes, bytes([opcodes.unused.start, 1]), address, read_handler(table))
+
+
 class PythonTraps(LineTraps):
     """The breakpoints in the code that a Python process has loaded so far.
 
@@ -142,83 +213,70 @@ class PythonTraps(LineTraps):
     ) -> None:
         super().__init__()
         self._name_file, self._query = name_file, query
-        self._listed: set[_CodeObject] = set()
-        self._owners: dict[int, _CodeObject] = {}
+        self._listed: set[CodeObject] = set()
+        self._owners: dict[int, CodeObject] = {}
         self._replaced: dict[int, bytes] = {}
         self._breakpoint = 0
-        reader = _find_reader(process)
-        opcodes = reader and reader.opcodes
-        if not opcodes:
-            self.limit = f"unusual lines need CPython 3.{min(OPCODES)} to 3.{max(OPCODES)}"
+        trap = install_opcode_trap(process, module, find_reader(process))
+        if isinstance(trap, str):
+            self.limit = trap
             return
-        if (table := _find_jump_table(process, module, opcodes.unused)) is None:
-            self.limit = _OTHER_BUILD
-            return
-        self._opcodes, self._marker = opcodes, bytes([opcodes.unused.start, 1])
-        (self._jump_back,) = struct.unpack("<Q", process.read(table + 8 * opcodes.jump_back, 8))
-        # Any such byte will do, even one within another instruction.
-        behind = process.read(self._jump_back, module.addresses.stop - self._jump_back)
-        if (offset := behind.find(instructions.BREAKPOINT)) >= 0:
-            self._breakpoint = self._jump_back + offset
-        elif process.clocks:
-            self._breakpoint = spare_instruction(process.clocks)
-            process.write(self._breakpoint, instructions.BREAKPOINT)
-        else:
-            self.limit = "unusual lines of Python need a kernel with a vDSO"
-            return
-        process.put(table + 8 * opcodes.unused.start, self._breakpoint, 8)
+        self._opcodes, self._marker, self._breakpoint, self._jump_back = trap
         self.add_loaded_code(process)
 
     def add_loaded_code(self, process: Process) -> list[int]:
-        reader = _find_reader(process) if self._breakpoint else None
+        reader = find_reader(process) if self._breakpoint else None
         loaded = [code for code in reader.list_code() if code not in self._listed] if reader else []
         self._listed.update(loaded)
         return [address for code in loaded for address in self._add_sites(process, code)]
 
-    def _add_sites(self, process: Process, code: _CodeObject) -> Iterator[int]:
+    def _add_sites(self, process: Process, code: CodeObject) -> Iterator[int]:
         start, units, first = code.instructions.start, len(code.instructions), code.first
-        found = _find_instructions(code.line_table, first.line, units)
-        data = process.read(start, _UNIT * units) if found else b""
-        for number, same in groupby(found, lambda instruction: instruction[1]):
+        is_valid = _find_instructions(code.line_table, first.line, units)
+        data = process.read(start, UNIT * units) if is_valid else b""
+        for number, offset in find_line_offsets(code, data, self._opcodes):
             line = CodePoint(self._name_file(first.path), number, first.function)
-            usable = (at for at, _ in same if at and self._can_replace(data[at - _UNIT : at + 1]))
-            if self._query.wants(line) and (offset := next(usable, 0)):
+            if self._query.wants(line):
                 self.sites[start + offset], self._owners[start + offset] = line, code
                 self._replaced.pop(start + offset, None)  # Freed code may have had this address.
                 yield start + offset
 
-    def _can_replace(self, pair: bytes) -> bool:
-        """Return whether the second of two instructions can become a breakpoint."""
-        return pair[0] not in self._opcodes.prefixes and pair[_UNIT] in self._opcodes.loads
-
     def plant(self, process: Process, addresses: Iterable[int]) -> None:
-        reader = _find_reader(process)
+        reader = find_reader(process)
         for code, sites in groupby(sorted(addresses), self._owners.__getitem__):
             # Since it was listed, the code may have been freed or specialized.
             for address in sites if reader and reader.read_code(code.address) == code else ():
-                pair = process.read(address - _UNIT, 2 * _UNIT)
-                if pair[:_UNIT] == self._marker:
-                    pair = self._replaced.get(address - _UNIT, self._marker) + pair[_UNIT:]
-                if self._can_replace(pair):
-                    self._replaced.setdefault(address, pair[_UNIT:])
+                pair = process.read(address - UNIT, 2 * UNIT)
+                if pair[:UNIT] == self._marker:
+                    pair = self._replaced.get(address - UNIT, self._marker) + pair[UNIT:]
+                if self._opcodes.can_replace(pair):
+                    self._replaced.setdefault(address, pair[UNIT:])
                     process.write(address, self._marker)
+
+    def list_functions(self) -> FunctionShapes:
+        shapes: FunctionShapes = {}
+        # Of several functions with one name, such as lambdas, the first stands for all.
+        for first, table in sorted((code.first, code.line_table) for code in self._listed):
+            function = self._name_file(first.path), first.function
+            shapes.setdefault(function, FunctionShape(first.line, crc32(table)))
+        return shapes
 
     def find_site(self, thread: Thread) -> int | None:
         if thread.tracee.breakpoint_address != self._breakpoint:
             return None
         # The compiler has chosen the register that points to the instruction, or behind it.
         values = thread.tracee.save()
-        near = (value - distance for distance in (0, _UNIT) for value in values)
+        near = (value - distance for distance in (0, UNIT) for value in values)
         return next((address for address in near if self._is_set(thread.process, address)), 0)
 
     def _is_set(self, process: Process, address: int) -> bool:
         with suppress(OSError):
-            return address in self._replaced and process.read(address, _UNIT) == self._marker
+            return address in self._replaced and process.read(address, UNIT) == self._marker
         return False
 
     def leave(self, thread: Thread, address: int) -> bool:
         if not address:
-            self.limit = _OTHER_BUILD
+            self.limit = OTHER_BUILD
         for site in [address] if address else self._replaced:
             if self._is_set(thread.process, site):
                 thread.process.write(site, self._replaced[site])
@@ -239,6 +297,6 @@ class PythonTraps(LineTraps):
         return tuple(point._replace(path=self._name_file(point.path)) for point in own)
 
 
-def _find_reader(process: Process) -> _CodeReader | None:
-    reader = _CodeReader.find(process, mapped(process.pid))
-    return reader if isinstance(reader, _CodeReader) else None
+def find_reader(process: Process) -> CodeReader | None:
+    reader = CodeReader.find(process, mapped(process.pid))
+    return reader if isinstance(reader, CodeReader) else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 
-from demi.core.locations import CodePoint
+from demi.core.locations import CodePoint, FunctionShapes
 from demi.interpose.processes.kernel.process import Process, Thread
 
 Stack = tuple[CodePoint, ...]
@@ -29,6 +29,10 @@ class LineTraps(ABC):
     @abstractmethod
     def plant(self, process: Process, addresses: Iterable[int]) -> None:
         """Set breakpoints at some of the sites."""
+
+    @abstractmethod
+    def list_functions(self) -> FunctionShapes:
+        """Return the program's own functions."""
 
     def add_loaded_code(self, process: Process) -> Iterable[int]:
         """Add the sites of the code that a process has loaded since they were listed, and return them."""

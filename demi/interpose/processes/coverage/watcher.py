@@ -18,18 +18,23 @@ from demi.core.locations import (
     UNUSUAL,
     WAITING,
     WRITES,
+    FunctionShapes,
     LineQuery,
     Suspension,
     find_log_write,
 )
 from demi.interpose.processes.coverage.go import GoTraps
+from demi.interpose.processes.coverage.languages import (
+    SHELL,
+    Language,
+    find_interpreter,
+    language_of,
+)
 from demi.interpose.processes.coverage.native import NativeTraps
 from demi.interpose.processes.coverage.python import PythonTraps
 from demi.interpose.processes.coverage.traps import LineTraps, Stack
 from demi.interpose.processes.kernel.node import ProcessNode, ProcessOutput
 from demi.interpose.processes.kernel.process import Process, Thread
-from demi.interpose.processes.languages.go_monitor import is_of_go
-from demi.interpose.processes.languages.go_stack import line_table
 from demi.interpose.processes.languages.native_stack import list_modules
 from demi.linux.calls import numbers_of
 
@@ -38,9 +43,6 @@ _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsyn
 _OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
 _CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
 _CODE_FILE = re.compile(r"\.(pyc?|so)\b[.\d]*$")
-_SHELL = re.compile(r"(ba|da|z)?sh|busybox|sleep|tini")
-_INTERPRETER = re.compile(r"(java|pypy|beam\.smp|ruby|perl|php|lua|dotnet)[\d.]*")
-"""The functions of these programs say nothing about the server that they run."""
 
 
 def _opens_data(node: ProcessNode, thread: Thread) -> bool:
@@ -85,6 +87,7 @@ class CodeWatcher:
         self._query, self._name_file, self._count_lines = query, name_file, count_lines
         self._unreadable: dict[Process, str] = {}
         self._spent: defaultdict[tuple[Process, LineTraps], list[int]] = defaultdict(list)
+        self._traps: list[LineTraps] = []
         self._found: dict[Suspension, None] = {}
         self._callers: dict[str, Stack] = {}
         self._stacks_left = 0
@@ -112,24 +115,18 @@ class CodeWatcher:
             self._unreadable[process] = process.name()
         else:
             process.line_traps = traps
+            self._traps.append(traps)
             traps.plant(process, traps.sites)
 
     def _make_traps(self, process: Process) -> LineTraps | None:
         modules, query = list_modules(process), self._query
-        program = os.path.basename(modules[0].path) if modules else ""
-        if not program or _SHELL.fullmatch(program) or _INTERPRETER.fullmatch(program):
-            return None
-        if "napi_module_register" in modules[0].elf.exported or any(
-            "/libnode." in one.path for one in modules
-        ):
-            return None  # Node is not known by its name, which many members of clusters have, too.
-        if line_table(modules[0].elf):
+        language = language_of(process, modules)
+        if language is Language.GO:
             return GoTraps(modules[0], query)
-        interpreter = next((one for one in modules if "/libpython3" in one.path), modules[0])
-        if "_PyRuntime" in interpreter.elf.exported:
+        if language is Language.PYTHON:
             name_file = cache(partial(self._name_file, process))
-            return PythonTraps(process, interpreter, query, name_file)
-        return None if is_of_go(process) else NativeTraps(modules, query)
+            return PythonTraps(process, find_interpreter(modules), query, name_file)
+        return NativeTraps(modules, query) if language is Language.NATIVE else None
 
     def begin_step(self, event: Event, with_writes: bool = False) -> None:
         is_external = event[0] >= FIRST_EXTERNAL
@@ -222,6 +219,12 @@ class CodeWatcher:
             if stack
         )
 
+    def list_functions(self) -> FunctionShapes:
+        shapes: FunctionShapes = {}
+        for traps in self._traps:
+            shapes = traps.list_functions() | shapes
+        return shapes
+
     def list_limits(self) -> list[str]:
         processes = (process for node in self._nodes.values() for process in node.processes)
         limits = {process.line_traps.limit for process in processes if process.line_traps}
@@ -229,6 +232,6 @@ class CodeWatcher:
             f"the code of {name} is not shown, but its log lines are; demi reads Python, C, C++, Rust"
             " and Go from 1.18 on"
             for name in self._unreadable.values()
-            if not _SHELL.fullmatch(name)
+            if not SHELL.fullmatch(name)
         }
         return sorted(limits - {""})

@@ -172,6 +172,7 @@ class Process:
         inherited = parent.function_traps if parent is not None else None
         self.function_traps: Any = inherited and inherited.for_child()  # see `function_traps.py`
         self.line_traps: Any = parent and parent.line_traps  # see `coverage/traps.py`
+        self.reach: Any = parent and parent.reach  # see `coverage/reach.py`
         traps = parent.hold_traps if parent is not None else None
         self.hold_traps: Any = traps and traps.for_child(self)  # see `holds/breakpoints.py`
         self.has_agent: bool = parent is not None and parent.has_agent  # see `holds/requests.py`

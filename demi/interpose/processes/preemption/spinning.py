@@ -83,8 +83,9 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
     tracee.step_singly(True)
     try:
         while len(seen) < 2 * _MAX_LOOP_INSTRUCTIONS and not _is_repeating(thread):
+            is_at_breakpoint = _has_line_breakpoint(process, tracee.pc)
             status = tracee.go_on()
-            if status >> 8 != signal.SIGTRAP:
+            if status >> 8 != signal.SIGTRAP or is_at_breakpoint:
                 return status
             seen.append((-tracee.sp, tracee.pc))
             if len(seen) == _MAX_LOOP_INSTRUCTIONS:
@@ -107,6 +108,13 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
     thread.aside = True
     node.ready(thread)
     return None
+
+
+def _has_line_breakpoint(process: Process, address: int) -> bool:
+    """Return whether a single step from an address would hit the breakpoint of a watched line."""
+    if not (process.reach or process.line_traps):
+        return False
+    return process.read(address, len(instructions.BREAKPOINT)) == instructions.BREAKPOINT
 
 
 def _is_repeating(thread: Thread) -> bool:

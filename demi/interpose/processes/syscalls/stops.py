@@ -16,7 +16,9 @@ from contextlib import suppress
 from time import sleep
 
 from demi.core.errors import TargetError
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.real_time import MORE_TIME
+from demi.interpose.processes.coverage.reach import meter
 from demi.interpose.processes.holds.function_traps import (
     is_at_function,
     leave_breakpoint,
@@ -35,6 +37,7 @@ from demi.interpose.processes.kernel.signals import (
 )
 from demi.interpose.processes.languages.go_monitor import is_of_go
 from demi.interpose.processes.languages.stacks import stack_of
+from demi.interpose.processes.output.maelstrom import SERVICES_NODE
 from demi.interpose.processes.preemption.spinning import at_loop, is_at_loop, leave_loop
 from demi.interpose.processes.preemption.watch import was_stopped
 from demi.interpose.processes.programs.launch import (
@@ -115,6 +118,7 @@ def _prepare_program(node: ProcessNode, thread: Thread) -> None:
         attach(node.holds, process)
     if node.debugger is not None:
         node.debugger.loaded(process)
+    meter.note_exec(process, is_server=node.name not in (WORKLOAD_CLIENT, SERVICES_NODE))
 
 
 def after_stop(node: ProcessNode, thread: Thread, status: int) -> int | None:
@@ -176,6 +180,8 @@ def _at_breakpoint(node: ProcessNode, thread: Thread) -> int | None:
         return status
     if node.on_breakpoint is not None and node.on_breakpoint(thread):
         return thread.tracee.go_on(changed=True)
+    if thread.process.reach and (status := meter.leave_breakpoint(thread)) is not None:
+        return status
     if is_at_function(thread):
         return leave_breakpoint(node, thread)
     return node.debugger.trapped(thread) if node.debugger else thread.tracee.go_on()

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
+from demi.core.orphans import orphans
 from demi.interpose.processes.tracer.c_library import libc
 from demi.interpose.processes.tracer.processor import NUMBER, RESULT, Registers, machine_code
 from demi.linux.calls import NUMBERS
@@ -305,6 +306,7 @@ def reap(tid: int) -> None:
         except ChildProcessError:
             return
         if not os.WIFSTOPPED(status):
+            orphans.expect(tid)
             return
         libc().ptrace(PTRACE_CONT, tid, None, None)
 

@@ -1,0 +1,179 @@
+"""A long search of a cluster loses nothing, keeps bugs apart, and says what it never reached."""
+
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from demi.store.database import open_store
+from demi.store.findings import findings
+from demi.store.originals import list_originals
+
+from .conftest import ENVIRONMENT, TIMEOUT
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+
+
+@pytest.fixture(autouse=True)
+def _programs(demi):
+    shutil.copytree(Path(__file__).with_name("night"), demi.folder, dirs_exist_ok=True)
+
+
+def edit(demi, name, old, new):
+    text = (demi.folder / name).read_text()
+    assert old in text
+    demi.write(name, text.replace(old, new))
+
+
+def stored(demi):
+    with open_store(demi.folder / ".demi") as store:
+        return findings(store)
+
+
+def forget_on_restart(demi):
+    edit(demi, "server.py", '"a+"', '"w+"')
+
+
+def signal_in(demi, module, function, statement):
+    """Make the command line of a demi that signals itself in place of calling a function."""
+    demi.write(
+        "signalling.py",
+        f"import os, signal, time, {module} as module\nfrom demi.cli.main import run\n"
+        f"def send(*a, **k):\n    {statement}\n    time.sleep({TIMEOUT})\n"
+        f"module.{function} = send\nsignal.signal(signal.SIGINT, signal.default_int_handler)\nrun()\n",
+    )
+
+    def run(*words):
+        command = [sys.executable, "signalling.py", *map(str, words)]
+        return subprocess.run(
+            command, cwd=demi.folder, env=ENVIRONMENT, capture_output=True, text=True, check=False
+        )
+
+    return run
+
+
+def test_a_search_that_is_killed_while_minimizing_has_its_finding_and_resumes(demi):
+    forget_on_restart(demi)
+    search = "fuzz", "odd.py", "--seed", 1, "--each", "-n", 3, "-j", 1
+    killing = signal_in(demi, "demi.engine.findings", "_minimize", "os.kill(os.getpid(), 9)")
+    assert killing(*search).returncode == -signal.SIGKILL
+    (entered,) = stored(demi)
+    assert entered.trace.is_file() and len(demi.traces()) == 1
+    resumed = demi(*search, "--resume", "--json")
+    assert (resumed.code, resumed.last("summary")["runs"]) == (1, 3)
+    found = stored(demi)
+    assert found[0].id == entered.id and list_originals(found[0])
+    assert sum(one.seen for one in found) == sum(resumed.last("summary")["others"].values())
+    for folder in ".demi", "traces":
+        tests = re.findall(r'name="finding (\d+)', demi("export", folder, "--to", "junit").out)
+        assert sorted(map(int, tests)) == [one.id for one in found]
+
+
+def test_ctrl_c_keeps_a_run_that_is_still_followed(demi):
+    edit(demi, "odd.py", "recovery=5,", "")
+    edit(demi, "odd.py", "steps=120", "steps=600")
+    edit(demi, "server.py", "7000", "7000 + again")
+    statement = "time.sleep(1); os.kill(os.getppid(), signal.SIGINT)"
+    interrupting = signal_in(demi, "demi.fuzzer.clusters.slow_recovery", "in_phase", statement)
+    done = interrupting("fuzz", "odd.py", "--seed", 1, "-j", 1)
+    (trace,) = demi.traces()
+    assert re.search(r"unconfirmed seed \d+ showed available", done.stdout), done.stdout
+    assert trace.name in done.stdout
+
+
+def test_the_night_fails_only_for_what_is_new(demi):
+    edit(
+        demi, "server.py", "import sys\n", "import sys\n\nif os.path.exists('luck'): sys.exit(3)\n"
+    )
+    night = "fuzz", "odd.py", "--nightly", "--max-time", "1h", "-n", 2, "-j", 1, "--json"
+    assert demi(*night, "--seed", 1).code == 1
+    files = demi.traces()
+    second = demi(*night, "--seed", 10)
+    assert [one["id"] for one in second.json if one.get("about") == "still"] == [1]
+    assert second.last("summary")["violations"] == 0
+    assert demi.traces() == files
+    assert [one.seen for one in stored(demi)] == [4]
+    assert demi("fuzz", "odd.py", "--nightly").code == 2
+
+
+def test_a_known_bug_does_not_hide_another_with_its_symptom(demi):
+    search = "fuzz", "three_defects.py", "--seed", 1, "-n", 30, "-j", 1, "--new-only"
+    for defect in "tail", "expiry":
+        demi.write("defects.txt", defect)
+        assert demi(*search).code == 1
+    first, second = stored(demi)
+    assert first.fingerprint == second.fingerprint
+
+
+def test_an_odd_run_is_counted_with_its_seed(demi):
+    edit(demi, "server.py", "< 64", "< 128")
+    for seed in range(20):  # An error in the very first run ends the search.
+        done = demi(
+            "fuzz", "odd.py", "--set", "odd=start", "-n", 12, "--seed", seed, "-j", 1, "--json"
+        )
+        if done.code != 2:
+            break
+    summary, odd = done.last("summary"), done.last("refused")
+    assert (done.code, summary["runs"], summary["refused"]) == (5, 12, len(odd["seeds"]))
+    assert demi("fuzz", "odd.py", "--set", "odd=start", "-n", 1, "--seed", odd["seed"]).code == 2
+
+
+@pytest.mark.needs("cc")
+def test_the_summary_names_what_never_ran(demi):
+    search = "fuzz", "never_told.py", "--seed", 1, "-n", 2, "--steps", 200, "--json"
+    subprocess.run(["cc", "-g", "-o", "server", "server.c"], cwd=demi.folder, check=True)
+    reach = demi(*search, "-j", 1, "--lcov", "one.lcov").last("summary")["reach"]
+    assert [one["function"] for one in reach["unreached"]] == ["rotate_log"]
+    assert [one["limit"] for one in reach["thresholds"]] == [50_000]
+    assert demi(*search, "-j", 2, "--lcov", "two.lcov").last("summary")["reach"] == reach
+    lcov = (demi.folder / "one.lcov").read_text()
+    assert lcov == (demi.folder / "two.lcov").read_text()
+    assert "DA:30,1\nDA:31,0\n" in lcov
+    subprocess.run(["strip", "server"], cwd=demi.folder, check=True)
+    stripped = demi(*search, "-j", 1).last("summary")
+    assert stripped["reach"] is None and "-g" in stripped["unmeasured"][0]
+
+
+COPIES_CODE = """import sys
+
+def at_start(one):
+    return one + 1
+
+def copied(one):
+    return one + 2
+
+def never(one):
+    return one + 3
+
+copied.__code__ = copied.__code__.replace(co_name="copy")
+assert at_start(copied(1)) == 4
+"""
+
+
+def test_python_is_measured_from_its_first_line_and_runs_as_it_would(demi):
+    edit(demi, "server.py", "import sys\n", COPIES_CODE)
+    search = "fuzz", "odd.py", "--seed", 1, "-n", 2, "-j", 1, "--json"
+    measured = demi(*search).last("summary")
+    assert [one["function"] for one in measured["reach"]["unreached"]] == ["never"]
+    plain = demi(*search, "--no-coverage").last("summary")
+    assert (plain["reach"], plain["steps"], plain["exit"]) == (None, measured["steps"], 0)
+
+
+ANCESTOR = """
+import ctypes, subprocess, sys, psutil
+ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # It adopts orphans, and reaps none.
+code = subprocess.call(sys.argv[1:], stdout=subprocess.DEVNULL)
+print(code, len(psutil.Process().children()))
+"""
+
+
+def test_ended_processes_are_not_left_to_an_ancestor(demi):
+    forget_on_restart(demi)
+    command = [sys.executable, "-c", ANCESTOR, *demi.argv("fuzz", "odd.py", "--seed", 1, "-j", 1)]
+    code, left = subprocess.check_output(command, cwd=demi.folder, env=ENVIRONMENT).split()
+    assert code == b"1"
+    assert int(left) <= 2  # A helper that cleans up after demi ends after it.
