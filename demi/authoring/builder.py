@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -34,8 +35,20 @@ from demi.authoring.readiness import START_SECONDS, Readiness
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External, Item
 from demi.core.invariant import Invariant, View
-from demi.core.target import HANG_LIMIT, Choice, Config, Conjecture, Profile, State, Target
+from demi.core.target import (
+    EPISODES,
+    HANG_LIMIT,
+    SCENARIO,
+    Choice,
+    Config,
+    Conjecture,
+    Profile,
+    Scenario,
+    State,
+    Target,
+)
 from demi.core.world import World
+from demi.faults.in_force import group_long_stops
 from demi.faults.kinds import Runtime, Scope, declarable
 from demi.faults.recognize import resolve_name, with_distinct_name
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
@@ -115,6 +128,7 @@ class TargetBuilder:
         self._doc = (str(about or "").strip() or name).splitlines()[0]
         self._inputs: dict[str, Input] = {}
         self._choices: list[Choice] = []
+        self._scenarios: dict[str, Scenario] = {}
         self._invariants: list[Callable[[Config], Invariant]] = []
         self._states: Callable[[Config], Iterable[State]] | None = None
         self._conjectures: list[Conjecture] = []
@@ -200,6 +214,29 @@ class TargetBuilder:
             return function
 
         return declare if function is None else declare(function)
+
+    def scenario(self, function: F, /, *, name: str = "") -> F:
+        """Declare a generator that yields faults, repairs, actions and waits in the order of an incident.
+
+        It takes a `demi.ScenarioRun`. Scenarios get half of the runs of a search, and `--scenario NAME` gives
+        all runs to one. Only for `demi.replicated` and `demi.processes`.
+        """
+        name = name or name_of(function)
+        if self._adapter.what != "processes" or self._options.get("strategy", EPISODES) != EPISODES:
+            what = "a scenario needs processes that are searched in episodes"
+            raise TargetError(
+                what, where=user_line(), remedy="leave out `strategy`, or use prefix=[...]"
+            )
+        if not inspect.isgeneratorfunction(function) or name in self._scenarios:
+            raise TargetError(
+                f"the scenario {name} "
+                + ("exists already" if name in self._scenarios else "has no yield"),
+                where=user_line(),
+                remedy='write a function of its own, as in: def incident(run): yield demi.crash("n1")',
+            )
+        bind(function, (), "the scenario", 1)
+        self._scenarios[name] = Scenario(name, function, self._validate_events)
+        return function
 
     def fault(self, word: str, *nodes: str, weight: float = 1.0) -> None:
         """Let the fuzzer inject a kind of fault, together with its repair.
@@ -620,20 +657,24 @@ class TargetBuilder:
     def _profile(self, config: Config) -> Profile:
         """Build the fuzzing profile from the options and the declared inputs and faults."""
         options = self._options
+        prefix = (
+            *(check.wait for check in self._readiness),
+            *self._resolve_names(options.get("prefix", ())),
+        )
+        fixed = group_long_stops((*prefix, *self._resolve_names(options.get("postfix", ()))))
         return Profile(
-            prefix=(
-                *(check.wait for check in self._readiness),
-                *self._resolve_names(options.get("prefix", ())),
-            ),
+            prefix=fixed[: len(prefix)],
             choices=tuple(with_distinct_name(choice, self._inputs) for choice in self._choices),
             items=options.get("items", (1, 5)),
             spacing=options.get("spacing", (0, 5)),
-            postfix=self._resolve_names(options.get("postfix", ())),
+            postfix=fixed[len(prefix) :],
             steps=options.get("steps", 300),
             weights=options.get("weights", NOTHING),
             strategy=options.get("strategy", "mixed"),
             race_timers=self._race_timers and "timers" not in config,
             has_default_steps="steps" not in options,
+            scenarios=tuple(self._scenarios.values()),
+            only_scenario="" if SCENARIO in self._settings else config.get(SCENARIO, ""),
         )
 
     def _resolve_node_names(self, nodes: Sequence[Any]) -> tuple[str, ...]:

@@ -43,6 +43,7 @@ from demi.core.target import (
     EPISODES,
     HOLDS,
     LATENCY,
+    SCENARIO,
     TIME_SLICES,
     TRIED,
     TRY_BEYOND,
@@ -430,7 +431,10 @@ class _ProcessBuilder(TargetBuilder):
             # Episodes ignore `items`, with which a target may rule out more faults than its system bears.
             has_faults = any(map(kind_of_choice, profile.choices))
             size = 1 if self._readiness else CLUSTER_SIZE
-            if has_faults and "items" not in options and self._adapter.is_cluster(servers, size):
+            is_cluster = (
+                has_faults and "items" not in options and self._adapter.is_cluster(servers, size)
+            )
+            if is_cluster or profile.scenarios:
                 profile = replace(profile, strategy=EPISODES)
         if profile.strategy == EPISODES and profile.has_default_steps:
             profile = replace(profile, steps=EPISODE_STEPS)
@@ -500,6 +504,7 @@ class _Processes:
         HOLDS,
         CLIENT_SHIFT,
         IMAGES,
+        SCENARIO,
     )
     replicas: Sequence[str] = ()
     steady_clients: SteadyClients | None = None

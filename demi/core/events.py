@@ -60,6 +60,8 @@ Event = tuple[int, int, int, int]
 TIME_PASSES = "time_passes"
 """The label of the external event that fires all timers due within some seconds, as one step."""
 
+BACKGROUND = "demi_background"
+"""The label of the input that starts a background operation of a workload, by its `name`."""
 REST = "demi_rest"
 """The label of the input with which the minimizer makes a steady client leave out operations. It only
 takes work away, so it does not count among a run's inputs."""

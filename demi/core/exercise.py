@@ -55,6 +55,12 @@ DELIVERY, CHECK, OPERATION = "delivery of", "check of", "operation"
 that a server carries out an operation or refuses it."""
 ACTION = "action"
 """The kind of the goal that an administrative action, or an operation that no server owes, succeeds."""
+STATE_CHANGE = "change of"
+"""The kind of the goal that the state by which servers are compared does not stay the same."""
+SCENARIO = "scenario"
+"""The kind of the goal that a run gets to the end of a scenario."""
+ONLY_SCENARIO = SCENARIO, ""
+"""It is reached in a search that follows one scenario, and so owes no other fault or action."""
 PING = "answer to the ping"
 """The kind under which the pairs of hosts are counted that ping each other at the end of a run."""
 
@@ -120,6 +126,11 @@ class Inconclusive(NamedTuple):
 
 
 _IN_VAIN = {
+    STATE_CHANGE: Inconclusive(
+        "{name} never changed in {attempts} comparisons, although the clients wrote",
+        "let it return something that depends on the server's data, such as its position or a digest",
+        Gap.NO_CHECK,
+    ),
     DELIVERY: Inconclusive(
         "hosts sent {attempts} {name} packets, and none was delivered",
         "inspect one run; if the controller is meant to drop them, leave out --policy or these inputs",
@@ -293,11 +304,19 @@ class Exercise:
     def open_goals(self) -> set[What]:
         """The goals that no run has reached."""
         goals = self.goals - self.reached
+        if ONLY_SCENARIO in self.reached:
+            goals = {
+                goal
+                for goal in goals
+                if goal[0] not in (INPUT, FAULT, ACTION)
+                or (goal[0] == ACTION and goal in self.attempts)
+            }
         # One server may well stay unused, such as a replica. It is a gap only if nobody talks at all.
         return {goal for goal in goals if goal[0] != CONTACT or ANY_MESSAGE not in self.reached}
 
     def _gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
         """Yield every reason for an inconclusive search, each cause before its consequences."""
+        yield from self._scenario_gaps()
         yield from self._unjudged_gaps()
         yield from self._request_gaps(has_enough_runs)
         yield from self._step_limit_gaps(has_enough_runs)
@@ -324,6 +343,20 @@ class Exercise:
                 Gap.NO_INVARIANT,
                 hopeless_after=None,
             )
+
+    def _scenario_gaps(self) -> Iterator[Inconclusive]:
+        """Yield the scenarios that no run has completed."""
+        for name in sorted(name for kind, name in self.open_goals if kind == SCENARIO):
+            failure = self.left_out.get(f"the end of the scenario {name} in some runs")
+            why = f"no run completed the scenario {name}: {failure or 'it has not had its turn'}"
+            remedy = "correct that step, or allow it more" if failure else f"pass --scenario {name}"
+            yield Inconclusive(why, remedy, Gap.NO_FAULT, hopeless_after=None)
+
+    def note_scenario(self, name: str, failure: str) -> None:
+        """Note that a run has followed a scenario, to its end unless there is a `failure`."""
+        self.attempt((SCENARIO, name), not failure)
+        if failure:
+            self.left_out[f"the end of the scenario {name} in some runs"] = failure
 
     def _unjudged_gaps(self) -> Iterator[Inconclusive]:
         """Yield what may have been a violation."""

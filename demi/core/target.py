@@ -51,6 +51,8 @@ TIME_SLICES = "time_slices"
 """The setting by which a thread that never waits is preempted regularly, so that others can run."""
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
+SCENARIO = "scenario"
+"""The setting that makes every run of a search follow the scenario with this name."""
 
 EPISODES = "episodes"
 """A search with this strategy draws its inputs and faults during most runs; see `demi.fuzzer.clusters`."""
@@ -156,6 +158,7 @@ class SteadyClients:
         data_checks: The invariants of which one must notice if all that data is erased.
         actions: The names of the administrative actions, or None if the workload cannot have any.
         spares: The servers that begin without a program.
+        background: The names of the unchecked operations that a run may start.
         least_fault_seconds: How long a fault must last for the target's promises to be tested.
     """
 
@@ -169,6 +172,21 @@ class SteadyClients:
     spares: tuple[str, ...] = ()
     least_fault_seconds: float = 0.0
     endpoints: tuple[str, ...] = ()
+    background: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """Faults, actions and waits in an order that the user has written; see `demi.ScenarioRun`.
+
+    Attributes:
+        function: The generator function.
+        validate: Returns the events of the step at a place, or raises TargetError if one can never happen.
+    """
+
+    name: str
+    function: Callable[[Any], object]
+    validate: Callable[[Sequence[External], str], Sequence[External]] = lambda events, place: events
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,6 +246,9 @@ class Profile:
     """The most episodes of a run, or 0 for as many as the steps allow."""
     steady_clients: SteadyClients | None = None
     """The clients that keep sending requests by themselves, if the target has any."""
+    scenarios: tuple[Scenario, ...] = ()
+    only_scenario: str = ""
+    """The name of the scenario that every run follows, or "" if they share the runs with other faults."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -26,6 +26,7 @@ from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
+from demi.core.target import HANG_LIMIT
 from demi.engine.drivers import is_cluster
 from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
 from demi.engine.loader import LoadedTarget
@@ -340,14 +341,46 @@ def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
     return written
 
 
-def regression_test_source(loaded: LoadedTarget, trace: Trace, folder: Path) -> str:
+def regression_test_source(
+    loaded: LoadedTarget, trace: Trace, folder: Path, subject: Subject | None = None
+) -> str:
     """Return a pytest module in `folder` for a minimized trace."""
     from demi.export.regression import Import, regression_test
 
     # The trace of a test command needs its name spelled out, since a trace alone may start no command.
     is_implied = loaded.spec == trace.header.target and not loaded.spec.startswith(TESTS_PREFIX)
     project = os.path.relpath(Path.cwd(), folder.resolve())
+    if (
+        subject
+        and is_cluster(subject)
+        and (test := _write_scenario_test(loaded, subject, trace, project))
+    ):
+        return test
     return regression_test(trace, Import("" if is_implied else loaded.spec, folder=project))
+
+
+def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, project: str) -> str:
+    """Return the test of a cluster's scenario, or "" if that does not fail while the bug is there."""
+    from demi.engine.recheck_request import TEST_VARIATIONS
+    from demi.engine.scenarios import calibrate_scenario, export_scenario
+    from demi.export.regression import Import, scenario_test
+
+    assert trace.violation is not None
+    defaults, scenario = loaded.target.defaults, export_scenario(subject, trace)
+    settings = {
+        name: value
+        for name, value in subject.config.items()
+        if name == HANG_LIMIT or value != defaults.get(name, value)
+    }
+    found = calibrate_scenario(loaded.target, settings, scenario, trace.violation.fingerprint)
+    if not found.can_fail:
+        return ""
+    variations = max(TEST_VARIATIONS, 2 * found.runs)
+    arguments = {"settings": settings, "only": trace.header.judged, "variations": variations}
+    evidence = (
+        f"While the bug was there, {len(found.failed)} of the first {found.runs} variations failed."
+    )
+    return scenario_test(trace, Import(loaded.spec, folder=project), scenario, arguments, evidence)
 
 
 def minimized_path(path: Path) -> Path:

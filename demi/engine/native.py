@@ -11,6 +11,7 @@ from typing import cast
 from demi.authoring.workloads.checks import CHECKERS, Checker
 from demi.authoring.workloads.invariants import Consistency
 from demi.authoring.workloads.ledger import FAILOVER
+from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, Violation
 from demi.core.world import now_of
@@ -24,7 +25,7 @@ from demi.scheduler.replay import replay
 from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
-_RECOVERIES = "nothing_lost", "available"
+_RECOVERIES = "nothing_lost", "available", REPLICAS_AGREE
 
 
 def export_native(

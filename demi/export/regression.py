@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from demi.trace.codec import encode
+from demi.trace.masking import mask_trace
 from demi.trace.model import JUDGED, Entry, Trace
 
 
@@ -26,18 +28,43 @@ class Import:
 
 def regression_test(trace: Trace, where: Import) -> str:
     """Return the source of a pytest file that fails until the violation of a trace is gone."""
-    violation = trace.violation
-    assert violation is not None  # the minimizer verified it
-    header = trace.header
-    words = re.findall(r"[A-Za-z0-9]+", f"{header.target} {violation.invariant}")
     return _FILE.format(
-        title=_sanitize(f"{violation.fingerprint} in {header.target}: {violation.detail.text}"),
+        title=write_title(trace),
         count=len(trace),
         folder=where.folder or ".",
         target=f"{where.module}:{where.attribute}" if where.attribute else where.module,
         lines="".join(f"    {line!r},\n" for line in encode(trace).decode().split("\n") if line),
-        name="_".join(words).lower()[:80],
+        name=_name_test(trace),
     )
+
+
+def scenario_test(
+    trace: Trace, where: Import, scenario: str, arguments: Mapping[str, object], evidence: str
+) -> str:
+    """Return the source of a pytest file that runs a cluster's scenario with `demi.check_scenario`."""
+    return _SCENARIO_FILE.format(
+        title=write_title(mask_trace(trace)),
+        evidence=evidence,
+        folder=where.folder or ".",
+        target=where.module,
+        scenario=scenario,
+        arguments=", ".join(f"{name}={value!r}" for name, value in arguments.items() if value),
+        name=_name_test(trace),
+    )
+
+
+def write_title(trace: Trace) -> str:
+    """Return the first line of the docstring of a generated file."""
+    violation, target = trace.violation, trace.header.target
+    if violation is None:
+        return _sanitize(f"A run of {target}.")
+    return _sanitize(f"{violation.fingerprint} in {target}: {violation.detail.text}")
+
+
+def _name_test(trace: Trace) -> str:
+    assert trace.violation is not None  # the minimizer verified it
+    words = re.findall(r"[A-Za-z0-9]+", f"{trace.header.target} {trace.violation.invariant}")
+    return "_".join(words).lower()[:80]
 
 
 def minimal_trace_lines(trace: Trace) -> list[str]:
@@ -74,5 +101,25 @@ TRACE = [
 
 def test_{name}_is_gone():
     result = demi.recheck(TRACE, TARGET, folder=PROJECT, variations=12)
+    assert result.passes, f"{{result.verdict}}: {{result.reason}}"
+'''
+_SCENARIO_FILE = '''"""{title}
+
+This test runs variations of the faults that caused it. It was made by `demi minimize --emit-test`.
+{evidence}
+"""
+
+from pathlib import Path
+
+import demi
+
+PROJECT = Path(__file__).parent / {folder!r}
+TARGET = {target!r}
+
+
+{scenario}
+
+def test_{name}_is_gone():
+    result = demi.check_scenario(scenario, TARGET, folder=PROJECT, {arguments})
     assert result.passes, f"{{result.verdict}}: {{result.reason}}"
 '''

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import inf
 
-from demi.core.events import External
+from demi.core.events import External, Item
 from demi.core.invariant import Fault
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
@@ -76,3 +77,26 @@ def find_sole_victim(faults: Sequence[Fault], servers: Sequence[str]) -> str:
         return ""
     victims = [name for name in servers if faults and all(name in one.nodes for one in faults)]
     return victims[0] if len(victims) == 1 else ""
+
+
+def group_long_stops(items: Sequence[Item]) -> tuple[Item, ...]:
+    """Put each stop into a group with the restart that follows after a wait.
+
+    Alone, it would count as final, and the time until its restart as an outage.
+    """
+    grouped, last_wait = [*items], -1
+    stops: dict[tuple[str, ...], tuple[int, External]] = {}
+    for position, item in enumerate(items):
+        if not isinstance(item, External):
+            last_wait = position
+        elif (kind := kind_of(item)) is not None and kind.needs_restart and not item.group:
+            stops[item.nodes] = position, item
+        elif kind is kinds.RESTART and item.nodes in stops:
+            at, stop = stops.pop(item.nodes)
+            if at < last_wait:
+                group = item.group or f"stop#{at + 1}"
+                grouped[at], grouped[position] = (
+                    replace(stop, group=group),
+                    replace(item, group=group),
+                )
+    return tuple(grouped)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -23,6 +23,7 @@ from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, v
 from demi.core.world import SupportsLoopTurns, SupportsSharedClock, World, supports
 from demi.faults.recognize import is_request
 from demi.fuzzer.goals import goal_of, goals_of
+from demi.fuzzer.scenario_turns import find_turn, first_scenario_seed
 from demi.fuzzer.traffic import SCOUTS, Link, links_in_use, move_faults_to_links, needs_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -31,6 +32,8 @@ from demi.scheduler.strategies.shape import RunShape
 
 ORDINARY_RUN_INTERVAL = 8
 """In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
+SEEDS_PER_SETTINGS = 5
+"""So many runs of a cluster in a row have the same varied settings, and share the checkpoint of its start."""
 MAX_SKIPPED_SEEDS = 100
 TACTICS_VARIABLE = "DEMI_TACTICS"
 """The environment variable that selects tactics (`race,window`) or leaves them out (`-stall`)."""
@@ -93,6 +96,8 @@ def covering_seed(profile: Profile, names: Sequence[str], seed: int) -> int:
 
     A search from a random seed begins there, so that chance does not make a very short one inconclusive.
     """
+    if profile.scenarios:
+        return first_scenario_seed(profile, seed)
     goals = goals_of(profile, names) - {FINAL_READS}
     for candidate in range(seed, seed + MAX_SKIPPED_SEEDS) if goals else ():
         if goals <= {*map(goal_of, generate(profile, names, candidate).externals())}:
@@ -191,6 +196,7 @@ def make_plan(
         profile = replace(profile, steps=steps, has_default_steps=False)
     name = strategy or profile.strategy
     make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
+    find_turn(profile, 0)  # and likewise an unknown scenario
     vary = variable_settings(target, config, chosen)
     more.setdefault("tactics", chosen_tactics())
     return FuzzPlan(
@@ -205,7 +211,9 @@ def with_drawn_settings(
     """Yield, as a context manager, the system under test and the plan for run `number`, with a random
     value for each setting in `plan.vary`.
     """
-    draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
+    seed, is_cluster = plan.seed + number, plan.strategy == EPISODES
+    draws = Draws(seed // SEEDS_PER_SETTINGS if is_cluster else seed, SETTINGS)
+    config = dict(subject.config)
     for name, values in plan.vary.items():
         config[name] = values[draws.below(len(values))]
     profile = replace(
@@ -213,7 +221,11 @@ def with_drawn_settings(
         steps=plan.steps,
         has_default_steps=plan.profile.has_default_steps,
     )
-    with with_config(subject, config) as own:
+    with (
+        nullcontext(subject.switch_to(config))
+        if is_cluster
+        else with_config(subject, config) as own
+    ):
         yield own, replace(plan, profile=profile, vary={})
 
 
@@ -230,7 +242,8 @@ def runs_in_episodes(subject: Subject, plan: FuzzPlan, number: int) -> bool:
         return (
             True  # Tactics would suspect demi's own client, and only episodes end in final reads.
         )
-    return (plan.seed + number + 1) % ORDINARY_RUN_INTERVAL != 0
+    turn = find_turn(plan.profile, plan.seed + number)
+    return turn.scenario is not None or (turn.number + 1) % ORDINARY_RUN_INTERVAL != 0
 
 
 def program_of(

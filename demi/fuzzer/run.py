@@ -473,6 +473,8 @@ def _add_run_to_block(
         coverage.finish_run()
     if outcome.violation is None:
         _add_checks(subject, block, number, dict(outcome.stopped_checks), goals)
+    if outcome.record is not None:
+        block.activity.append((number, outcome.record))
     note(block, plan, number, outcome)
     found = block.failures if plan.streams_failures else block.found
     if choices is not None and found and found[-1].number == number:
@@ -609,7 +611,8 @@ def execute_recipe(
     if whole_profile.steady_clients:
         _note_remarks(session)
     stopped = find_unfinished_checks(session, whole_profile) if outcome.violation is None else ()
-    return replace(outcome, stopped_checks=stopped) if stopped else outcome
+    record = episodes.record_scenarios() if episodes and outcome.violation is None else None
+    return replace(outcome, stopped_checks=stopped, record=record) if stopped or record else outcome
 
 
 def _note_remarks(session: Session) -> None:

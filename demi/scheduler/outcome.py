@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from demi.core.events import Event
 from demi.core.invariant import Violation
 from demi.core.world import Step
+
+if TYPE_CHECKING:
+    from demi.core.exercise import Exercise
 
 
 class ExitReason(Enum):
@@ -33,6 +36,8 @@ class Outcome:
     violation: Violation | None = None
     stopped_checks: tuple[tuple[str, str], ...] = ()
     """In a search: the invariants that gave up during the run, each with its reason."""
+    record: Exercise | None = None
+    """In a search: what only the run's strategy knows of what it has exercised."""
 
 
 class Observer(Protocol):

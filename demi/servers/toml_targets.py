@@ -50,9 +50,10 @@ from demi.history.models import find_model
 from demi.interpose.framing.base import Lines, MakeDecoder
 from demi.interpose.processes.programs.program import Server, unknown_names
 from demi.servers import ready_made
+from demi.servers.toml_scenarios import read_scenario
 
 Table = dict[str, Any]
-_OPTIONS = ("doc", "settings", "items", "spacing", "steps", "strategy")
+_OPTIONS = ("doc", "settings", "vary", "items", "spacing", "steps", "strategy")
 _SERVER = tuple(field.name for field in fields(Server))
 _FIELDS = {
     "server": ("server", "arguments", "schema", "user", "database"),
@@ -70,6 +71,7 @@ _TOP = (
     "invariants",
     "linearizable",
     "workload",
+    "scenarios",
     *_OPTIONS,
 )
 _FUNCTIONS: Table = {
@@ -145,6 +147,9 @@ class TargetFile:
             self._input(made, label)
         if "workload" not in every:
             self._faults(made)
+        for label, steps in self._table("scenarios").items():
+            scenario = read_scenario(steps, f"{self._place}:{self._line(('scenarios', label))}")
+            self._at(("scenarios", label), partial(made.scenario, scenario, name=label))
         for label in self._table("invariants"):
             self._invariant(made, label, [*servers])
         if "linearizable" in every:
@@ -164,7 +169,15 @@ class TargetFile:
         given, promised = self._table("workload"), [field.name for field in fields(Promises)]
         self.know(
             given,
-            [*OPERATIONS, "endpoints", "admin", "spares", *promised, *DEFAULT_SECONDS],
+            [
+                *OPERATIONS,
+                "endpoints",
+                "admin",
+                "background",
+                "spares",
+                *promised,
+                *DEFAULT_SECONDS,
+            ],
             "workload",
         )
         if "faults" in self._all:
@@ -183,6 +196,7 @@ class TargetFile:
             options,
             admin,
             given.get("spares", ()),
+            self._table("workload", "background"),
         )
         made: TargetBuilder = self._at(("workload",), lambda: replicated_in(*arguments))
         return made

@@ -83,7 +83,7 @@ def test_the_formats_of_the_help_are_those_of_the_registry() -> None:
     from demi.cli.commands.export import NATIVE, export
 
     told = re.findall(r"^(\w+)  +\w", inspect.cleandoc(export.__doc__ or ""), re.M)
-    assert told == [*FORMATS, NATIVE]
+    assert told == [*FORMATS, "scenario", NATIVE]
 
 
 # ---- ShiViz

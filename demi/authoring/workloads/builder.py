@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Unpack
 
 from demi.authoring.builder import TargetBuilder
@@ -16,11 +17,12 @@ from demi.authoring.faults import SCENARIOS, make_action, make_assumed_power_los
 from demi.authoring.inputs import bind, with_parameters
 from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
-from demi.authoring.workloads import administration, client
+from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
 from demi.authoring.workloads.checks import CHECKERS, READ_THEN_LOST, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
+from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core import membership
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import REST, External, Kind
@@ -48,6 +50,7 @@ OPERATIONS = (
     "remove",
     "connect",
     "setup",
+    client.STATE,
 )
 
 
@@ -65,6 +68,7 @@ _ARGUMENTS = {
     **dict.fromkeys(("acquire", "release"), ("owner",)),
     "write": ("key", "value"),
     "transact": ("steps",),
+    client.STATE: ("server",),
 }
 DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
 DEFAULT_FAULTS["cut_one_way"] = 0.5  # The only one under which a server lags without noticing.
@@ -96,6 +100,9 @@ def replicated(
     endpoints: Sequence[str] | None = None,
     admin: Mapping[str, Operation | Action] | None = None,
     spares: Sequence[str] = (),
+    state: Operation = None,
+    background: Mapping[str, Operation] | None = None,
+    stale_reads: bool = False,
     failover: float | None = None,
     fresh_reads: bool = False,
     exactly_once: bool = False,
@@ -127,6 +134,12 @@ def replicated(
             is, or a `demi.Action`. It may also take `server`, the name of the one at `host`. The search
             treats it like a fault. It may fail, but has to succeed once.
         spares: The servers that are not started until an action adds them.
+        state: Returns the own state of the server at `host`, such as its position and a digest of its data.
+            Once all faults are repaired and the clients rest, all endpoints must come to return the same.
+        background: Operations whose results are not checked, by name, which make the servers use more of
+            their features. Each may take `server` and a unique `value`. Half of the runs repeat some of them.
+        stale_reads: `read` may return an old value, so `write` and `read` are checked only for durability
+            and convergence.
         failover: The seconds within which the others serve, while one server has a fault or is isolated.
         fresh_reads: A read of a set or log must have every write that was acknowledged before it.
         exactly_once: A value of a log or queue must not appear twice.
@@ -146,10 +159,10 @@ def replicated(
     operations = {
         **{"add": add, "write": write, "append": append, "read": read, "transact": transact},
         **{"enqueue": enqueue, "dequeue": dequeue, "acquire": acquire, "release": release},
-        **{"remove": remove, "connect": connect, "setup": setup},
+        **{"remove": remove, "connect": connect, "setup": setup, client.STATE: state},
     }
     seconds = {"period": period, "timeout": timeout, "recovery": recovery, "startup": startup}
-    promises = Promises(fresh_reads, exactly_once, level, failover)
+    promises = Promises(fresh_reads, exactly_once, level, failover, stale_reads)
     return replicated_in(
         file,
         name,
@@ -162,6 +175,7 @@ def replicated(
         options,
         admin,
         spares,
+        background,
     )
 
 
@@ -177,14 +191,19 @@ def replicated_in(
     options: TargetOptions,
     admin: Mapping[str, Operation | Action] | None = None,
     spares: Sequence[str] = (),
+    background: Mapping[str, Operation] | None = None,
 ) -> TargetBuilder:
     """Do the work of `replicated` for a target that is defined in `file`."""
     given = {label: how for label, how in operations.items() if how is not None}
-    kind, names = _kind_of(given), [*servers]
+    kind, names = _kind_of(given, promises), [*servers]
     _validate(names, promises, seconds)
     spares = servers_among(spares, names, "`spares`")
     served = sorted(_endpoints_among(names, endpoints), key=spares.__contains__)  # for `setup`
-    actions = actions_of({} if admin is None else admin, [*OPERATIONS, *names])
+    actions = actions_of(
+        {} if admin is None else admin,
+        [*(one for one in OPERATIONS if one != client.STATE or one in given), *names],
+    )
+    unchecked = _background_of(background, [*OPERATIONS, *names, *actions])
     action_plans = plan_actions(actions, names, served, spares)
     timeouts = {
         label: seconds["timeout"] if action.timeout is None else action.timeout
@@ -193,8 +212,16 @@ def replicated_in(
     given |= {label: action.run for label, action in actions.items()}
     settings = [*options.get("settings", {})]
     described = {
-        label: _describe(label, how, kind, file, settings, names, "connect" in given)
-        for label, how in given.items()
+        label: _describe(
+            label,
+            how,
+            _arguments_of(label, kind, unchecked),
+            file,
+            settings,
+            names,
+            "connect" in given,
+        )
+        for label, how in (given | unchecked).items()
     }
     plan = {"name": name, "kind": kind, "servers": names, "operations": described, **seconds}
     plan["endpoints"] = served
@@ -203,18 +230,26 @@ def replicated_in(
         described[label]["timeout"] = timeout
     if actions:
         plan |= {client.ADMIN: action_plans, "spares": spares}
+    if unchecked:
+        plan[client.BACKGROUND] = [*unchecked]
+    if has_state := operations.get(client.STATE) is not None:
+        plan[client.STATE] = True
     if promises.failover is not None:
         plan["failover"] = promises.failover
     make_client = with_parameters([*settings, VERSION], partial(_make_client, plan, file.parent))
     nodes = {**servers, WORKLOAD_CLIENT: make_client}
     options = {
         **options,
-        "settings": {**options.get("settings", {}), VERSION: 3},
+        "settings": {**options.get("settings", {}), VERSION: 4},
         "since": {**options.get("since", {}), VERSION: 1},
     }
     checker = CHECKERS[kind]
     reader = LedgerReader(partial(checker, served, promises))
-    assumed = ("nothing_lost", "available") if isinstance(seconds["recovery"], _Assumed) else ()
+    assumed = (
+        ("nothing_lost", "available", REPLICAS_AGREE)
+        if isinstance(seconds["recovery"], _Assumed)
+        else ()
+    )
     # A lock is the one workload that may forget everything.
     guards = (checker.invariant, "nothing_lost", "available") if kind != "lock" else ()
     target = with_steady_client(
@@ -229,13 +264,24 @@ def replicated_in(
         data_checks=guards,
         actions=tuple(actions),
         spares=tuple(spares),
+        background=tuple(unchecked),
         least_fault_seconds=_seconds_to_judge(promises.failover, seconds),
     )
     for label, timeout in timeouts.items():
         generate = make_action(label, action_plans[label]["on"], timeout)
         target.external(weight=ACTIONS_WEIGHT / len(actions))(generate)
     optional = [label for label in given if label in (*actions, "remove")]
-    add_checks(target, reader, checker.invariant, seconds, optional=optional)
+    add_checks(
+        target,
+        reader,
+        checker.invariant,
+        seconds,
+        optional=optional,
+        has_state=has_state,
+        lacks_state=len(served) > 1 and not has_state,
+    )
+    if unchecked:
+        target.input(WORKLOAD_CLIENT, weight=0, name=[*unchecked])(demi_background)
     if promises.failover is not None:
         target.check(Failover(reader.read, names, promises.failover))
     return target
@@ -293,8 +339,53 @@ def with_steady_client(
     return target
 
 
-def _kind_of(given: Mapping[str, Operation]) -> str:
-    names = given.keys() - {"connect", "setup"}
+def _background_of(background: object, taken: Sequence[str]) -> dict[str, Operation]:
+    """Return the background operations by name. Raise TargetError if a name is invalid or `taken`."""
+    if background is None:
+        return {}
+    if not isinstance(background, Mapping):
+        remedy = 'give each operation a name, as in background={"lease": lease}'
+        raise TargetError(f"background={background!r}"[:200], where=user_line(), remedy=remedy)
+    for name in background:
+        if not (isinstance(name, str) and name.isidentifier() and name.isascii()) or name in (
+            *taken,
+            client.RESTS,
+            client.WORKS,
+        ):
+            remedy = (
+                "use letters, digits and underscores, and no name of a server, operation or action"
+            )
+            raise TargetError(
+                f"a background operation cannot be called {name!r}",
+                where=user_line(),
+                remedy=remedy,
+            )
+    return {**background}
+
+
+def demi_background(name: str) -> str:
+    """Start a background operation. The function's name is the label `BACKGROUND`."""
+    return f"{client.BACKGROUND} {name}"
+
+
+def _arguments_of(label: str, kind: str, background: Collection[str]) -> tuple[str, ...]:
+    """Return what an operation or an action may take, beside what all of them may."""
+    if label in background:
+        return "server", "value"
+    if label == "read" and kind in ("register", "keys"):
+        return ("key",)
+    return _ARGUMENTS.get(label, () if label in OPERATIONS else ("server",))
+
+
+def _kind_of(given: Mapping[str, Operation], promises: Promises) -> str:
+    names = given.keys() - {"connect", "setup", client.STATE}
+    if promises.stale_reads:
+        if names != {"write", "read"} or promises.fresh_reads:
+            remedy = "it is for write and read; a set or log allows stale reads unless it has fresh_reads"
+            raise TargetError(
+                "stale_reads does not fit this workload", where=user_line(), remedy=remedy
+            )
+        return "keys"
     for kind, needed in WORKLOADS.items():
         if names == set(needed) or (kind == "set" and names == {*needed, "remove"}):
             return kind
@@ -359,15 +450,13 @@ def _rests_of(servers: Sequence[str]) -> SteadyClients:
 def _describe(
     label: str,
     how: Operation,
-    kind: str,
+    arguments: Sequence[str],
     file: Path,
     settings: Sequence[str],
     servers: Sequence[str],
     has_connect: bool,
 ) -> dict[str, object]:
     """Check an operation, and return how the client finds it."""
-    arguments = ("key",) if (kind, label) == ("register", "read") else _ARGUMENTS.get(label, ())
-    arguments = arguments if label in OPERATIONS else ("server",)
     offered = ["host", "hosts", "addresses", *arguments, *settings]
     if callable(how):
         bind(how, [*offered, *["client"] * (has_connect and label != "connect")], "the operation")
@@ -413,11 +502,13 @@ def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -
     files = [
         word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
     ]
-    modules = {client.ADMIN_MODULE: administration, "demi_membership": membership}
+    modules: dict[str, ModuleType] = {}
+    if client.ADMIN in plan:
+        modules |= {client.ADMIN_MODULE: administration, "demi_membership": membership}
+    if client.BACKGROUND in plan or client.STATE in plan:
+        modules[client.SIDE_MODULE] = side_clients
     sources = {
-        f"{name}.py": Path(str(module.__file__)).read_bytes()
-        for name, module in modules.items()
-        if client.ADMIN in plan
+        f"{name}.py": Path(str(module.__file__)).read_bytes() for name, module in modules.items()
     }
     return Server(
         ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],

@@ -15,6 +15,7 @@ from typing import Any
 
 from demi.authoring.workloads.client import FAILS, KEYS, OK, SECOND, UNKNOWN, from_ranges, to_ranges
 from demi.authoring.workloads.ledger import Call, Ledger
+from demi.authoring.workloads.relapses import RelapseWatch
 from demi.core.invariant import Detail
 from demi.history import operations as history
 from demi.history.invariants import Linearizable
@@ -37,6 +38,7 @@ class Promises:
     exactly_once: bool = False
     level: str = "serializable"
     failover: float | None = None
+    stale_reads: bool = False
 
 
 class Checker(Ledger):
@@ -101,6 +103,12 @@ class SetChecker(_Values):
         self._due: dict[str, int] = {}
         self._removals: dict[int, Call] = {}
         """The removals that have begun and were not refused. Their values are no longer owed."""
+        self._relapses = defaultdict[str, RelapseWatch](RelapseWatch)
+        self._wrong_reads: dict[str, Call] = {}
+
+    def note_fault(self) -> None:
+        super().note_fault()
+        self._relapses.clear()
 
     def begin(self, call: Call) -> None:
         super().begin(call)
@@ -140,14 +148,36 @@ class SetChecker(_Values):
         self._reads[call.server] = call, set(values)
         self._missing[call.server] = self.find_missing(values, due)
         self._due[call.server] = due
+        if self.version >= 4 and call.began > self.last_fault:
+            self._watch_for_relapse(call, {*values})
         return (
             self.note_read(call, values)
             or self.check_sequence(call, values)
             or self._check_freshness(call, values)
         )
 
+    def _watch_for_relapse(self, read: Call, values: set[int]) -> None:
+        watch, missing = self._relapses[read.server], self._missing[read.server]
+        watch.note(values, missing)
+        if missing and watch.value in (None, *missing):
+            self._wrong_reads[read.server] = read
+
+    def _find_relapse(self) -> Detail | None:
+        for server, watch in self._relapses.items():
+            if (value := watch.value) is not None and value not in self._removals:
+                text = (
+                    f"{value} was acknowledged, but keeps disappearing from the reads of {server}"
+                )
+                # A new text is progress, so a single relapse never uses up the time limit.
+                text = text if watch.is_persistent else f"{text} ({watch.reads} reads)"
+                return self.describe(
+                    value, self._wrong_reads[server], text, "keeps disappearing", f"lacks {value}"
+                )
+        return None
+
     def forget_reads(self, call: Call) -> None:
         if call.name == "read":
+            self._relapses.pop(call.server, None)
             self._missing.pop(call.server, None)
             self._reads.pop(call.server, None)
 
@@ -167,7 +197,7 @@ class SetChecker(_Values):
     def find_loss(self) -> Detail | None:
         """Return the loss of the smallest value, or of its removal, so that the text stays the same."""
         removed = (self._find_removed(*self._reads[one], self._due[one]) for one in self._reads)
-        return self._find_lost_value() or next(filter(None, removed), None)
+        return self._find_relapse() or self._find_lost_value() or next(filter(None, removed), None)
 
     def _find_lost_value(self) -> Detail | None:
         lacking = [(missing[0], server) for server, missing in self._missing.items() if missing]
@@ -341,6 +371,77 @@ class RegisterChecker(Checker):
         return anomaly
 
 
+class KeysChecker(_Values):
+    """With `stale_reads`: every server ends up with a value for every acknowledged key, and with the same."""
+
+    operations = "write", "read"
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._acknowledged: dict[str, Call] = {}
+        """The first acknowledged write of each key."""
+        self._reads = defaultdict[str, dict[str, Call]](dict)
+        """The latest read of each key on each server."""
+        self._suspects: dict[str, int] = {}
+        """The keys that are missing or differ, with how many reads have shown that."""
+
+    def begin(self, call: Call) -> None:
+        if call.name == "write":
+            self.writes[call.arguments[1]] = call
+
+    def end(self, call: Call) -> Detail | None:
+        key, value = call.arguments[0], call.result
+        if call.status == OK and call.name == "write":
+            self._acknowledged.setdefault(key, call)
+        if call.status != OK or call.name != "read":
+            return None
+        if value in self.writes and self.writes[value].arguments[0] != key:
+            text = f"{call.server} returned {value} for {key}, but it was written to another key"
+            return self.describe(value, call, text, "never written", f"returns {value}")
+        if key in self._acknowledged and call.began > self._acknowledged[key].ended:
+            self._reads[key][call.server] = call
+            self._suspects[key] = self._suspects.get(key, 0) + 1
+            if self._find_wrong_read(key) is None:
+                del self._suspects[key]
+        return self.note_read(call, [] if value is None else [value])
+
+    def forget_reads(self, call: Call) -> None:
+        for reads in self._reads.values() if call.name == "read" else ():
+            reads.pop(call.server, None)
+
+    def _find_wrong_read(self, key: str) -> Call | None:
+        reads = sorted(self._reads[key].values(), key=lambda read: read.server)
+        wrong = [read for read in reads if read.result is None]
+        return next(iter(wrong or (read for read in reads if read.result != reads[0].result)), None)
+
+    def find_loss(self) -> Detail | None:
+        for key, reads in self._suspects.items():
+            write, read = self._acknowledged[key], self._find_wrong_read(key)
+            # Replication takes time, so a key is due after a round of reads, or a fault.
+            if read is not None and (reads > len(self.servers) or write.ended <= self.last_fault):
+                return self._describe_loss(key, write.arguments[1], read)
+        return None
+
+    def _describe_loss(self, key: str, value: int, read: Call) -> Detail:
+        if read.result is not None:
+            text = f"the servers disagree on {key}, which concurrent clients have written"
+            return self.describe(
+                read.result, read, text, "servers disagree", f"returns {read.result}"
+            )
+        if any(other.result is not None for other in self._reads[key].values()):
+            kind, text = (
+                "missing on a server",
+                f"{read.server} lacks it, although other servers have it",
+            )
+        elif value in self.first_reads:
+            kind, text = READ_THEN_LOST, "read back, but now no server has it"
+        else:
+            kind, text = "never read", "no server has ever returned it"
+        return self.describe(
+            value, read, f"{value} was acknowledged, and {text}", kind, f"lacks {value}"
+        )
+
+
 class LockChecker(Checker):
     """No client is granted the lock while another holds it, and the lock does not stay taken."""
 
@@ -424,6 +525,7 @@ class TransactionChecker(Checker):
 CHECKERS: dict[str, type[Checker]] = {
     "set": SetChecker,
     "register": RegisterChecker,
+    "keys": KeysChecker,
     "log": LogChecker,
     "queue": QueueChecker,
     "lock": LockChecker,

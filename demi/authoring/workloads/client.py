@@ -15,7 +15,7 @@ contain its timers and lines. A change to either needs a new setting that old tr
     workload version 3                 the first line; it tells the checker which rules apply
 
 The minimizer shortens a run with the lines `n1 rests`, `n1 works` and `fewer writes` on the standard input.
-`administration.py` performs the actions of an operator.
+`administration.py` performs the actions of an operator, and `side_clients.py` the background operations.
 """
 
 from __future__ import annotations
@@ -44,6 +44,10 @@ BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "mal
 RESTS, WORKS, FEWER_WRITES = "rests", "works", "fewer writes"
 SECOND, VERSION_LINE = "+", "workload version"
 ADMIN, OPERATOR, ADMIN_MODULE = "admin", "!", "demi_administration"
+STATE, BACKGROUND, IN_BACKGROUND, SIDE_MODULE = "state", "background", "~", "demi_side_clients"
+UNSETTLED_READS, SETTLED_READS, RECENT_KEYS = 24, 2, 24
+"""With `stale_reads`, a round reads up to so many keys that are new or differ between servers, and so many
+others. After an error, so many of the latest keys are read again."""
 REMOVED_SHARE = 0.3
 """In this share of its rounds, a client of a set with `remove` takes a value out."""
 MEETING_PERIODS = 3
@@ -119,7 +123,7 @@ class Operations:
     def _capture(self, name: str, *args: object, **options: Any) -> Inert:
         """Replace `demi.replicated`, to get hold of operations that have no name, such as lambdas."""
         if name == self._plan["name"]:
-            actions = (options.get(ADMIN) or {}).items()
+            actions = {**(options.get(ADMIN) or {}), **(options.get(BACKGROUND) or {})}.items()
             self._passed = options | {name: getattr(how, "run", how) for name, how in actions}
         return Inert()
 
@@ -237,6 +241,11 @@ class Workload:
         self.operator: Any = None  # Its module lies beside this one only if the plan has actions.
         if ADMIN in plan:
             self.operator = importlib.import_module(ADMIN_MODULE).Operator(self)
+        self.side_clients: Any = None  # Likewise.
+        if BACKGROUND in plan or STATE in plan:
+            self.side_clients = importlib.import_module(SIDE_MODULE).SideClients(self)
+        self.seen_values: dict[str, dict[str, int | None]] = {}
+        """With `stale_reads`, what each server has last returned for each key that was written."""
 
     def is_member(self, server: str) -> bool:
         return self.operator is None or self.operator.owes_service(server)
@@ -248,13 +257,16 @@ class Workload:
             if self.operator is None and select.select([0], [], [], 0)[0]:
                 for order in os.read(0, 65536).decode().splitlines():
                     self.obey(order)
-            return server in self._resting or not self.is_member(server)
+            is_held = self.side_clients is not None and self.side_clients.holds_clients
+            return is_held or server in self._resting or not self.is_member(server)
 
     def obey(self, order: str) -> None:
         """Carry out a line of the minimizer. The caller holds the lock."""
         name, _, verb = order.partition(" ")
         if order == FEWER_WRITES:
             self.next_writes = {}
+        elif name == BACKGROUND and verb not in (RESTS, WORKS):
+            self.side_clients.start_background(verb)
         else:
             (self._resting.add if verb == RESTS else self._resting.discard)(name)
             log(name, verb)
@@ -289,7 +301,7 @@ def describe_error(error: BaseException) -> str:
     own = [
         frame for frame in frames if os.path.dirname(os.path.abspath(frame.filename)) == os.getcwd()
     ]
-    ours = os.path.basename(__file__), f"{ADMIN_MODULE}.py"
+    ours = os.path.basename(__file__), f"{ADMIN_MODULE}.py", f"{SIDE_MODULE}.py"
     own = [frame for frame in own if os.path.basename(frame.filename) not in ours]
     place = f" ({os.path.basename(own[-1].filename)}:{own[-1].lineno})" if own else ""
     return " ".join(f"{type(error).__name__}: {error}".split())[:REASON_CHARACTERS] + place
@@ -323,6 +335,8 @@ class Client:
                 workload.rounds.update(dict.fromkeys(workload.rounds, 1) if is_first else {})
             for server in [*workload.rounds][1:] if is_first else ():
                 Client(workload, server).start(is_set_up=True)
+            if is_first and workload.side_clients is not None:
+                workload.side_clients.start_comparing()
             # Two clients with one owner's name could not share a lock.
             has_seconds = is_first and "version" in self._plan and self._plan["kind"] != "lock"
             for server in workload.rounds if has_seconds else ():
@@ -409,6 +423,34 @@ class Client:
         status, _ = self.perform("read", key=key, shape=(to_value, "the value, or None"))
         if status == OK or self._random.random() < 0.5:
             self.perform("write", key=key, value=next(self.workload.values))
+
+    def _use_keys(self) -> None:
+        """Write a new key, so that no write hides a loss. Clients that meet write the same one."""
+        seen = self.workload.seen_values
+        own = f"k{round(time.monotonic() * 100)}"
+        for key in self._choose_keys() or [own]:
+            status, value = self.perform("read", key=key, shape=(to_value, "the value, or None"))
+            if status != OK:
+                for age, values in enumerate([*seen.values()][::-1]):
+                    if age < RECENT_KEYS or values.get(self.server) is None:
+                        values.pop(self.server, None)
+                break
+            seen.get(key, {})[self.server] = value
+        if self.perform("write", key=own, value=next(self.workload.values))[0] == OK:
+            seen.setdefault(own, {})
+
+    def _choose_keys(self) -> list[str]:
+        """Return the keys that this server lacks or that differ, the oldest first, and some others."""
+        unsettled, settled = list[str](), list[str]()
+        for key, values in [*self.workload.seen_values.items()]:
+            is_settled = (
+                values.get(self.server) is not None
+                and len({one for name, one in [*values.items()] if self.workload.is_member(name)})
+                == 1
+            )
+            (settled if is_settled else unsettled).append(key)
+        others = self._random.sample(settled, min(len(settled), SETTLED_READS))
+        return [*unsettled[:UNSETTLED_READS], *others]
 
     def _use_queue(self) -> None:
         is_draining = self.workload.rounds[self.server] % DRAIN_ROUNDS == 2

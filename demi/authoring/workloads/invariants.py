@@ -11,7 +11,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.workloads.client import OK
 from demi.authoring.workloads.ledger import FAILOVER, Ledger, LedgerReader
 from demi.core.errors import TargetError
-from demi.core.exercise import ACTION, Exercise
+from demi.core.exercise import ACTION, STATE_CHANGE, Exercise
 from demi.core.invariant import Detail, Memory, View
 from demi.faults.in_force import find_sole_victim
 
@@ -26,6 +26,8 @@ class Consistency:
     doc: str = "What the clients read is explained by what they have written."
     optional: Sequence[str] = ()
     """The actions and operations that no server owes, but without whose success a search is incomplete."""
+    lacks_state: bool = False
+    """The target could have its servers' own states compared, but does not."""
 
     def start(self) -> Memory:
         return ""
@@ -47,7 +49,11 @@ class Consistency:
     def note_goals(self, view: View, record: Exercise) -> None:
         """Enter in the record of a run how its actions have ended."""
         record.goals.update((ACTION, name) for name in self.optional)
-        for call in self.read(view).optional_calls if self.optional else ():
+        if self.lacks_state:
+            record.left_out["comparing the replicas"] = "the target has no state="
+        if agreed := self.read(view).replicas.agreed:
+            record.attempt((STATE_CHANGE, "state"), len(agreed) > 1, agreed.total())
+        for call in self.read(view).optional_calls:
             record.attempt((ACTION, call.name), call.status == OK)
             if call.status != OK:
                 record.action_errors[call.name] = call.reason
@@ -82,6 +88,9 @@ def add_checks(
     seconds: Mapping[str, float],
     loss: str = "nothing_lost",
     optional: Sequence[str] = (),
+    *,
+    has_state: bool = False,
+    lacks_state: bool = False,
 ) -> None:
     """Add the start, the recovery and the checks of a ledger to a target. `invariant` is the name under
     which an anomaly is reported, and `loss` that for an acknowledged write which stays missing.
@@ -98,9 +107,12 @@ def add_checks(
 
     @target.ready(within=seconds["startup"])
     def serves_every_operation(view: View) -> str | None:
-        return read(view).find_unready()
+        ledger = read(view)
+        return ledger.find_unready() or (ledger.replicas.find_unready() if has_state else None)
 
-    target.check(Consistency(read, reader.make, invariant, optional=optional))
+    target.check(
+        Consistency(read, reader.make, invariant, optional=optional, lacks_state=lacks_state)
+    )
 
     @lru_cache(maxsize=1)
     def find_owed(ledger: Ledger, revision: int) -> tuple[Detail | None, Detail | None]:
@@ -122,3 +134,14 @@ def add_checks(
     def available(view: View) -> Detail | None:
         """Once all faults are repaired, every server serves every operation."""
         return find_owed(read(view), reader.revision)[0]
+
+    def replicas_agree(view: View) -> Detail | None:
+        """Once all faults are repaired and the clients rest, all servers have the same state."""
+        ledger = read(view)
+        # An outage or a loss says more than the difference that comes with it.
+        if not ledger.replicas.agreed or any(find_owed(ledger, reader.revision)):
+            return None
+        return ledger.replicas.find_difference()
+
+    if has_state:
+        target.eventually(within=seconds["recovery"])(replicas_agree)

@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 
 from demi.authoring.workloads.client import (
     BEGINS,
+    IN_BACKGROUND,
     MALFORMED,
     OK,
     OPERATOR,
@@ -19,6 +20,7 @@ from demi.authoring.workloads.client import (
     VERSION_LINE,
     WORKS,
 )
+from demi.authoring.workloads.replicas import ReplicaStates
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import Standing, parse_standing
@@ -103,11 +105,12 @@ class Ledger:
         self._declined = Counter[tuple[str, str]]()
         """How often a server has declined an operation that others serve, before the first fault."""
         self.optional_calls: list[Call] = []
-        """The actions and removals that have ended. No server owes them, but each must succeed once."""
+        """The actions, removals and background operations that have ended. Each must succeed once."""
         self._standings: dict[str, Standing] = {}
         """The servers that have not been members all along."""
         self._failing: dict[tuple[str, str], list[Call]] = {}
         """The calls that have begun since the last fault, and have failed in a row."""
+        self.replicas = ReplicaStates()
         self._was_well = True
         """Whether every server served when the last fault began."""
 
@@ -123,6 +126,7 @@ class Ledger:
             self._was_well = Ledger.find_outage(self) is None
         self.last_fault = self.position
         self._failing.clear()
+        self.replicas.note_fault()
 
     def add_line(self, line: str) -> None:
         server, _, verb = line.partition(" ")
@@ -133,7 +137,12 @@ class Ledger:
         elif (standing := parse_standing(line)[1]) is not None:
             self._note_standing(server, standing)
         elif (found := _LINE.fullmatch(line)) is None:
-            return  # The user's operations have printed it.
+            self.replicas.add_line(line)
+        elif server.endswith(IN_BACKGROUND):
+            _, name, _, status, reason = found.groups("")
+            self.optional_calls.append(
+                Call(server, name, [], self.position, status=status, reason=reason)
+            )
         elif server.endswith(OPERATOR):
             self._add_action(*found.groups(""))
         elif server.removesuffix(SECOND) in self.servers:

@@ -31,10 +31,10 @@ def complete_export_format(incomplete: str) -> list[str]:
     """Return the export formats that start with a text, for the shell's completion."""
     from demi.export.registry import FORMATS
 
-    return [name for name in (*FORMATS, NATIVE) if name.startswith(incomplete)]
+    return [name for name in (*FORMATS, SCENARIO, NATIVE) if name.startswith(incomplete)]
 
 
-NATIVE = "native"
+NATIVE, SCENARIO = "native", "scenario"
 JSON_FORMATS = ("chrome", "otlp")  # formats that are one JSON value
 
 
@@ -45,8 +45,8 @@ def export(
         typer.Option(
             "--to",
             help=(
-                "The format: shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit, sarif"
-                " or native."
+                "The format: shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit, sarif,"
+                " scenario or native."
             ),
             autocompletion=complete_export_format,
         ),
@@ -61,7 +61,7 @@ def export(
     ] = None,
     target: TargetOption = "",
 ) -> int:
-    """Write a trace in the format of another tool. Except for native, the target is not run.
+    """Write a trace in the format of another tool. Only scenario and native need the target.
 
     junit and sarif also take a directory of traces, or .demi for all findings.
 
@@ -76,6 +76,7 @@ def export(
     text     the lanes, as demi view --plain prints them
     junit    one test result for CI services
     sarif    a finding for code scanning services
+    scenario a cluster's faults as a Python generator, to be edited
     native   a folder that repeats a cluster's finding on the real kernel
 
     \b
@@ -90,6 +91,10 @@ def export(
     session: CommandSession = context.obj
     if to == NATIVE:
         return _export_native(session, trace, out, target)
+    if to == SCENARIO:
+        return _write(
+            session, to, _write_scenario(session, trace, target), out, session.resolve(trace)
+        )
     form = find_format(to)
     trace = session.resolve(trace)
     if trace.is_dir():
@@ -111,6 +116,22 @@ def export(
             check_parent(run, first, original)
         is_known = _is_known(Baseline.load(Path.cwd()), run)
         text = form.write(Source(run, trace.name, first, os.path.relpath(trace), is_known))
+    return _write(session, to, text, out, trace)
+
+
+def _write_scenario(session: CommandSession, path: Path | None, target: str) -> str:
+    from demi.engine.scenarios import export_scenario
+    from demi.export.regression import write_title
+    from demi.trace.masking import mask_trace
+
+    trace = session.read(path)
+    with session.load_recorded_target(trace, target)[1] as subject:
+        source = export_scenario(subject, trace)
+    usage = "To search with it, add target.scenario(scenario) to the target's file."
+    return f'"""{write_title(mask_trace(trace))}\n\n{usage}\n"""\n\nimport demi\n\n\n{source}'
+
+
+def _write(session: CommandSession, to: str, text: str, out: str, trace: Path) -> int:
     if out == "-":
         print_document(session, "export", to, text)
     else:

@@ -28,6 +28,7 @@ from demi.cli.options import (
 from demi.console.messages import notice
 from demi.console.session import CommandSession, write_file
 from demi.core.errors import UsageError
+from demi.core.target import SCENARIO
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
 from demi.engine.project import format_set, parse_sets, setting_options
 from demi.engine.settings import DEFAULTS, RANDOM
@@ -67,6 +68,9 @@ def fuzz(
         str, typer.Option(help='Enable a known bug and look for it; "none" disables all.')
     ] = "",
     set_: Sets = None,
+    scenario: Annotated[
+        str, typer.Option(help="Give all runs to this scenario of a cluster.", metavar="NAME")
+    ] = "",
     max_violations: Annotated[
         int | None, typer.Option(help="Stop after this many violations [1].")
     ] = None,
@@ -186,6 +190,8 @@ def fuzz(
         began=time.monotonic(),
         measures_reach=coverage,
     )
+    if scenario:
+        set_ = [*(set_ or ()), f"{SCENARIO}={scenario}"]
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
     with report_slow_start(target, session.quiet or ui), limiting_starts(settings.max_time):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)

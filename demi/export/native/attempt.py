@@ -25,8 +25,9 @@ from pathlib import Path
 from typing import Any
 
 from demi.authoring.workloads.checks import CHECKERS, Promises
-from demi.authoring.workloads.client import ADMIN, PLAN_FILE
+from demi.authoring.workloads.client import ADMIN, BACKGROUND, PLAN_FILE
 from demi.authoring.workloads.ledger import FAILOVER
+from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.confinement import seccomp
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
@@ -52,7 +53,17 @@ _NEW_HOST_NAME = 0x04000000  # CLONE_NEWUTS
 _SIGNALS = {"pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 _OF_LINKS = "reset", "drop", "drop_one_way", "heal", "heal_one_way"
 _OF_DISKS = "slow_disk", "fast_disk"
-ACTIONS = ("crash", *_SIGNALS, "terminate", "empty_disk", "restart", ADMIN, *_OF_DISKS, *_OF_LINKS)
+ACTIONS = (
+    "crash",
+    *_SIGNALS,
+    "terminate",
+    "empty_disk",
+    "restart",
+    ADMIN,
+    BACKGROUND,
+    *_OF_DISKS,
+    *_OF_LINKS,
+)
 
 
 class _Over(Exception):
@@ -278,10 +289,11 @@ class Attempt:
             self._wait_until(inf, lambda: name not in self._kill_times)
             self._down.discard(name)
             self._start(name)
-        elif word == ADMIN:
+        elif word in (ADMIN, BACKGROUND):
             orders = self._running[WORKLOAD_CLIENT].stdin
             assert orders is not None
-            os.write(orders.fileno(), f"{name} {ADMIN} {fault['action']}\n".encode())
+            order = f"{name} {ADMIN}" if word == ADMIN else BACKGROUND
+            os.write(orders.fileno(), f"{order} {fault['action']}\n".encode())
         elif word == "slow_disk" and disk is not None:
             disk.slow_down(fault.get("after", 0))
         elif word == "fast_disk" and disk is not None:
@@ -323,11 +335,17 @@ class Attempt:
         repaired = serving_since = since = time.monotonic()
         while (now := time.monotonic()) < repaired + 3 * limit + CALM_SECONDS:
             outage = self._ledger.find_outage()
-            trouble = outage or self._ledger.find_loss()
+            troubles = {
+                "available": outage,
+                "nothing_lost": self._ledger.find_loss(),
+                REPLICAS_AGREE: self._ledger.replicas.find_difference(),
+            }
+            invariant = next((name for name, found in troubles.items() if found), "")
+            trouble = troubles.get(invariant)
             if (trouble.text if trouble else "") != text:
                 text, since = trouble.text if trouble else "", now
             if trouble and now > since + limit:
-                raise self._judge("available" if outage else "nothing_lost", trouble)
+                raise self._judge(invariant, trouble)
             serving_since = now if outage else serving_since
             if (since if text else now) > serving_since + CALM_SECONDS:
                 return

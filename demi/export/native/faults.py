@@ -7,13 +7,14 @@ from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
 
+from demi.authoring.workloads import client
 from demi.core.errors import UsageError
-from demi.core.events import REST
+from demi.core.events import BACKGROUND, REST
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.export.native.attempt import CALM_SECONDS, find_busiest
 from demi.faults import kinds
-from demi.faults.arguments import action_of, grace_of, quick_syncs_of
+from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.faults.plan_recorder import read_plan
 from demi.faults.recognize import kind_of, kind_of_entry
@@ -28,7 +29,7 @@ class TimedFault(NamedTuple):
     Attributes:
         at: The seconds since the start.
         busiest: The server that led, or else had the most traffic, if no other fault was in force.
-        action: The name of an administrative action.
+        action: The name of an administrative action or a background operation.
         grace: The seconds that an orderly stop may take.
         victim: The one server that has a fault from then on, if there is only one.
         after: How many syncs of a slow disk still return.
@@ -47,7 +48,7 @@ class TimedFault(NamedTuple):
 def require_native_faults(trace: Trace) -> None:
     """Raise UsageError if a trace has an event that only a simulation can make."""
     for step, entry in enumerate(trace, 1):
-        if not entry.is_external or entry.name.label == REST:
+        if not entry.is_external or entry.name.label in (REST, BACKGROUND):
             continue
         kind = kind_of_entry(entry)
         if kind is None or not kind.native:
@@ -70,6 +71,11 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
     for episode in plan.with_repairs(CALM_SECONDS, restarts_all=True).episodes:
         for injection in episode.injections:
             external, now = injection.external, injection.seconds
+            if external.label == BACKGROUND:
+                name = str(arguments_of(external).get("name"))
+                faults.append(
+                    TimedFault(round(now, 3), client.BACKGROUND, external.nodes, action=name)
+                )
             if (kind := kinds.CRASH if injection.name in crashes else kind_of(external)) is None:
                 continue
             is_healthy = all(fault.until < inf for fault in in_force)

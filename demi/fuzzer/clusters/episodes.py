@@ -9,7 +9,7 @@ before anybody leads. An episode is drawn while the run goes on:
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
 If the target waits until its cluster is ready, a share of the runs follows a plain script instead
-(`plain_scripts`).
+(`plain_scripts`). The user's scenarios take half of all runs (`scenario_run`).
 
 `episode_draws` chooses what happens. Afterwards all faults are repaired, and the next episode waits until
 the target's obligations are met. Messages and timers always follow the default schedule.
@@ -19,12 +19,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import count
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, number
-from demi.core.exercise import ANY_INPUT
+from demi.core.events import BACKGROUND, FIRST_EXTERNAL, Event, External, Kind, number
+from demi.core.exercise import ANY_INPUT, ONLY_SCENARIO, SCENARIO, Exercise
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
-from demi.core.target import EPISODES, Profile, Target
+from demi.core.target import EPISODES, Profile, Scenario, Target
 from demi.core.world import Step, World
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, STEP_SECONDS, ClusterRun
 from demi.fuzzer.clusters.episode_draws import Action, EpisodeDraws, EpisodeParameters
@@ -35,10 +37,13 @@ from demi.fuzzer.clusters.plain_scripts import (
     find_plain_faults,
     waits_until_ready,
 )
+from demi.fuzzer.clusters.scenario_faults import Mutation
+from demi.fuzzer.clusters.scenario_run import ScenarioFollower
 from demi.fuzzer.clusters.script_run import ScriptRun
 from demi.fuzzer.deck import deal
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import has_open_obligation
+from demi.fuzzer.scenario_turns import ScenarioTurn, find_turn
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
 from demi.scheduler.plans.executor import PlanStrategy
@@ -55,6 +60,8 @@ from demi.scheduler.strategies.base import Draws
 
 OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
+BACKGROUND_SECONDS = 4.0
+"""For so long, background operations work before the first fault."""
 FAULTLESS_SECONDS = 20.0
 """How long steady clients work in a target without inputs and faults."""
 OUTAGE_RUN_WEIGHTS = {False: 3, True: 1}
@@ -89,6 +96,8 @@ class Episodes(PlanStrategy):
         self._warm_up_items = warm_up_items
         self._target, self._profile = target, profile
         self._parts: list[Part] = []
+        self._turn = find_turn(profile, session.seed)
+        self._follower: ScenarioFollower | None = None
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Reset the strategy for a run with this seed, and return True."""
@@ -104,19 +113,41 @@ class Episodes(PlanStrategy):
         self._may_finish = not (needs_inputs or is_awaited or has_clients)
         # An outage takes the steps of a whole run, in which a cluster could have had several episodes.
         shares = RUN_WEIGHTS_WITH_INPUTS if needs_inputs else OUTAGE_RUN_WEIGHTS
-        is_outage_run, _ = deal("outages", shares, self._session.seed, opens=True)
+        is_outage_run, _ = deal("outages", shares, self._turn.number, opens=True)
         has_outages = has_clients or self._may_finish or (is_awaited and is_outage_run)
         self._episodes = EpisodeDraws(world, profile.choices, self._draws, has_outages, has_clients)
         self._run = ClusterRun(self.executor, profile, self._draws, self._episodes)
         faults, actions = find_plain_faults(profile, world.names, seed), [*self._episodes.actions]
-        self._parts = choose_plain_script(faults, self._session.seed, actions, needs_inputs)
+        if self._turn.scenario is None:
+            self._parts = choose_plain_script(faults, self._turn.number, actions, needs_inputs)
+        else:
+            mutation = self._draws.choice([*Mutation]) if self._turn.is_mutated else None
+            self._follower = ScenarioFollower(self._turn.scenario, self._run, mutation)
         self._script = ScriptRun(self._run, self._parts, faults)
         return True
 
     @property
     def has_script_left(self) -> bool:
-        """Whether the run follows a plain script, and has not reached its end."""
-        return bool(self._parts)
+        """Whether the run follows a plain script or a scenario, and has not reached its end."""
+        return bool(self._parts) or (self._follower is not None and not self._follower.is_over)
+
+    def record_scenarios(self) -> Exercise | None:
+        """Return what a run without a violation has done for the target's scenarios, if it has any."""
+        profile, scenario = self._profile, self._turn.scenario
+        if not profile.scenarios:
+            return None
+        names = (
+            [profile.only_scenario]
+            if profile.only_scenario
+            else [one.name for one in profile.scenarios]
+        )
+        record = Exercise(goals={(SCENARIO, name) for name in names})
+        if profile.only_scenario:
+            record.reached.add(ONLY_SCENARIO)
+        if scenario is not None and not self._turn.is_mutated:
+            failure = self._follower.failure if self._follower else "the cluster did not start"
+            record.note_scenario(scenario.name, failure)
+        return record
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Note the last step's messages and rare log lines, and return the next event, or None when the
@@ -143,24 +174,42 @@ class Episodes(PlanStrategy):
         profile = self._profile
         fixed = number((*profile.prefix, *profile.postfix))
         yield FollowItems(fixed[self._warm_up_items : len(profile.prefix)], self._target)
-        if self._may_finish and self._draws.below(CALM_START_INTERVAL):
+        if self._may_finish and not self._follower and self._draws.below(CALM_START_INTERVAL):
             yield from self._enter_work()
         else:
             yield from self._run.recover()
         yield from self._disturb()
         if profile.postfix:
             yield FollowItems(fixed[len(profile.prefix) :], self._target)
-            yield Proceed()
+            yield from self._await_final_reads()
+
+    def _await_final_reads(self) -> Orders[None]:
+        """Go on after the postfix, until the step limit."""
+        yield Proceed()
 
     def _disturb(self) -> Orders[None]:
         """Yield the orders between the start of the work and the postfix."""
-        if not self._profile.choices:
+        yield from self._start_background()
+        if self._follower is not None:
+            yield from self._follower.follow()
+        elif not self._profile.choices:
             yield from self._run.work(FAULTLESS_SECONDS if self._profile.steady_clients else 0.0)
             yield from self._run.recover()
         elif self._parts:
             yield from self._script.follow()
         else:
             yield from self._run_episodes()
+
+    def _start_background(self) -> Orders[None]:
+        """In half of the runs, start some background operations. One feature can hide another's bug."""
+        clients, draws = self._profile.steady_clients, self._draws
+        if clients is None or not clients.background:
+            return
+        if deal("background", {True: 1, False: 1}, self._session.seed)[0]:
+            names = [name for name in clients.background if draws.below(2)]
+            for name in names or [draws.choice(clients.background)]:
+                yield Inject(External(Kind.INJECT, (WORKLOAD_CLIENT,), BACKGROUND, {"name": name}))
+            yield from self._run.work(BACKGROUND_SECONDS)
 
     def _run_episodes(self) -> Orders[None]:
         """Yield random episodes, each with its recovery, while the step limit leaves room."""
@@ -227,3 +276,25 @@ class Episodes(PlanStrategy):
                 # Nothing can happen, so the clock stands still until the next action or repair.
                 moments = [moment for moment, _ in repairs] + ([] if is_over else [due])
                 skipped += min(moments) - now + STEP_SECONDS
+
+
+class OneScenario(Episodes):
+    """Follows a scenario as it is written, whatever the seed and the target's own scenarios."""
+
+    def __init__(
+        self, session: Session, target: Target, profile: Profile, scenario: Scenario
+    ) -> None:
+        super().__init__(session, target, replace(profile, only_scenario=""), 0)
+        self._turn = ScenarioTurn(scenario, 0)
+
+    @property
+    def failure(self) -> str:
+        """Why the scenario was not completed, or ""."""
+        return self._follower.failure if self._follower else "the cluster did not start"
+
+    def _start_background(self) -> Orders[None]:
+        yield from ()
+
+    def _await_final_reads(self) -> Orders[None]:
+        yield from self._run.work(FAULTLESS_SECONDS)
+        yield from self._run.recover()

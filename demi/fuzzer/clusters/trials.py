@@ -9,17 +9,18 @@ from typing import NamedTuple
 
 from demi.core.branching import SharedStart, share_start
 from demi.core.errors import DemiError
-from demi.core.events import External, number
+from demi.core.events import BACKGROUND, External, number
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.target import EPISODES, Config, offer
+from demi.core.target import EPISODES, Config, Scenario, offer
 from demi.core.world import now_of
 from demi.faults import kinds
-from demi.faults.arguments import action_of
+from demi.faults.arguments import action_of, arguments_of
 from demi.faults.plan import FaultPlan
 from demi.faults.plan_recorder import read_plan
 from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.episodes import OneScenario
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, make_plan
@@ -142,6 +143,15 @@ def find_undeclared(subject: Subject, plan: FaultPlan) -> str:
         for _ in range(SAMPLES_PER_CHOICE)
         for event in offer(choice, below, subject.world.names, 0)
     }
+    clients = profile.steady_clients
+    declared.update(
+        f"the background operation {name}" for name in (clients.background if clients else ())
+    )
+    if profile.scenarios:  # They may inject any fault or input.
+        events = (one.external for one in plan.injections)
+        declared.update(
+            _name_of(one) for one in events if not action_of(one) and one.label != BACKGROUND
+        )
     # The search adds these by itself, to time a power loss and to disturb a client.
     own = kinds.SLOW_DISK, kinds.CONNECTION_FAULT
     events = (one.external for one in plan.injections if kind_of(one.external) not in own)
@@ -152,6 +162,8 @@ def find_undeclared(subject: Subject, plan: FaultPlan) -> str:
 def _name_of(event: External) -> str:
     if action := action_of(event):
         return f"the action {action}"
+    if event.label == BACKGROUND:
+        return f"the background operation {arguments_of(event).get('name')}"
     kind = kind_of(event)
     return f"the fault {kind.family.name}" if kind else f"the input {event.label}"
 
@@ -167,9 +179,27 @@ def run_trial(
             with drawn(own, _plan_search(own, trial), 0) as (variant, plan):
                 recipe, terrain = prepare_run(variant, plan, 0)
                 outcome = execute_recipe(variant, recipe, terrain, observer, follows=follows)
-            return TrialResult(outcome.violation, is_complete=True, steps=outcome.steps)
+            flaw = next((reason for _, reason in outcome.stopped_checks), "")
+            return TrialResult(outcome.violation, flaw, is_complete=True, steps=outcome.steps)
     except DemiError as error:
         return TrialResult(flaw=error.what)
+
+
+def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult:
+    """Follow a scenario from a start of its own. Raises DemiError."""
+    profile = replace(subject.target.profile(subject.config), steps=MAX_STEPS)
+    share_start(subject.world, None)
+    session = subject.session(seed)
+    strategy = OneScenario(session, subject.target, profile, scenario)
+    outcome = execute(subject, strategy, seed, steps=MAX_STEPS, session=session)
+    outcome = follow_recovery(subject, profile, session, outcome)
+    if outcome.violation is not None:
+        return TrialResult(outcome.violation, steps=outcome.steps)
+    flaw = strategy.failure or (
+        "" if strategy.executor.has_recovered() else "the cluster did not recover"
+    )
+    flaw = flaw or _find_failed_call(session, _list_actions(strategy.executor.recorder.plan()))
+    return TrialResult(None, flaw, steps=outcome.steps)
 
 
 def record_trial(subject: Subject, trial: Trial) -> Trace:
@@ -252,11 +282,15 @@ def _find_flaw(source: FailingRun, session: Session, strategy: FixedOrders) -> s
         return f"{_name_of(event)} was meant for the leader, but none was recognized"
     for name, reason in session.stopped_checks():
         return f"the check {name} gave up: {reason}"
+    return _find_failed_call(session, {*source.successes, *_list_actions(source.plan)} - {"setup"})
+
+
+def _find_failed_call(session: Session, needed: Iterable[str]) -> str:
+    """Name one of some operations and actions that has never succeeded in a run, or return ""."""
     lines: Sequence[str] = ()
     if WORKLOAD_CLIENT in session.world.names:
         lines = session.log.printed(session.world.names.index(WORKLOAD_CLIENT))
-    needed = {*source.successes, *_list_actions(source.plan)} - {"setup"}
-    for name in sorted(needed - _list_successes(lines)):
+    for name in sorted({*needed} - _list_successes(lines)):
         errors = [line.partition(": ")[2] for line in lines if f" {name}(" in line]
         return f"{name} never succeeded" + "".join(f" ({one})" for one in errors[-1:] if one)
     return ""

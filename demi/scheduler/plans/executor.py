@@ -51,6 +51,7 @@ class PlanExecutor:
         recorder: Has the present moment, the leader and the plan so far.
         last_step: The step that has just been executed.
         last_message: What that step has delivered, if anything.
+        last_payload: The content of that message, while `reads_payloads` is set.
         last_well: The last time at which no obligation was open.
         is_finished: Whether all orders have been carried out.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
@@ -67,6 +68,8 @@ class PlanExecutor:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_well, self.is_finished = boot, self.seconds, False
         self.last_message: Message | None = None
+        self.reads_payloads = False
+        self.last_payload: object = None
         self.missed_leader: list[External] = []
         self.obligations = [
             position
@@ -116,6 +119,7 @@ class PlanExecutor:
         self.last_message = None
         if kind == Kind.DELIVER:
             self.last_message = Message(world.names[sender], world.names[node], world.label(event))
+            self.last_payload = world.payload(event) if self.reads_payloads else None
             recorder.begin_message(self.last_message)
         elif kind == Kind.TIMER:
             recorder.begin_timer()

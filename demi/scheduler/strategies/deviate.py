@@ -20,9 +20,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
-from demi.core.events import Event, External, Kind
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
+from demi.faults import kinds
+from demi.faults.recognize import kind_of
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
@@ -31,6 +33,8 @@ _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
 
 
+SHUFFLING_MACHINE = 7
+"""In traces of earlier machines a backlog arrives oldest first, which must not count as a deviation."""
 _NEVER = 1 << 62
 _TIMER = int(Kind.TIMER)
 Due = tuple[bool, float, int]
@@ -55,6 +59,32 @@ class OrdinaryOrder:
         for event in (*step.sent, *step.armed):
             self._count += 1
             self._age[event] = self._count
+        if step.event[0] >= FIRST_EXTERNAL and self._ends_a_wait(step.event):
+            self._shuffle_backlog(step.sent)
+
+    def _ends_a_wait(self, event: Event) -> bool:
+        """Return whether an event lets processes get the messages that have waited for them."""
+        world, is_boot = self._world, event[1] < 0 or event[0] == Kind.START
+        if (
+            is_boot
+            or world.capabilities.how != "processes"
+            or world.capabilities.machine < SHUFFLING_MACHINE
+        ):
+            return False
+        return kind_of(world.external(event)) in (kinds.RESUME, kinds.HEAL, kinds.HEAL_ONE_WAY)
+
+    def _shuffle_backlog(self, new: Sequence[Event]) -> None:
+        """In half of the cases, give the waiting messages new ages. Each connection keeps its own order.
+
+        On Linux all sockets are then ready together, and a program reads them in an order of its own. The
+        order depends only on the time, so that it stays part of the default schedule.
+        """
+        draws = Draws(round(now_of(self._world) * 1e6))
+        if draws.below(2):
+            return
+        waiting = [one for one in self.pending() if one[0] == Kind.DELIVER and one not in new]
+        ages = sorted(map(self.age, waiting), key=lambda _: draws.unit())
+        self._age.update(zip(waiting, ages, strict=True))
 
     def pending(self) -> list[Event]:
         """Return the messages and timers that have not happened yet, oldest first."""

@@ -1,0 +1,112 @@
+"""Export the finding of a cluster as a scenario, and run a scenario as a regression test."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from demi.core.errors import DemiError, UsageError
+from demi.core.formatting import plural
+from demi.core.invariant import same_bug
+from demi.core.target import Config, Scenario, Target, configure, restrict_invariants
+from demi.engine.cluster_recheck import ATTEMPTS_PER_PASS, CALIBRATION_RUNS, Calibration
+from demi.engine.confined import confined_call
+from demi.engine.drivers import is_cluster
+from demi.engine.project import Project, make_subject
+from demi.engine.recheck import Reproduction
+from demi.engine.recheck_request import TEST_VARIATIONS
+from demi.export.scenario import SCENARIO, write_scenario
+from demi.fuzzer.clusters.trials import read_failing_run, run_scenario
+from demi.scheduler.execute import Subject
+from demi.store.findings import STILL, UNCLEAR
+from demi.trace.masking import mask_trace
+from demi.trace.model import Trace
+
+
+def export_scenario(subject: Subject, trace: Trace) -> str:
+    """Return the source of the scenario that has a trace's faults. Raise UsageError for other targets."""
+    _require_cluster(subject)
+    source = read_failing_run(subject, mask_trace(trace), subject.config)
+    return write_scenario(source.plan, source.watch_seconds)
+
+
+def _require_cluster(subject: Subject) -> None:
+    if not is_cluster(subject):
+        remedy = "for any other target, use demi minimize --emit-test"
+        raise UsageError("only a cluster that is searched in episodes has scenarios", remedy=remedy)
+
+
+def calibrate_scenario(
+    target: Target, settings: Config, source: str, fingerprint: str
+) -> Calibration:
+    """Run an exported scenario with the seeds 1, 2 and so on, until some runs have shown its violation."""
+    names: dict[str, Any] = {}
+    exec(f"import demi\n{source}", names)  # All that a trace has put into it is quoted.
+    scenario, result = Scenario(SCENARIO, names[SCENARIO]), Calibration()
+    today = replace(target, machine=0, shared_start=None)
+    with (
+        contextlib.suppress(DemiError),
+        make_subject(today, configure(today, "", settings)) as subject,
+    ):
+        while result.runs < CALIBRATION_RUNS and not result.can_fail:
+            result = replace(result, runs=result.runs + 1)
+            seen = run_scenario(subject, scenario, result.runs).violation
+            if seen is not None and same_bug(fingerprint, seen.fingerprint):
+                result = replace(result, failed=(*result.failed, result.runs))
+    return result
+
+
+@confined_call
+def check_scenario(
+    scenario: Callable[[Any], object],
+    target: str | Target,
+    *,
+    folder: str | Path = ".",
+    settings: Config | None = None,
+    variations: int = TEST_VARIATIONS,
+    only: tuple[str, ...] = (),
+) -> Reproduction:
+    """Run a scenario on a cluster until so many runs have passed, each with another start, or one fails.
+
+    A run passes only if it completes the scenario, its actions succeed, and the cluster recovers. A test
+    asserts `passes` of the result.
+
+    Args:
+        scenario: A generator function, as for `@target.scenario`.
+        target: The target, or its name or file.
+        folder: The project's folder.
+        settings: Settings of the target.
+        only: The invariants to check, if not all.
+
+    Raises:
+        DemiError: The target is no cluster or does not start, or the scenario has a mistake.
+    """
+    if not inspect.isgeneratorfunction(scenario) or type(variations) is not int or variations < 1:
+        raise UsageError("check_scenario needs a generator function, and at least one variation")
+    with contextlib.chdir(folder):
+        loaded = Project().load(target).target
+        config = configure(loaded, "", settings or {})
+        with make_subject(restrict_invariants(loaded, config, only), config) as subject:
+            _require_cluster(subject)
+            return _run_variations(subject, Scenario(scenario.__name__, scenario), variations)
+
+
+def _run_variations(subject: Subject, scenario: Scenario, variations: int) -> Reproduction:
+    flaws, seed = Counter[str](), 0
+    while seed - flaws.total() < variations:
+        seed += 1
+        found = run_scenario(subject, scenario, seed)
+        if (seen := found.violation) is not None:
+            reason = f"variation {seed} shows {seen.fingerprint}: {seen.detail.text}"
+            return Reproduction(STILL, reason, severity=seen.severity)
+        flaws.update(filter(None, [found.flaw]))
+        if flaws.total() > ATTEMPTS_PER_PASS * (1 + seed - flaws.total()):
+            ((flaw, runs),) = flaws.most_common(1)
+            return Reproduction(UNCLEAR, f"{runs} of {seed} runs do not count: {flaw}")
+    reason = f"no failure occurred in {plural(variations, 'variation')} of the scenario"
+    return Reproduction(UNCLEAR, reason, counts={"variations": variations}, is_sample=True)

@@ -1,0 +1,146 @@
+"""Write the fault plan of a finding as a scenario that a person can read and edit."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+
+from demi.core.events import External, Kind
+from demi.faults import kinds
+from demi.faults.arguments import action_of
+from demi.faults.plan import AtEvent, Episode, FaultPlan, Injection
+from demi.faults.recognize import is_repair, kind_of
+from demi.scheduler.plans.variations import DELAY_FACTORS, FIRST_TRIGGER_SECONDS
+
+SCENARIO = "scenario"
+"""The name of the format, and of the function that it defines."""
+_PLAIN = (
+    *(kinds.CRASH, kinds.RESTART, kinds.TERMINATE, kinds.PAUSE, kinds.RESUME),
+    *(kinds.POWER_LOSS, kinds.TORN_WRITE, kinds.SLOW_DISK, kinds.FAST_DISK),
+)
+"""The kinds whose constructor has their name, and needs only a node."""
+_PATTERN_WORDS = 8
+
+
+def write_scenario(plan: FaultPlan, watch_seconds: float) -> str:
+    """Return the source of a generator function whose ranges are those of the plan's variations."""
+    lines: list[str] = []
+    previous: Injection | None = None
+    for episode in plan.episodes:
+        if previous is None:
+            lines.append(f"yield run.age({episode.start:.3g}, {episode.start + 2:.3g})")
+        else:
+            lines += _write_wait(episode.start - previous.seconds), "yield run.recovery()"
+        lines += _EpisodeWriter(episode).write()
+        previous = episode.injections[-1]
+    lines.append(f"yield run.seconds({watch_seconds:.3g})")
+    return f"def {SCENARIO}(run):\n" + "".join(f"    {line}\n" for line in lines)
+
+
+def _write_wait(seconds: float) -> str:
+    least, most = DELAY_FACTORS
+    return f"yield run.seconds({least * seconds:.3g}, {most * seconds:.3g})"
+
+
+def _quote(text: str) -> str:
+    return json.dumps(text)
+
+
+class _EpisodeWriter:
+    """Writes one episode, with a variable for each role."""
+
+    def __init__(self, episode: Episode) -> None:
+        self._episode = episode
+        self._variables: dict[str, str] = {}
+
+    def write(self) -> Iterator[str]:
+        injections, leader = self._episode.injections, self._episode.roles.leader
+        if leader:
+            yield from self._bind_roles(leader)
+        for position, injection in enumerate(injections):
+            if position:
+                yield from self._wait_between(injections[position - 1], injection)
+            elif injection.trigger is not None:
+                yield from self._wait_for(injection.trigger, FIRST_TRIGGER_SECONDS)
+            if (
+                injection.leader
+                and injection.leader not in self._variables
+                and self._is_successor(position)
+            ):
+                self._variables[injection.leader] = name = f"leader{len(self._variables) + 1}"
+                yield f"{name} = run.leader()"
+            yield f"yield {self._write_event(injection.external)}"
+
+    def _is_successor(self, position: int) -> bool:
+        """Return whether an injection is the first to hit a server that has become the leader."""
+        *earlier, own = self._episode.injections[: position + 1]
+        is_new = all(own.leader not in one.external.nodes for one in earlier)
+        return is_new and own.leader in own.external.nodes and not is_repair(own.external)
+
+    def _bind_roles(self, leader: str) -> Iterator[str]:
+        self._variables[leader] = "leader"
+        yield "leader = run.leader()"
+        injections, servers = self._episode.injections, self._episode.roles.rank()
+        successors = {one.leader for at, one in enumerate(injections) if self._is_successor(at)}
+        named = dict.fromkeys(node for one in injections for node in one.external.nodes)
+        followers = [
+            node for node in named if node in servers and node not in (leader, *successors)
+        ]
+        names = [f"follower{number}" for number in range(1, len(followers) + 1)]
+        self._variables.update(zip(followers, names, strict=True))
+        if followers:
+            yield f"[{', '.join(names)}] = run.followers({', '.join(map(_quote, followers))})"
+
+    def _wait_between(self, previous: Injection, later: Injection) -> Iterator[str]:
+        gap = later.seconds - previous.seconds
+        if gap and later.trigger is not None:
+            yield from self._wait_for(later.trigger, 3 * gap + 1)
+        elif gap:
+            yield _write_wait(gap)
+        elif (steps := later.moment.events - previous.moment.events - 1) > 0:
+            yield f"yield run.steps({steps})"
+
+    def _wait_for(self, trigger: AtEvent, within: float) -> Iterator[str]:
+        arguments = [_quote(_write_pattern(trigger.kind))]
+        # A server without a variable may have another role in the next run.
+        arguments += (self._variables.get(node, '""') for node in trigger.link)
+        function = "message" if trigger.link else "line"
+        yield f"yield run.{function}({', '.join(arguments)}, within={within:.3g}, required=False)"
+        if trigger.delay.seconds:
+            yield _write_wait(trigger.delay.seconds)
+        elif trigger.delay.events:
+            yield f"yield run.steps({trigger.delay.events})"
+
+    def _write_value(self, value: object) -> str:
+        if isinstance(value, dict):
+            items = (f"{_quote(key)}: {self._write_value(one)}" for key, one in value.items())
+            return f"{{{', '.join(items)}}}"
+        return (
+            self._variables.get(value) or _quote(value) if isinstance(value, str) else ascii(value)
+        )
+
+    def _write_event(self, event: External) -> str:
+        kind, nodes = kind_of(event), ", ".join(map(self._write_value, event.nodes))
+        if action := action_of(event):
+            return f"run.action({_quote(action)}, {nodes})"
+        if event.kind in (Kind.CUT, Kind.HEAL):
+            option = (
+                ", one_way=True" if event.one_way else ", silent=True" if event.is_silent else ""
+            )
+            return f"demi.{event.kind.name.lower()}({nodes}{option})"
+        if kind is not None and kind in _PLAIN and not event.args:
+            return f"demi.{kind.name}({nodes})"
+        rest = f"{_quote(event.label)}, {self._write_value(event.args)}"
+        if kind is None:
+            return f"demi.input({nodes}, {rest})"
+        return f"demi.External(demi.Kind.{event.kind.name}, ({nodes},), {rest}, is_input=False)"
+
+
+def _write_pattern(kind: str) -> str:
+    """Return a regular expression for the first words of a kind of line, whose numbers were left out."""
+    phrases = re.findall(r"[A-Za-z_]+(?: [A-Za-z_]+)*", kind)
+    kept: list[str] = []
+    while phrases and len(" ".join(kept).split()) < _PATTERN_WORDS:
+        kept.append(phrases.pop(0))
+    return ".*".join(kept)

@@ -1,0 +1,161 @@
+"""Inject the faults of a scenario, pair them with their repairs, and in some runs change one of them.
+
+Whoever reports an incident leaves out what they do not know to matter, and may have mistaken a role or a
+kind of fault. So the search also tries the scenario's neighbours.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from math import inf
+
+from demi.core.events import External, Kind
+from demi.faults.arguments import duration_of
+from demi.faults.in_force import ends
+from demi.faults.recognize import changes_disk, is_repair, kind_of
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.scheduler.plans.orders import Inject, Orders
+from demi.scheduler.plans.roles import find_replicas, rename_nodes
+from demi.scheduler.strategies.long_faults import LongFault, find_long_faults
+
+
+class Mutation(Enum):
+    """How a run departs from its scenario. Each step that allows it has an even chance to be the one."""
+
+    OTHER_ROLE = auto()
+    OTHER_KIND = auto()
+    ADDED_FAULT = auto()
+
+
+@dataclass(slots=True)
+class _InForce:
+    """A fault as the scenario has asked for it, and the repairs of what was injected in its place, if so."""
+
+    fault: External
+    repair: External
+    other_repairs: list[External] | None = None
+
+
+def _repair_of(fault: External) -> External | None:
+    kind = kind_of(fault)
+    if kind is None or kind.repair is None or duration_of(fault) is not None:
+        return None
+    return kind.repair.at(*fault.nodes, group=fault.group)
+
+
+def _is_ended(fault: External, later: External) -> bool:
+    kind, later_kind = kind_of(fault), kind_of(later)
+    return bool(kind and later_kind and ends(later_kind, later.nodes, kind, fault.nodes))
+
+
+class ScenarioFaults:
+    """The faults of one run of a scenario."""
+
+    def __init__(self, run: ClusterRun, mutation: Mutation | None) -> None:
+        self._run, self._mutation = run, mutation
+        self.replicas = find_replicas(run.profile, run.world.names)
+        self._in_force: list[_InForce] = []
+        self._added_repairs: list[External] = []
+        self._is_mutated = False
+
+    def list_repairs(self, nodes: Sequence[str]) -> list[External]:
+        """Return the repairs that the scenario still owes to some nodes, or to all."""
+        repairs = (one.repair for one in self._in_force)
+        return [repair for repair in repairs if not nodes or {*nodes} & {*repair.nodes}]
+
+    def repair_all(self) -> Orders[None]:
+        for repair in self.list_repairs(()):
+            yield from self._repair(repair)
+        yield from self._end_added_fault()
+
+    def before_wait(self, is_recovery: bool) -> Orders[None]:
+        """Add a declared fault that lasts until a later wait, if that is this run's mutation."""
+        yield from self._end_added_fault()
+        if not is_recovery and self._is_due(Mutation.ADDED_FAULT):
+            node = self._run.draws.choice(self._run.episodes.servers)
+            if (fault := self._draw_declared(node, ())) is not None:
+                self._added_repairs = yield from self._begin(fault)
+
+    def inject(self, events: Sequence[External]) -> Orders[str]:
+        """Inject the events of one step, and return which of them was impossible, if any."""
+        # The cuts of a step make one partition, which the minimizer removes as a whole.
+        is_partition = all(event.kind == Kind.CUT for event in events)
+        for unit in [events] if is_partition and events else [[event] for event in events]:
+            if is_repair(unit[0]):
+                has_happened = yield from self._repair(unit[0])
+            else:
+                has_happened = yield from self._start(unit)
+            # After a mutation, a later step may well meet a server that is down.
+            if not (has_happened or self._is_mutated):
+                return f"{unit[0].stem.removeprefix('ext:')} is impossible at this point"
+        return ""
+
+    def _start(self, events: Sequence[External]) -> Orders[bool]:
+        if _repair_of(events[0]) is None:
+            return (yield Inject(events[0]))
+        other = self._draw_substitute(events)
+        other_repairs = None if other is None else (yield from self._begin(other))
+        group, has_happened = self._run.name_group(), False
+        for event in (replace(one, group=group) for one in events):
+            if (repair := _repair_of(event)) and (other is not None or (yield Inject(event))):
+                self._in_force = [
+                    one
+                    for one in self._in_force
+                    if one.other_repairs or not _is_ended(one.fault, event)
+                ]
+                self._in_force.append(_InForce(event, repair, other_repairs))
+                has_happened = True
+        return has_happened
+
+    def _repair(self, repair: External) -> Orders[bool]:
+        ended = [one for one in self._in_force if _is_ended(one.fault, repair)]
+        self._in_force = [one for one in self._in_force if one not in ended]
+        for one in ended:
+            while one.other_repairs:
+                yield Inject(one.other_repairs.pop(0))
+        own = [one.fault.group for one in ended if one.other_repairs is None]
+        if ended and not own:
+            return True
+        return (yield Inject(replace(repair, group=own[-1] if own else "")))
+
+    # ---- mutations
+
+    def _is_due(self, mutation: Mutation) -> bool:
+        is_due = (
+            self._mutation is mutation and not self._is_mutated and self._run.draws.below(2) == 0
+        )
+        self._is_mutated = self._is_mutated or is_due
+        return is_due
+
+    def _draw_substitute(self, events: Sequence[External]) -> LongFault | None:
+        victim = max(
+            events[0].nodes, key=lambda node: len([one for one in events if node in one.nodes])
+        )
+        if self._is_due(Mutation.OTHER_KIND):
+            return self._draw_declared(victim, events)
+        replicas = next((group for group in self.replicas if victim in group), ())
+        # Wiping or damaging another disk than the scenario's could take a majority's data.
+        if (
+            len(replicas) < 2
+            or any(map(changes_disk, events))
+            or not self._is_due(Mutation.OTHER_ROLE)
+        ):
+            return None
+        other = self._run.draws.choice([node for node in replicas if node != victim])
+        begin = tuple(rename_nodes(event, {victim: other, other: victim}) for event in events)
+        return LongFault("", begin, tuple(filter(None, map(_repair_of, begin))))
+
+    def _draw_declared(self, node: str, unlike: Sequence[External]) -> LongFault | None:
+        run = self._run
+        declared = find_long_faults(run.profile.choices, run.world.names, run.session.seed)[node]
+        others = [one for one in declared if [*map(kind_of, one.begin)] != [*map(kind_of, unlike)]]
+        return run.draws.choice(others) if others else None
+
+    def _begin(self, fault: LongFault) -> Orders[list[External]]:
+        return (yield from self._run.begin_action([*fault.begin, *fault.repair], inf))
+
+    def _end_added_fault(self) -> Orders[None]:
+        while self._added_repairs:
+            yield Inject(self._added_repairs.pop(0))

@@ -1,0 +1,297 @@
+"""Define what a user's scenario is given, and turn the steps that it yields into orders."""
+
+from __future__ import annotations
+
+import re
+import traceback
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from math import inf
+from types import GeneratorType
+from typing import TypeVar
+
+from demi.core.errors import DemiError, TargetError, is_user_file, line_of, nearest
+from demi.core.events import External
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.target import Scenario
+from demi.faults import kinds
+from demi.faults.in_force import kind_in_force
+from demi.fuzzer.clusters.cluster_run import GAP_SECONDS, ClusterRun, recovery_patience
+from demi.fuzzer.clusters.scenario_faults import Mutation, ScenarioFaults
+from demi.scheduler.plans.orders import Orders, Proceed, Recover
+
+WAIT_SECONDS = 120.0
+"""A wait for a line or a message is given up after so long, unless the scenario says otherwise."""
+SETTLING_SECONDS = 5.0
+"""So long after the last step, the clients have seen what it has done."""
+MAX_IDLE_STEPS = 1000
+"""A scenario that yields so many steps in a row in which nothing happens is in an endless loop."""
+
+_Item = TypeVar("_Item")
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """A step that waits. If its order fails, `failure` says why the scenario cannot go on, unless empty."""
+
+    order: Proceed | Recover
+    failure: str = ""
+    reads_payloads: bool = False
+
+
+class ScenarioRun:
+    """The argument of a scenario. It knows the servers' roles, draws what is left open, and makes waits.
+
+    A scenario yields the results of its waits, and faults such as `demi.crash(run.leader())`, alone or in
+    a list. Whatever it leaves unrepaired is repaired at its end.
+
+    Attributes:
+        servers: The names of the servers, without spares.
+        place: Where the current step is written, if that is not the line of the generator.
+    """
+
+    def __init__(self, run: ClusterRun, faults: ScenarioFaults) -> None:
+        self._run, self._executor, self._draws = run, run.executor, run.draws
+        names, clients = run.world.names, run.profile.steady_clients
+        servers = (
+            [one for one in clients.servers if one not in clients.spares] if clients else names
+        )
+        self.servers: list[str] = [name for name in servers if name != WORKLOAD_CLIENT]
+        self.place = ""
+        self._faults, self._replicas = faults, faults.replicas
+
+    # ---- roles and choices
+
+    def leader(self) -> str:
+        """Return the server that leads now or, if none is recognized, the busiest one that runs."""
+        faults = self._run.session.log.faults()
+        down = {one.nodes[0] for one in faults if kind_in_force(one).needs_restart}
+        ranked = [*self._run.rank(self._run.world.names), *self.servers]
+        return next((name for name in ranked if name not in down), ranked[0])
+
+    def followers(self, *preferred: str) -> list[str]:
+        """Return the leader's replicas in a random order.
+
+        Given some names, return those, with another replica in the place of the one that leads.
+        """
+        leader = self.leader()
+        replicas = next((group for group in self._replicas if leader in group), ())
+        others = [name for name in self.servers if name != leader]
+        others = self.shuffled([name for name in others if name in replicas] or others)
+        spare = next((name for name in others if name not in preferred), leader)
+        return [spare if name == leader else name for name in preferred] or others
+
+    def choice(self, items: Iterable[_Item]) -> _Item:
+        """Return one of some items, which differs from run to run."""
+        return self.shuffled(items)[0]
+
+    def shuffled(self, items: Iterable[_Item]) -> list[_Item]:
+        """Return some items in a random order."""
+        ordered = sorted(items, key=repr) if isinstance(items, set | frozenset) else items
+        return sorted(ordered, key=lambda _: self._draws.unit())
+
+    # ---- events
+
+    def isolate(self, *servers: str) -> list[External]:
+        """Return the cuts that separate some servers from all others."""
+        others = [name for name in self.servers if name not in servers]
+        return [kinds.CUT.at(*sorted((one, other))) for one in servers for other in others]
+
+    def repairs(self, *servers: str) -> list[External]:
+        """Return the events that end the scenario's faults: those of some servers, or all."""
+        return self._faults.list_repairs([*map(self._check_node, servers)])
+
+    def action(self, name: str, server: str = "") -> list[External]:
+        """Return the event that begins one of the target's `admin` actions, by default on the leader."""
+        episodes = self._run.episodes
+        if name not in episodes.actions:
+            raise TargetError(
+                f"the target has no action {name!r}", remedy=nearest(name, episodes.actions)
+            )
+        node = self._check_node(server) or self.leader()
+        return [
+            replace(event, nodes=(node,), drawn=None) for event in episodes.aim_action(name, node)
+        ]
+
+    # ---- waits
+
+    def seconds(self, least: float, most: float | None = None) -> Waiting:
+        """Wait for so many virtual seconds, or for a number between the two."""
+        return Waiting(Proceed(self._draw(least, most)))
+
+    def age(self, least: float, most: float | None = None) -> Waiting:
+        """Wait until so many virtual seconds have passed since the servers were first started."""
+        return Waiting(Proceed(self._draw(least, most) - self._executor.seconds))
+
+    def steps(self, least: int, most: int | None = None) -> Waiting:
+        """Wait for so many messages and timers, or for a number between the two."""
+        session, count = self._run.session, round(self._draw(least, most))
+        end = session.steps + count
+        return Waiting(Proceed(inf if count else 0.0, lambda: session.steps >= end))
+
+    def line(
+        self, pattern: str, node: str = "", *, within: float = WAIT_SECONDS, required: bool = True
+    ) -> Waiting:
+        """Wait until a node, by default any, logs a line that matches a regular expression.
+
+        If none comes `within` so many seconds, the scenario is not completed, unless the line is not
+        `required`.
+        """
+        search, names = _compile(pattern), self._run.world.names
+        self._check_node(node)
+
+        def has_come() -> bool:
+            step = self._executor.last_step
+            return node in ("", names[step.event[1]]) and any(map(search, step.log))
+
+        failure = f"no line matched {pattern!r} within {within:g} s" if required else ""
+        return Waiting(Proceed(self._draw(within, None), has_come), failure)
+
+    def message(
+        self,
+        pattern: str = "",
+        sender: str = "",
+        receiver: str = "",
+        *,
+        within: float = WAIT_SECONDS,
+        required: bool = True,
+    ) -> Waiting:
+        """Wait until a node has handled a message whose label or content, as in a trace, matches a regular
+        expression. The other arguments are those of `line`.
+        """
+        search = _compile(pattern)
+        sender, receiver = self._check_node(sender), self._check_node(receiver)
+
+        def has_come() -> bool:
+            found = self._executor.last_message
+            if (
+                found is None
+                or sender not in ("", found.sender)
+                or receiver not in ("", found.receiver)
+            ):
+                return False
+            return bool(search(found.label) or search(str(self._executor.last_payload)))
+
+        failure = f"no message matched {pattern!r} within {within:g} s" if required else ""
+        return Waiting(Proceed(self._draw(within, None), has_come), failure, reads_payloads=True)
+
+    def recovery(self) -> Waiting:
+        """Wait until every server serves again. All faults must have been repaired."""
+        failure = "the cluster did not recover"
+        if self._faults.list_repairs(()):
+            failure = (
+                "a cluster cannot recover while a fault is in force; yield run.repairs() first"
+            )
+        return Waiting(Recover(GAP_SECONDS, recovery_patience(self._run.session)), failure)
+
+    def _draw(self, least: float, most: float | None) -> float:
+        """Draw from a range, with each order of magnitude equally often."""
+        most = least if most is None else most
+        are_numbers = all(type(one) in (int, float) for one in (least, most))
+        if not (are_numbers and 0 <= least <= most < inf):
+            raise TargetError(
+                f"a wait cannot last from {least!r} to {most!r}"[:200],
+                remedy="give one number or two ascending ones, as in run.seconds(10, 60)",
+            )
+        share = self._draws.unit()
+        return float(least * (most / least) ** share) if least else most * share
+
+    def _check_node(self, name: str) -> str:
+        names = self._run.world.names
+        if name != "" and name not in names:
+            raise TargetError(
+                f"the target has no node called {name!r}", remedy=nearest(str(name), names)
+            )
+        return name
+
+
+def _compile(pattern: str) -> Callable[[str], object]:
+    try:
+        return re.compile(pattern).search
+    except (re.error, TypeError) as error:
+        remedy = r"put \ before a special character such as ( or ["
+        raise TargetError(f"{pattern!r} is no regular expression: {error}", remedy=remedy) from None
+
+
+class ScenarioFollower:
+    """Carries out one scenario.
+
+    Attributes:
+        failure: Why it has not been completed, with the place of its step, or "" once it has been.
+    """
+
+    def __init__(
+        self, scenario: Scenario, run: ClusterRun, mutation: Mutation | None = None
+    ) -> None:
+        self._scenario, self._run = scenario, run
+        self._faults = ScenarioFaults(run, mutation)
+        self._given = ScenarioRun(run, self._faults)
+        self.failure = "the step limit came before its first step"
+        self.is_over = False
+
+    def follow(self) -> Orders[None]:
+        """Yield the orders of the scenario, and then those that repair the cluster and let it recover."""
+        self.failure = yield from self._take_steps()
+        yield from self._faults.repair_all()
+        yield Proceed(SETTLING_SECONDS)
+        self.is_over = True
+        yield from self._run.recover()
+
+    def _take_steps(self) -> Orders[str]:
+        steps, session = self._scenario.function(self._given), self._run.session
+        assert isinstance(steps, GeneratorType)
+        idle = 0
+        while True:
+            try:
+                step = next(steps)
+            except StopIteration:
+                return ""
+            except DemiError as error:
+                where = self._given.place or _find_raising_line(error)
+                raise TargetError(error.what, where=where, remedy=error.remedy) from None
+            except Exception as error:
+                what = f"the scenario {self._scenario.name} raised {type(error).__name__}: {error}"
+                raise TargetError(
+                    what, where=self._given.place or _find_raising_line(error), remedy="correct it"
+                ) from None
+            place, before = self._given.place or _find_place(steps), session.steps
+            self.failure = f"{place}: the step limit came during this step"
+            if failure := (yield from self._take(step, place)):
+                return f"{place}: {failure}"
+            idle = idle + 1 if session.steps == before else 0
+            if idle >= MAX_IDLE_STEPS:
+                return f"{place}: nothing happened in {idle} steps"
+
+    def _take(self, step: object, place: str) -> Orders[str]:
+        """Carry out a step, and return why that has failed, if it has."""
+        if isinstance(step, Waiting):
+            yield from self._faults.before_wait(is_recovery=isinstance(step.order, Recover))
+            self._run.executor.reads_payloads = step.reads_payloads
+            has_ended = yield step.order
+            self._run.executor.reads_payloads = False
+            return "" if has_ended else step.failure
+        events = [step] if isinstance(step, External) else step
+        if not (
+            isinstance(events, list | tuple) and all(isinstance(one, External) for one in events)
+        ):
+            raise TargetError(
+                f"the scenario {self._scenario.name} yielded {step!r}"[:200],
+                where=place,
+                remedy='yield a fault such as demi.crash("n1"), a list of them, or run.seconds(5)',
+            )
+        return (yield from self._faults.inject(self._scenario.validate(events, place)))
+
+
+def _find_place(steps: GeneratorType[object, None, None]) -> str:
+    """Return the line at which a generator, or one to which it delegates, is suspended."""
+    while isinstance(steps.gi_yieldfrom, GeneratorType):
+        steps = steps.gi_yieldfrom
+    assert steps.gi_frame is not None
+    return line_of(steps.gi_frame.f_code.co_filename, steps.gi_frame.f_lineno)
+
+
+def _find_raising_line(error: BaseException) -> str:
+    frames = [
+        one for one in traceback.extract_tb(error.__traceback__) if is_user_file(one.filename)
+    ]
+    return line_of(frames[-1].filename, frames[-1].lineno or 0) if frames else ""

@@ -1,0 +1,130 @@
+"""Turn the list of steps in a TOML target's `[scenarios]` into the generator that Python would have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from demi.authoring import faults
+from demi.core.errors import TargetError, nearest
+from demi.core.events import External
+from demi.faults.arguments import declared_name
+
+ROLES = "leader", "follower", "any"
+_Constructors = Mapping[str, Callable[..., External]]
+_FAULTS: _Constructors = {
+    function.__name__: function
+    for function in (
+        *(faults.crash, faults.terminate, faults.pause, faults.power_loss),
+        *(faults.torn_write, faults.empty_disk, faults.slow_disk),
+    )
+}
+_REPAIRS = "restart", "resume", "fast_disk", "heal", "repair"
+_LIMITS = "within", "required"
+_OPTIONS: Mapping[str, Sequence[str]] = {
+    **dict.fromkeys((*_FAULTS, *_REPAIRS, "isolate", "seconds", "age", "steps", "recovery"), ()),
+    "cut": ("one_way", "silent"),
+    "action": ("on",),
+    "line": ("node", *_LIMITS),
+    "message": ("sender", "receiver", *_LIMITS),
+}
+"""Each kind of step, with the further keys that it may have."""
+
+
+def read_scenario(steps: object, place: str) -> Callable[[Any], Iterator[object]]:
+    """Return the generator function of some steps. Raise TargetError if one has the wrong shape."""
+    if not (isinstance(steps, list) and steps and all(isinstance(step, dict) for step in steps)):
+        remedy = 'as in incident = [{crash = "leader"}, {seconds = [5, 20]}, {restart = "leader"}]'
+        raise TargetError("a scenario is a list of steps", where=place, remedy=remedy)
+    places = [f"{place}, step {number}" for number in range(1, len(steps) + 1)]
+    verbs = [*map(_find_verb, steps, places)]
+
+    def scenario(run: Any) -> Iterator[object]:
+        reader = _StepReader(run)
+        for verb, step, run.place in zip(verbs, steps, places, strict=True):
+            options = {key: value for key, value in step.items() if key != verb}
+            yield reader.read(verb, step[verb], options)
+
+    return scenario
+
+
+def _find_verb(step: Mapping[str, object], place: str) -> str:
+    verb = next((key for key in step if key in _OPTIONS), next(iter(step), ""))
+    if verb not in _OPTIONS:
+        raise TargetError(f"unknown step {verb!r}", where=place, remedy=nearest(verb, _OPTIONS))
+    for key in step:
+        if key != verb and key not in _OPTIONS[verb]:
+            known = " and ".join(_OPTIONS[verb])
+            remedy = f"it may have {known}" if known else "give each step a table of its own"
+            raise TargetError(f"the step {verb} cannot have {key!r}", where=place, remedy=remedy)
+    return verb
+
+
+class _StepReader:
+    """Resolves the roles of one run. A repair of a role goes to the servers that got a fault in that role."""
+
+    def __init__(self, run: Any) -> None:
+        self._run = run
+        self._victims: dict[str, list[str]] = {role: [] for role in ROLES}
+
+    def read(self, verb: str, value: Any, options: dict[str, Any]) -> object:
+        run, values = self._run, value if isinstance(value, list) else [value]
+        if verb in _REPAIRS:
+            return self._list_repairs(verb, values)
+        if verb in (*_FAULTS, "isolate", "cut"):
+            return self._list_faults(verb, values, options)
+        if verb == "action":
+            return run.action(value, self._resolve(options.get("on", "leader")))
+        if verb in ("line", "message"):
+            named = {
+                key: one if key in _LIMITS else self._resolve(one) for key, one in options.items()
+            }
+            return getattr(run, verb)(value, **named)
+        if len(values) not in (1, 2):
+            raise TargetError(
+                f"{verb} = {value!r}", remedy="give a number, or the least and the most"
+            )
+        return run.recovery() if verb == "recovery" else getattr(run, verb)(*values)
+
+    def _list_faults(self, verb: str, names: list[Any], options: dict[str, Any]) -> list[External]:
+        nodes: list[str] = []
+        for name in self._run.servers if names == ["all"] else names:
+            nodes.append(self._resolve(name))
+            self._victims.get(name, []).append(nodes[-1])
+        if verb == "isolate":
+            return [*self._run.isolate(*nodes)]
+        if verb != "cut":
+            return [*map(_FAULTS[verb], nodes)]
+        if len(nodes) != 2:
+            raise TargetError(
+                "a cut needs two servers", remedy='as in cut = ["leader", "follower"]'
+            )
+        return [faults.cut(nodes[0], nodes[1], **options)]
+
+    def _list_repairs(self, verb: str, names: list[Any]) -> list[External]:
+        nodes = [*self._run.servers]
+        if names != ["all"]:
+            nodes = [node for name in names for node in self._victims.get(str(name), [name])]
+        owed = self._run.repairs(*nodes) if nodes else []
+        repairs = [one for one in owed if verb in ("repair", declared_name(one))]
+        if not repairs:
+            raise TargetError(
+                f"no earlier step has given {', '.join(map(str, names))} a fault that {verb} ends",
+                remedy='name the server or role of that step, or write repair = "all"',
+            )
+        return repairs
+
+    def _resolve(self, name: object) -> str:
+        """Return the server with a name or a role. A role prefers one that has not had a fault."""
+        run = self._run
+        if not isinstance(name, str):
+            raise TargetError(f"{name!r} is not a server", remedy=f"give a name, or one of {ROLES}")
+        if name in run.servers or name not in ROLES:
+            return name
+        if name == "leader":
+            return str(run.leader())
+        fitting: list[str] = run.followers() if name == "follower" else run.shuffled(run.servers)
+        if not fitting:
+            raise TargetError("a single server has no follower", remedy="name the server")
+        hit = [node for nodes in self._victims.values() for node in nodes]
+        return min(fitting, key=hit.count)

@@ -1,0 +1,118 @@
+"""The plan of a run, who leads in it, and its variations."""
+
+from collections import Counter
+
+import pytest
+
+import demi
+from demi.faults.plan import After, AtEvent
+from demi.faults.plan_recorder import find_leaders, read_plan
+from demi.faults.roles import Message, Roles
+from demi.scheduler.plans.orders import AwaitEvent, Proceed
+from demi.scheduler.plans.roles import find_renamings
+from demi.scheduler.plans.variations import vary, with_other_faults
+from demi.scheduler.strategies.long_faults import LongFault
+from demi.trace.model import Entry
+
+SERVERS = "n1", "n2", "n3"
+NODES = *SERVERS, "client"
+
+
+def tick(node, seconds, *lines):
+    return Entry(f"{node}!clock#1", log=lines, extra={"time": seconds})
+
+
+def write(server, hub, seconds):
+    links = [f"{server}>{hub}"] if server != hub else []
+    links += [link for one in SERVERS if one != hub for link in (f"{hub}>{one}", f"{one}>{hub}")]
+    return [
+        tick("client", seconds, f"{server} add(1) begins"),
+        *(Entry(f"{link}:chunk#1") for link in links),
+        Entry(f"{server}>client:chunk#1", log=(f"{server} add(1) ok",)),
+    ]
+
+
+def writes(hub, start):
+    """Return a write through each server. Without a hub, each passes its own on."""
+    return [entry for at, one in enumerate(SERVERS) for entry in write(one, hub or one, start + at)]
+
+
+def leaders(entries):
+    return [change.leader and change.leader.node for change in find_leaders(entries, NODES)]
+
+
+def test_the_server_that_relays_the_writes_leads_whatever_else_is_sent():
+    gossip = [Entry("n1>n3:gossip#1")] * 500
+    crash = Entry("ext:crash(n2)#1"), Entry("ext:restart(n2)#1")
+    assert leaders([*writes("n2", 1), *gossip, *crash, *writes("n3", 9)]) == ["n2", None, "n3"]
+
+
+def test_a_cluster_without_a_leader_gets_none():
+    assert leaders([*writes("", 1), *writes("", 5)]) == []
+
+
+def test_a_claim_that_the_writes_contradict_is_no_longer_believed():
+    claim = "[INF] became metadata leader"
+    assert leaders([tick("n1", 1, claim), *writes("n2", 2), tick("n3", 9, claim)]) == ["n1", "n2"]
+
+
+def test_the_leader_decides_a_renaming_even_against_the_traffic():
+    def led_by(leader):
+        return Counter({Message(leader, other, "beat"): 10 for other in "abc" if other != leader})
+
+    by_traffic = find_renamings(["abc"], Roles("", led_by("a")), Roles("", led_by("c")), {})
+    assert [names["a"] for names in by_traffic] == ["c", "c"] and by_traffic[0]["b"] == "b"
+    by_leader = find_renamings(["abc"], Roles("a", led_by("a")), Roles("b", led_by("c")), {})
+    assert {names["a"] for names in by_leader} == {"b"}
+
+
+@pytest.fixture
+def plan():
+    entries = [
+        *writes("n2", 1),
+        Entry("ext:crash(n2)#1", group="first"),
+        tick("n1", 7, "term 5 has begun"),
+        *(tick("n1", 7.5, "heartbeat 1") for _ in range(9)),
+        tick("n1", 8),
+        Entry("ext:restart(n2)#1", group="first"),
+        tick("n1", 12),
+        Entry("ext:cut(n1,n3)#1", group="second"),
+        tick("n1", 13),
+    ]
+    return read_plan(entries, NODES)
+
+
+def test_an_injection_knows_its_leader_and_the_rare_event_before_it(plan):
+    (crash, restart), (cut,) = (episode.injections for episode in plan.episodes)
+    assert (crash.leader, crash.trigger) == ("n2", AtEvent("chunk", ("n3", "client")))
+    assert restart.trigger == AtEvent("term  has begun", (), After(1.0))
+    assert (cut.moment, cut.trigger) == (After(12.0), None)
+
+
+def test_a_plan_that_ends_during_a_fault_gets_its_repair(plan):
+    *own, repair = plan.with_repairs(5).injections
+    assert own == plan.injections
+    assert (repair.name, repair.seconds, repair.external.group) == (
+        "ext:heal(n1,n3)#1",
+        18,
+        "second",
+    )
+
+
+def test_variations_differ_and_some_hold_a_fault_for_long(plan):
+    variations = [vary(plan, number, 80) for number in range(30)]
+    assert len({*map(repr, variations)}) == 30
+    orders = [order for variation in variations for order in variation]
+    assert max(order.seconds for order in orders if isinstance(order, Proceed)) == 120
+    awaited = [
+        one.trigger for one in orders if isinstance(one, AwaitEvent) and not one.trigger.link
+    ]
+    assert 15 < len(awaited) < 30 and all(0.25 <= one.delay.seconds <= 2 for one in awaited)
+
+
+def test_another_fault_takes_the_place_of_the_recorded_one(plan):
+    crash = LongFault("crash", (demi.crash("n2"),), (demi.restart("n2"),))
+    pause = LongFault("pause", (demi.pause("n2"),), (demi.resume("n2"),))
+    ((name, other),) = with_other_faults(plan, {"n2": [crash, pause]})
+    assert name == "pause"
+    assert [one.name for one in other.injections[:2]] == ["ext:pause(n2)#1", "ext:resume(n2)#1"]

@@ -1,0 +1,154 @@
+"""Scenarios that users write, in Python and in TOML, and those that demi exports."""
+
+from collections import Counter
+
+import pytest
+from small_cluster import SERVERS, SmallCluster
+
+import demi
+from demi.core.target import Profile, Scenario
+from demi.fuzzer.scenario_turns import find_turn, first_scenario_seed
+from demi.servers.toml_scenarios import read_scenario
+from demi.trace.codec import load
+
+on_processes = pytest.mark.needs("ptrace")
+INCIDENT = """
+@target.scenario
+def incident(run):
+    first, second = run.followers()
+    yield demi.pause(run.leader())
+    yield run.seconds(1)
+    yield run.repairs()
+    yield run.recovery()
+    yield demi.crash(first)
+    yield run.line("evicted", run.leader())
+    yield run.message("copied", second)
+    yield demi.crash(second)
+    yield run.seconds(5, 8)
+"""
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    return SmallCluster(tmp_path)
+
+
+def test_scenarios_get_the_first_runs_and_half_of_all():
+    scenarios = Scenario("a", print), Scenario("b", print)
+    profile = Profile(choices=(demi.Choice("x", 1, print),), scenarios=scenarios)
+    first = first_scenario_seed(profile, 12345)
+    turns = [find_turn(profile, seed) for seed in range(first, first + 64)]
+    assert [turn.scenario for turn in turns[:2]] == [*scenarios] and not turns[1].is_mutated
+    assert Counter(turn.scenario for turn in turns) == {
+        None: 32,
+        scenarios[0]: 16,
+        scenarios[1]: 16,
+    }
+    others = [turn.number for turn in turns if turn.scenario is None]
+    assert others == [*range(others[0], others[0] + 32)], "the other runs skip no script"
+
+
+@pytest.mark.slow
+@on_processes
+def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
+    cluster.write_target("lonely", INCIDENT)
+    assert cluster.fuzz() == 1 and "no backup is left" in cluster.text
+    assert cluster.demi("minimize 1 -j 1 -o small.jsonl --emit-test check_it.py") == 0
+    faults = [one.name.kind for one in load(cluster.folder / "small.jsonl") if one.is_external]
+    assert faults == [demi.Kind.CRASH] * 2
+    assert cluster.demi("export small.jsonl --target target.py --to scenario") == 0
+    exported = cluster.last("export")["text"]
+    assert 'run.line("a backup is evicted"' in exported and "demi.crash(follower2)" in exported
+    assert (
+        exported.partition("import demi")[2].strip() in (cluster.folder / "check_it.py").read_text()
+    )
+    cluster.write_target("lonely last_leads chatty")
+    assert cluster.pytest("check_it.py") == 1 and "no backup is left" in cluster.text
+    cluster.plant("")
+    assert cluster.pytest("check_it.py") == 0
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_correct_cluster_passes_its_scenario_and_the_mutations_of_it(cluster):
+    cluster.write_target("", INCIDENT, faults=["crash", "cut", "slow_disk"])
+    assert cluster.fuzz("-n 8 --scenario incident") == 0
+    assert (
+        cluster.fuzz("--scenario incidnet") == 2 and "incident" in cluster.last("error")["remedy"]
+    )
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_mutation_finds_what_the_reporter_has_left_out(cluster):
+    # The primary sends everything again after its own crash. Any fault of a backup loses values.
+    body = """
+    @target.scenario
+    def mistaken(run):
+        for _ in range(3):
+            yield demi.crash(run.leader())
+            yield run.seconds(12)
+            yield run.repairs()
+            yield run.recovery()
+    """
+    cluster.write_target("gives_up", body, read="ops.dump", faults=["crash", "cut"])
+    assert cluster.fuzz("-n 40 --no-minimize --scenario mistaken") == 1
+    assert cluster.last("violation")["seed"] % 4 == 3
+
+
+@pytest.mark.slow
+@on_processes
+@pytest.mark.parametrize(
+    ("step", "code", "text"),
+    [
+        ("demi.restart('n1')", 5, "restart(n1) is impossible"),
+        ("run.line('never', within=3)", 5, "no line matched 'never' within 3 s"),
+        ("demi.crash('n9')", 2, "n9"),
+        ("5", 2, "yielded 5"),
+        ("run.seconds(9, 1)", 2, "from 9 to 1"),
+        ("run.line('(')", 2, "no regular expression"),
+        ("1 / 0", 2, "ZeroDivisionError"),
+    ],
+)
+def test_a_wrong_step_is_named_with_its_line(cluster, step, code, text):
+    cluster.write_target("", f"@target.scenario\ndef wrong(run):\n    yield {step}\n")
+    assert cluster.fuzz() == code
+    assert text in cluster.text and "target.py:6" in cluster.text
+
+
+@pytest.mark.slow
+@on_processes
+@pytest.mark.parametrize(("defects", "code"), [("lonely", 1), ("", 0)])
+def test_toml_has_the_same_steps_and_options(cluster, defects, code):
+    servers = "".join(f'servers.{name}.command = "{line}"\n' for name, line in SERVERS.items())
+    (cluster.folder / "target.toml").write_text(
+        f"""{servers}faults = []
+        [workload]
+        add = "operations.py:add"
+        read = "operations.py:read"
+        state = "operations.py:dump"
+        background.lease = "operations.py:lease"
+        admin.compact = "operations.py:compact"
+        period = 2
+        [scenarios]
+        incident = [
+            {{action = "compact"}}, {{cut = ["leader", "follower"], one_way = true}},
+            {{line = "evicted", node = "leader"}}, {{crash = "follower"}}, {{seconds = [5, 8]}},
+            {{restart = "follower"}}, {{heal = "leader"}}, {{recovery = true}},
+        ]"""
+    )
+    cluster.plant(defects)
+    assert cluster.fuzz(target="target.toml") == code
+    assert ("no backup is left" in cluster.text) == bool(defects)
+
+
+@pytest.mark.parametrize("step", [{"crush": "n1"}, {"crash": "n1", "seconds": 3}, {}])
+def test_a_toml_step_of_the_wrong_shape_is_named(step):
+    with pytest.raises(demi.TargetError) as raised:
+        read_scenario([{"seconds": 1}, step], "a.toml:7")
+    assert raised.value.where == "a.toml:7, step 2"
+
+
+def test_a_scenario_must_be_a_generator():
+    with pytest.raises(demi.TargetError, match="has no yield"):
+        demi.processes("one", {"a": "true"}).scenario(lambda run: [], name="incident")
