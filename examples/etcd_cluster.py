@@ -33,6 +33,18 @@ def read(host):
     return [b64decode(entry["key"]) for entry in found.get("kvs", ())]
 
 
+def state(host):
+    """Return a server's own revision and number of keys, which a serializable read does not wait for."""
+    every = encode("\0")
+    found = call(host, "kv/range", key=every, range_end=every, count_only=True, serializable=True)
+    return found["header"]["revision"], found.get("count")
+
+
+def lease(host, value):
+    granted = call(host, "lease/grant", TTL=5)
+    call(host, "kv/put", key=encode(f"leased{value}"), lease=granted["ID"])
+
+
 def compact(host):
     revision = call(host, "kv/range", key=encode("0"))["header"]["revision"]
     call(host, "kv/compaction", revision=revision, physical=True)
@@ -84,5 +96,13 @@ admin = {
     "replace": demi.Action(replace, removes="n3", adds="n4"),
 }
 target = demi.replicated(
-    "etcd_cluster", servers, add=add, remove=remove, read=read, admin=admin, spares=["n4"]
+    "etcd_cluster",
+    servers,
+    add=add,
+    remove=remove,
+    read=read,
+    state=state,
+    background={"lease": lease},
+    admin=admin,
+    spares=["n4"],
 )

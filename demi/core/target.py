@@ -408,6 +408,7 @@ class Target:
             recorded it, or None.
         beyond: Given a violation, returns the settings under which runs go on past it, so that a
             search can find what it hides. They are empty if there are none.
+        has_raw_http2: A recorded run has named the messages of HTTP/2 after their frames.
     """
 
     name: str
@@ -449,6 +450,7 @@ class Target:
     shared_start: SharedStart | None = None
     earlier: Callable[[Sequence[str]], Target | None] = lambda nodes: None
     beyond: Callable[[Config, Violation], Config] = lambda config, violation: _EMPTY
+    has_raw_http2: bool = False
 
     def pipeline_of(self, config: Config) -> str:
         """Return the name of the minimizer's pipeline for a configuration."""

@@ -414,7 +414,9 @@ def _build_recorded_subject(
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
     from demi.scheduler.client_shift import with_client_shift
+    from demi.scheduler.execute import with_recorded_framing
 
+    target = with_recorded_framing(target, trace)
     if settings is None:
         subject = _build_subject(target, configure_recorded(target, trace.header.config))
         return with_client_shift(subject, trace)

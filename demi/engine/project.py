@@ -177,7 +177,9 @@ def make_recorded_subject(
         location: The trace's path, for error messages.
     """
     from demi.scheduler.client_shift import with_client_shift
+    from demi.scheduler.execute import with_recorded_framing
 
+    target = with_recorded_framing(target, trace)
     try:
         config = configure_recorded(target, trace.header.config, chosen)
     except TargetError as error:

@@ -52,7 +52,7 @@ NO_TIME = "the time ran out before the first fault was tried", "raise --max-time
 OWN_PROTOCOL = (
     "no call between services was recognized, and faults are injected only into calls",
     (
-        "demi recognizes calls over HTTP/1.1, and over HTTP/2 if hpack is installed; for another"
+        "demi recognizes calls over HTTP/1.1 and HTTP/2; for another"
         " protocol, use demi fuzz and list the faults in the target, as in faults=['delay', 'cut']"
     ),
 )

@@ -12,8 +12,10 @@ import ast
 import os
 import platform
 import re
+import shutil
 import sys
 import warnings
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from hashlib import blake2b
@@ -28,6 +30,7 @@ from demi.core.world import SupportsDerivedSettings, World, supports
 
 FILES_MAX = 300  # a larger target is identified by its first files only
 DEPTH_MAX = 8  # how many objects deep to search a target for the user's functions
+_SCRIPTS = ".py", ".js", ".mjs", ".jar", ".rb", ".sh"
 _MAIN = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_]\w*")
 
 
@@ -103,7 +106,37 @@ def images_of(world: World) -> str:
 
 def recorded_versions(target: Target, world: World) -> dict[str, str]:
     """Return the versions for the header of a trace, with the unusual traits of the host."""
-    return versions_of(target) | host_traits(world)[1]
+    return versions_of(target) | _program_versions(world) | host_traits(world)[1]
+
+
+def _program_versions(world: World) -> dict[str, str]:
+    """Return a digest of each program and script that a node starts, and the packages that those import."""
+    if world.capabilities.how != "processes":
+        return {}
+    from demi.interpose.processes.programs.program import search_path  # needs Linux
+
+    files: dict[str, Path] = {}
+    beside = Path(getattr(world, "beside", None) or os.curdir)
+    for server in getattr(world, "servers", {}).values():
+        words = [] if server.image else server.words  # The header has the digest of an image.
+        # The version of Python is recorded anyway, and a replay does not depend on its build.
+        for word in (word for word in words[:1] if not Path(word).name.startswith("python")):
+            installed = None if "/" in word else shutil.which(word, path=search_path())
+            files[Path(word).name] = Path(installed or beside / word)
+        files.update((Path(word).name, beside / word) for word in words if word.endswith(_SCRIPTS))
+    files = {name: path for name, path in sorted(files.items()) if os.path.isfile(path)}
+    scripts = (str(path) for path in files.values() if path.suffix == ".py")
+    digests = {name: _digest_file(path, path.stat().st_mtime_ns) for name, path in files.items()}
+    return dict(_scan_imports(tuple(scripts))[0]) | digests
+
+
+@cache
+def _digest_file(path: Path, modified_ns: int) -> str:
+    """Return a checksum of a file. The time only keeps the cache from returning an old one."""
+    try:
+        return f"build {zlib.crc32(path.read_bytes()):08x}"
+    except OSError:
+        return "unreadable"
 
 
 def changes_since(recorded: Mapping[str, str], target: Target, world: World) -> str:

@@ -37,6 +37,7 @@ class Column:
         file: The file with the defect.
         fix: The edit that corrects it.
         rename: An edit that only renames the function with the defect.
+        retime: An edit that changes its messages, statements or timing, and fixes nothing.
         second: An edit that adds another defect beside it, if a baseline can tell them apart.
         line: The text of the line that reports name, if demi knows one.
         accept: The command that writes the baseline, if that is not the search.
@@ -49,6 +50,7 @@ class Column:
     file: str
     fix: Edit
     rename: Edit | None = None
+    retime: Edit = ("", "")
     second: Edit | None = None
     line: str = ""
     accept: str = ""
@@ -64,6 +66,7 @@ _FLASK = {
         'query("UPDATE accounts SET points = points + 1")',
     ),
     "rename": ("def add_point", "def earn"),
+    "retime": ('    save("points", ', '    query("SELECT 1")\n    save("points", '),
     "second": (
         'query("UPDATE accounts SET balance = balance - 10")',
         'save("balance", query("SELECT balance FROM accounts")[0] - 10)',
@@ -78,6 +81,10 @@ COLUMNS = {
         "my_actor.py",
         ('"add" if self.atomic else "read"', '"add"'),
         rename=('"read"', '"get"'),
+        retime=(
+            'else:  # ("value", n)',
+            'elif sender == "server":\n            ctx.send(ctx.name, msg)\n        else:',
+        ),
         line="self.added += 1",
     ),
     "sdn": Column(
@@ -86,6 +93,10 @@ COLUMNS = {
         "fuzz ./my_openflow.py --seed 1 -j 1 --no-minimize",
         "my_openflow_program.py",
         ("if cfg.CONF.forgets", "if True"),
+        retime=(
+            "        macs[frame.src] = port\n",
+            "        macs[frame.src] = port\n        self.ask(datapath)\n",
+        ),
         line="self.install(datapath, 1, match, out)",
     ),
     "cluster": Column(
@@ -94,6 +105,10 @@ COLUMNS = {
         "fuzz ./my_cluster.py --seed 1 -j 1 --no-minimize",
         "my_cluster_program.py",
         ('"resend" in sys.argv', "True"),
+        retime=(
+            "        try:\n",
+            "        time.sleep(0.3)\n        print(len(batch), flush=True)\n        try:\n",
+        ),
         line="socket.create_connection",
         needs=("ptrace",),
     ),
@@ -107,6 +122,7 @@ COLUMNS = {
             '    with lock:\n        counts["first"] += 1\n',
         ),
         rename=("bump", "add"),
+        retime=('    seen = read("first")', '    read("first")\n    seen = read("first")'),
         second=("with lock:", "if lock:"),
         needs=("ptrace",),
     ),
@@ -117,6 +133,10 @@ COLUMNS = {
         "count.c",
         ("first = seen + 1;", "__sync_fetch_and_add(&first, 1);"),
         rename=("count", "add"),
+        retime=(
+            "first = seen + 1;",
+            "for (volatile int i = 0; i < 3; i++) {}\n    first = seen + 1;",
+        ),
         second=("__sync_fetch_and_add(&second, 1);", "seen = second;\n    second = seen + 1;"),
         line="first = seen + 1;",
         build="cc -g -pthread count.c -o count",
@@ -135,6 +155,7 @@ COLUMNS = {
         "shop/views.py",
         ('product.save(update_fields=["views"])', 'Product.objects.update(views=F("views") + 1)'),
         rename=("show", "view"),
+        retime=("product.save(update", "Product.objects.count()\n    product.save(update"),
         second=(
             'Product.objects.filter(pk=key).update(sold=F("sold") + 1)',
             "product = Product.objects.get(pk=key)\n    product.sold += 1\n    product.save()",
@@ -147,6 +168,7 @@ COLUMNS = {
         "app.js",
         ("${balance - 10}", "balance - 10"),
         rename=("withdraw", "takeOut"),
+        retime=("response.end();", 'await query("SELECT 1");\n  response.end();'),
         second=(
             "response.end();",
             'if (balance == 90) await query("INSERT INTO wallets VALUES (2, 0)");\n  response.end();',
@@ -164,6 +186,20 @@ COLUMNS = {
         **_FLASK,
     ),
 }
+
+
+SERVICES = Column(
+    "asyncio",
+    "fuzz my_asyncio.py --seed 1 -j 1",
+    "",
+    "my_asyncio.py",
+    ("if locked else", "if True else"),
+    retime=(
+        'writer.write(b"yes\\n")',
+        'await asyncio.sleep(0.5)\n            writer.write(b"granted\\n")',
+    ),
+)
+"""It shares the engine of `actors`, and so has only the row in which its messages matter."""
 
 
 @dataclass(frozen=True)

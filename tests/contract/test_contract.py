@@ -21,13 +21,13 @@ import pytest
 from demi.engine.budget import USED_SETTINGS
 from demi.engine.settings import KEYS
 
-from .columns import COLUMNS, ENVIRONMENT, Column, Project
+from .columns import COLUMNS, ENVIRONMENT, SERVICES, Column, Project
 
 QUICK = "actors", "test-python", "races-pytest"
 """`make test` has one end-to-end test of each command."""
 
 
-def columns(has=lambda column: True, quick=()):
+def columns(has=lambda column: True, quick=(), **more):
     """Parametrize a row with the columns to which it applies."""
     return pytest.mark.parametrize(
         "project",
@@ -40,7 +40,7 @@ def columns(has=lambda column: True, quick=()):
                     *([] if name in quick else [pytest.mark.slow]),
                 ],
             )
-            for name, column in COLUMNS.items()
+            for name, column in (COLUMNS | more).items()
             if has(column)
         ],
         indirect=True,
@@ -141,14 +141,15 @@ def test_a_known_finding_fails_nothing_and_hides_nothing(project: Project) -> No
     assert not all(one["known"] for one in new.findings)
 
 
-@columns()
+@columns(services=SERVICES)
 def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
-    """`demi again` and an emitted test agree."""
+    """`demi again` and an emitted test agree, also after an edit that changes messages and timing."""
     assert project.find().code == 1
     assert project.demi("minimize 1 -o small.jsonl --emit-test check_it.py").code == 0
+    project.edit(project.column.retime)
     if project.column.rename:
         project.edit(project.column.rename)
-        assert project.demi("again").code == 1
+    assert project.demi("again").code == 1
     assert project.pytest("check_it.py") == 1
     if project.column.rename and project.column.rename[0] in project.column.fix[0]:
         project.edit(project.column.rename[::-1])

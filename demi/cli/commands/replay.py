@@ -21,6 +21,7 @@ from demi.core.branching import starting_cold
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
 from demi.core.identity import TESTS_PREFIX
+from demi.core.locations import IMAGES
 from demi.debugger.expressions import WatchSet
 from demi.engine.drivers import driver_for, needs_fault_plan
 from demi.engine.loader import LoadedTarget
@@ -220,10 +221,12 @@ def reject_side_effects(job: ReplayJob, watching: WatchSet, found: Divergence | 
 
 def known_cause(job: ReplayJob) -> str:
     """Return why a strict replay was bound to diverge, or "" if no reason is known."""
-    from demi.scheduler.sources import changes_since, own_code_of
+    from demi.scheduler.sources import changes_since, images_of, own_code_of
 
     header, subject = job.trace.header, job.subject
     other = changes_since(header.versions, subject.target, subject.world)
+    if (images := images_of(subject.world)) and images != header.config.get(IMAGES):
+        other = f"the images {header.config.get(IMAGES) or 'none'}, not with {images}"
     if other:
         return (
             f"the trace was recorded with {other}; use --lenient to see whether the violation"

@@ -6,7 +6,7 @@ where the sender waits. Settings, pings and window updates are attached to the m
 them, and form a message only if nothing follows.
 
 A gRPC request is labelled like `KV/Put` and its response like `OK KV/Put`. Other requests are labelled
-as in HTTP/1.1. Decompressing headers requires the `hpack` package; without it, messages are labelled
+as in HTTP/1.1. Messages without headers or data are labelled
 with their frame types. Protocol buffers are decoded without a schema, so fields are shown by number.
 
 Sources: RFC 9113, "gRPC over HTTP2", and the proto3 encoding.
@@ -23,6 +23,7 @@ from importlib import import_module
 from typing import Any
 
 from demi.core.calls import GRPC
+from demi.interpose.framing import http2_headers
 from demi.interpose.framing.base import (
     VALUE_MAX,
     Frame,
@@ -224,10 +225,8 @@ def _status(code: str) -> str:
     return STATUS[int(code)] if code.isdigit() and int(code) < len(STATUS) else f"status {code}"
 
 
-try:  # here, as what is imported while a program runs is the program's
-    Decompressor: Any = import_module("hpack").Decoder
-except ImportError:
-    Decompressor = None
+# It is imported here, since what is imported while a program runs belongs to that program.
+Decompressor: Any = import_module("hpack").Decoder
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD = 9  # bytes before the content of a frame
@@ -273,7 +272,7 @@ class _Direction:
     def __init__(self, calls: dict[int, Http2Call], answers: bool) -> None:
         """Create the splitter for the server's frames if `answers`, and otherwise for the client's."""
         self._calls, self._answers = calls, answers
-        self._headers: Any = Decompressor() if Decompressor is not None else None
+        self._headers: Any = Decompressor() if http2_headers.DECODING.is_on else None
         if self._headers is not None:  # what the other side allows is for the program to check
             self._headers.max_allowed_table_size = _TABLE_MAX
         self._buffer = bytearray()  # frames that are not complete
@@ -388,7 +387,7 @@ class _Direction:
         return ended or kind in (RESET, GOAWAY)
 
     def _decode_headers(self, block: bytes) -> dict[str, str] | None:
-        """Decode an HPACK header block, or return None if `hpack` is not installed."""
+        """Decode an HPACK header block, or return None for a trace that was recorded without."""
         if self._headers is None:
             return None
         return {str(name): str(value) for name, value in self._headers.decode(block)}

@@ -83,3 +83,12 @@ def test_an_action_that_merely_fails_is_no_fix(tmp_path):
     cluster.plant("no_compaction")
     assert cluster.demi("again -j 1") == 5
     assert "compact never succeeded" in cluster.last("again")["reason"]
+
+
+def test_a_divergence_names_the_program_that_has_changed(cluster):
+    store = cluster.folder / "store.py"
+    store.write_text(store.read_text().replace("else 1.0", "else 0.5"))
+    assert cluster.demi("replay 1") == 4
+    assert (
+        "recorded with store.py build" in cluster.text and "operations.py build" not in cluster.text
+    )
